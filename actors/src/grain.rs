@@ -324,7 +324,8 @@ impl GrainContext {
             return Some(driver);
         }
         let storage = self.cluster.storage()?;
-        let (cluster, grain) = (self.cluster.clone(), Arc::clone(&self.identity));
+        let cluster = self.cluster.clone();
+        let grain = Arc::clone(&self.identity);
         Some(self.driver.get_or_init(|| Arc::new(Driver::new(storage, cluster, grain, (self.activation, self.epoch)))))
     }
 

@@ -224,7 +224,8 @@ impl Node {
         events: Events,
         statistics: Arc<Statistics>,
     ) -> Self {
-        let (metrics, without_storage) = (config.metrics, config.storage.is_none());
+        let metrics = config.metrics;
+        let without_storage = config.storage.is_none();
         Self {
             pids: PidCache::new(config.pid_cache.get()),
             backlog: Backlog::default(),

@@ -364,7 +364,8 @@ impl GrainRef {
         let is_plain = || self.key.is_none() && self.metadata.is_none() && Running::metadata().is_none();
         let may = || is_next() && is_plain() && Running::earlier().is_none();
         let Some(cached) = cached.filter(|cached| cached.is_known() && may()) else { return false };
-        let (message, data) = (outgoing.owned_name(), outgoing.encode());
+        let message = outgoing.owned_name();
+        let data = outgoing.encode();
         let context =
             Running::context_for(self.cluster.id(), &self.identity, false, false, &self.trace).unwrap_or_default();
         let is_sent = match &cached.pid {

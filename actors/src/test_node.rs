@@ -49,7 +49,8 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
     let peer = LocalPeer { cluster, member: me.id, address: Some(me.address.clone()), secret: Default::default() };
     let local = Local::new(peer, config.transport.clone()).unwrap();
     let peers = Peers::new(Arc::clone(&config.network), local, Arc::new(Router::default()), Default::default());
-    let (settings, events) = (config.settings.clone(), config.events.clone());
+    let settings = config.settings.clone();
+    let events = config.events.clone();
     Arc::new(Node::new(me, Role::Member, settings, peers, events, Arc::default()))
 }
 

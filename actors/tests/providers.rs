@@ -145,7 +145,9 @@ impl Sleeper for Busy {
 
 #[tokio::test(start_paused = true)]
 async fn no_cluster_forms_while_the_last_member_drains() {
-    let (network, registry, is_busy) = (MemoryNetwork::new(), MemoryProvider::new(), Arc::new(AtomicBool::new(false)));
+    let network = MemoryNetwork::new();
+    let registry = MemoryProvider::new();
+    let is_busy = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_busy);
     let kind = Busy::kind(move || Busy(Arc::clone(&flag)));
     let (a, at_a) = start(config(&network, "a").provider(registry.node()).kind(kind)).await;

@@ -141,7 +141,8 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn ractor_actors_behave_like_grains() {
-    let (shared, gate) = (Arc::new(Shared::default()), Arc::new(Semaphore::new(0)));
+    let shared = Arc::new(Shared::default());
+    let gate = Arc::new(Semaphore::new(0));
     let hosted = Hosted(Arc::clone(&shared), Arc::clone(&gate));
     let kind = Kind::actor("hosted", move || hosted.clone()).mailbox(NonZeroUsize::new(2).unwrap());
     let (cluster, context) = ClusterActor::start_member(config(Some(kind))).await.unwrap();
@@ -230,7 +231,8 @@ async fn an_actor_that_does_not_start_is_not_retried() {
 #[tokio::test]
 async fn a_panicking_factory_fails_only_its_activation() {
     let shared = Arc::new(Shared { refuses: AtomicBool::new(true), ..Shared::default() });
-    let (hosted, panics) = (Hosted(Arc::clone(&shared), Arc::new(Semaphore::new(0))), Arc::clone(&shared));
+    let hosted = Hosted(Arc::clone(&shared), Arc::new(Semaphore::new(0)));
+    let panics = Arc::clone(&shared);
     let kind = Kind::actor("hosted", move || {
         assert!(!panics.refuses.swap(false, Ordering::SeqCst), "told to panic");
         hosted.clone()

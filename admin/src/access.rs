@@ -87,7 +87,8 @@ pub(crate) struct Access {
 
 impl Access {
     pub(crate) fn add_user(&mut self, user: User, password: &str) {
-        let (name, password) = (&user.name, bare(password.as_bytes()).unwrap_or_default());
+        let name = &user.name;
+        let password = bare(password.as_bytes()).unwrap_or_default();
         if name.is_empty() || name.contains(':') || password.is_empty() {
             self.invalid_user = Some(name.clone());
         }
@@ -125,7 +126,8 @@ impl Access {
         let (_, encoded) = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
         let credentials = BASE64_STANDARD.decode(encoded.trim()).ok()?;
         let mut parts = credentials.splitn(2, |byte| *byte == b':');
-        let (name, password) = (str::from_utf8(parts.next()?).ok()?, bare(parts.next()?)?);
+        let name = str::from_utf8(parts.next()?).ok()?;
+        let password = bare(parts.next()?)?;
         let hash: [u8; 32] = Sha256::digest(format!("{name}:{password}")).into();
         self.users.iter().find(|(_, known)| *known == hash).map(|(user, _)| user.clone())
     }

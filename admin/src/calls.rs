@@ -42,12 +42,14 @@ pub(crate) async fn list(
     user: Extension<User>,
     Parameters(parameters): Parameters<CallParameters>,
 ) -> Result<Json<Value>, ApiError> {
-    let (filter, limit) = (parameters.filter()?, query::limit(parameters.limit, 50, 500)?);
+    let filter = parameters.filter()?;
+    let limit = query::limit(parameters.limit, 50, 500)?;
     let after = query::bytes("after", parameters.after.as_deref())?.unwrap_or_default();
     let query = CallQuery { filter: filter.clone(), after, limit, with_data: user.has_data_access };
     let page = Inspector(state.context()?).calls(query).await?;
     log_messages(&user, &filter, &page.items);
-    let (calls, next) = (page.items.iter().map(document::call).collect::<Value>(), page.next.as_deref().map(hex));
+    let calls = page.items.iter().map(document::call).collect::<Value>();
+    let next = page.next.as_deref().map(hex);
     Ok(Json(json!({ "at": time(now()), "calls": calls, "next": next })))
 }
 
@@ -57,10 +59,13 @@ pub(crate) async fn plan(
     user: Extension<User>,
     Parameters(parameters): Parameters<CallParameters>,
 ) -> CommandResult {
-    let (mut filter, inspector) = (parameters.command_filter()?, Inspector(state.context()?));
+    let mut filter = parameters.command_filter()?;
+    let inspector = Inspector(state.context()?);
     // A call that is named by its id must match even if its sender's clock is ahead.
     filter.until = filter.until.or(filter.id.is_none().then(now));
-    let (deadline, mut count, mut examples) = (Instant::now() + COUNT_TIMEOUT, 0, Vec::new());
+    let deadline = Instant::now() + COUNT_TIMEOUT;
+    let mut count = 0;
+    let mut examples = Vec::new();
     let mut next = Some(Bytes::new());
     while let Some(after) = next.take_if(|_| Instant::now() < deadline) {
         let missing = EXAMPLES - examples.len() as u32;
@@ -100,7 +105,9 @@ pub(crate) async fn execute(
         Action::Retry => (Operation::RetryCalls, "retried"),
         Action::Discard => user.check_data_access().map(|()| (Operation::DiscardCalls as fn(_) -> _, "discarded"))?,
     };
-    let (filter, options, context) = (parameters.command_filter()?, CommandOptions::parse(&body)?, state.context()?);
+    let filter = parameters.command_filter()?;
+    let options = CommandOptions::parse(&body)?;
+    let context = state.context()?;
     internal::record_command(&context, operation(describe(&filter, None)), &user.name, &options.why);
     detached(async move {
         let (count, skipped, error) = change_all(&Inspector(context.clone()), &filter, action).await;
@@ -128,7 +135,10 @@ async fn change_all(
     filter: &Filter,
     action: Action,
 ) -> (u64, u64, Option<internal::InspectError>) {
-    let (mut count, mut skipped, mut error, mut next) = (0, 0, None, Some(Bytes::new()));
+    let mut count = 0;
+    let mut skipped = 0;
+    let mut error = None;
+    let mut next = Some(Bytes::new());
     while let Some(after) = next {
         let command = CallCommand { filter: filter.clone(), after, discards: action == Action::Discard };
         let batch = match inspector.change_calls(command).await {

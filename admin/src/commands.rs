@@ -46,8 +46,9 @@ pub(crate) async fn plan_drain(
         member => member,
     };
     let DrainPlan { grains, takers, takes, grace, .. } = options.operator(&context, "").plan_drain(id).await?;
-    let (grains, takers, takes) =
-        (count(grains, "grain"), count(takers.len() as u64, "other member"), takes.as_secs().max(1));
+    let grains = count(grains, "grain");
+    let takers = count(takers.len() as u64, "other member");
+    let takes = takes.as_secs().max(1);
     let text = format!(
         "{address} will hand over {grains} to {takers} and stop hosting. {REJOIN_EFFECTS} This takes about {takes} s; \
          grains still running after {} s are aborted.",

@@ -33,9 +33,13 @@ use crate::view::ClusterView;
 const MAX_EVENTS: usize = 50;
 
 pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
-    let (members, (kinds, all)) = (members::all(view), kinds::all(view));
-    let (storage, calls) = (Storage::of(view.diagnostics()), DurableCalls::of(view));
-    let (versions, hottest, running) = (activity::versions(view), activity::hottest(view), activity::running(view));
+    let members = members::all(view);
+    let (kinds, all) = kinds::all(view);
+    let storage = Storage::of(view.diagnostics());
+    let calls = DurableCalls::of(view);
+    let versions = activity::versions(view);
+    let hottest = activity::hottest(view);
+    let running = activity::running(view);
     let facts = Facts {
         view,
         members: &members,
@@ -46,7 +50,8 @@ pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
         hottest: &hottest,
         running: &running,
     };
-    let (problems, unchecked) = (facts.problems(), facts.unchecked());
+    let problems = facts.problems();
+    let unchecked = facts.unchecked();
     let rows =
         |clients| members.iter().filter(|it| it.is_client() == clients).map(members::Row::json).collect::<Value>();
     json!({

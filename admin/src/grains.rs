@@ -47,7 +47,8 @@ pub(crate) async fn names(
     Parameters(NameParameters { after, limit }): Parameters<NameParameters>,
 ) -> Result<Json<Value>, ApiError> {
     user.check_data_access()?;
-    let (limit, after) = (query::limit(limit, 100, 1_000)?, after.filter(|after| !after.is_empty()));
+    let limit = query::limit(limit, 100, 1_000)?;
+    let after = after.filter(|after| !after.is_empty());
     internal::log_read(&user.name, &kind);
     let mut names =
         Inspector(state.context()?).names(NameQuery { kind: kind.clone(), after, limit: limit + 1 }).await?;
@@ -63,8 +64,10 @@ pub(crate) async fn data(
     Parameters(DataParameters { collection, after, limit }): Parameters<DataParameters>,
 ) -> Result<Json<Value>, ApiError> {
     user.check_data_access()?;
-    let (grain, inspector) = (ClusterIdentity::from(grain), Inspector(state.context()?));
-    let (rows, after) = (query::limit(limit, 20, 500)?, query::bytes("after", after.as_deref())?);
+    let grain = ClusterIdentity::from(grain);
+    let inspector = Inspector(state.context()?);
+    let rows = query::limit(limit, 20, 500)?;
+    let after = query::bytes("after", after.as_deref())?;
     if after.is_some() && collection.is_none() {
         return Err(ApiError::invalid("`after` needs `collection`"));
     }
@@ -80,7 +83,8 @@ pub(crate) async fn data(
 }
 
 pub(crate) async fn plan_erase(state: SharedState, Path(grain): Path<(String, String)>) -> CommandResult {
-    let (grain, context) = (ClusterIdentity::from(grain), state.context()?);
+    let grain = ClusterIdentity::from(grain);
+    let context = state.context()?;
     let data = sizes(&context, &grain).await?;
     let parts = parts(&data);
     let mut text = match parts.split_last() {
@@ -110,7 +114,9 @@ pub(crate) async fn erase(
     body: Bytes,
 ) -> CommandResult {
     user.check_data_access()?;
-    let (grain, options, context) = (ClusterIdentity::from(grain), CommandOptions::parse(&body)?, state.context()?);
+    let grain = ClusterIdentity::from(grain);
+    let options = CommandOptions::parse(&body)?;
+    let context = state.context()?;
     let is_empty = parts(&sizes(&context, &grain).await?).is_empty();
     if is_empty && context.owner(&grain).is_none() {
         return Err(ApiError::new(StatusCode::NOT_FOUND, unknown(&grain)));

@@ -41,7 +41,8 @@ pub(crate) async fn scrape(state: SharedState, headers: HeaderMap) -> Result<imp
         scrape.report = Some(context.report(Wanted::default().diagnostics()).await);
         (scrape.snapshot, scrape.methods) = (context.metrics().ok(), method_totals(&context));
     }
-    let (mut registry, mut body) = (Registry::with_prefix("gristmill"), String::new());
+    let mut registry = Registry::with_prefix("gristmill");
+    let mut body = String::new();
     registry.register_collector(Box::new(scrape));
     text::encode(&mut body, &registry).map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
     let (content_type, body) =

@@ -133,7 +133,8 @@ async fn history(state: SharedState) -> Result<Json<Value>, ApiError> {
 }
 
 async fn grain(state: SharedState, Path(grain): Path<(String, String)>) -> Result<Json<Value>, ApiError> {
-    let (context, grain) = (state.context()?, ClusterIdentity::from(grain));
+    let context = state.context()?;
+    let grain = ClusterIdentity::from(grain);
     let report = context.grain_report(&grain).await;
     let owner = match (context.owner(&grain), &report) {
         (None, Err(error)) | (_, Err(error @ ReportError::InvalidIdentity(_))) => return Err(error.clone().into()),

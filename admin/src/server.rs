@@ -72,7 +72,8 @@ pub struct Server {
 impl Server {
     pub(crate) fn start(listener: TcpListener, router: Router) -> io::Result<Self> {
         SockRef::from(&listener).listen(BACKLOG)?;
-        let (address, shutdown) = (listener.local_addr()?, CancellationToken::new());
+        let address = listener.local_addr()?;
+        let shutdown = CancellationToken::new();
         Ok(Self { address, task: tokio::spawn(accept(listener, router, shutdown.clone())), shutdown })
     }
 
@@ -154,7 +155,8 @@ impl Connections {
 }
 
 async fn accept(mut listener: impl Listener, router: Router, shutdown: CancellationToken) {
-    let (mut open, requests) = (Connections::default(), Arc::new(Semaphore::new(MAX_REQUESTS)));
+    let mut open = Connections::default();
+    let requests = Arc::new(Semaphore::new(MAX_REQUESTS));
     let accepting = async {
         loop {
             let (stream, _) = listener.accept().await;
@@ -182,7 +184,8 @@ async fn serve(
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().max_buf_size(MAX_HEAD_BYTES);
     let connection = builder.serve_connection(TokioIo::new(stream), service);
-    let (mut connection, mut is_stopping) = (pin!(connection), false);
+    let mut connection = pin!(connection);
+    let mut is_stopping = false;
     loop {
         let Connection { phase, is_authenticated, .. } = *changes.borrow_and_update();
         let timeout = if is_authenticated { KEEP_ALIVE_TIMEOUT } else { UNAUTHENTICATED_TIMEOUT };

@@ -152,7 +152,9 @@ impl ClusterView {
     /// Polls happen only on request, so they cannot tell when a node fell silent, nor whether it has responded since
     /// the `previous` one. A suspicion, or the isolation of this node, can.
     fn date_outages(&mut self, previous: u64) {
-        let (now, isolated, sightings) = (self.at, self.isolated_since(), self.sightings());
+        let now = self.at;
+        let isolated = self.isolated_since();
+        let sightings = self.sightings();
         let suspected: BTreeMap<_, _> = sightings.iter().map(|(name, it)| (String::from(*name), it.since)).collect();
         for (name, node) in &mut self.nodes {
             let Some((since, _)) = &mut node.unresponsive else { continue };
@@ -163,7 +165,8 @@ impl ClusterView {
 
     /// Returns the local node's response, and those of the other nodes.
     async fn fetch_reports(&self, context: &ClusterContext, topology: &Topology) -> (PollResponse, Vec<PollResponse>) {
-        let (id, deadline) = (context.id(), Instant::now() + POLL_TIMEOUT);
+        let id = context.id();
+        let deadline = Instant::now() + POLL_TIMEOUT;
         let wanted = |name: &str| self.nodes.get(name).unwrap_or(&Node::default()).wanted();
         let known = topology.leaving().iter().chain(topology.members());
         let limit = known.clone().count() + MAX_CLIENTS;

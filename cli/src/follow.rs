@@ -21,7 +21,8 @@ const MAX_SEEN_IDS: usize = 10_000;
 /// Runs until the output is closed. The first request is not retried, so that a wrong URL is an error.
 pub(crate) fn follow(client: &AdminClient, out: &mut Output) -> Result<(), CommandError> {
     let id = |event: &Value| text(&event["id"]);
-    let (mut events, mut printed) = (client.events(false)?, HashSet::new());
+    let mut events = client.events(false)?;
+    let mut printed = HashSet::new();
     loop {
         for event in events.iter().filter(|event| printed.insert(id(event))) {
             out.print(event, render::event)?;

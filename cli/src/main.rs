@@ -36,7 +36,8 @@ fn main() -> ExitCode {
 }
 
 fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, CommandError> {
-    let (client, out) = (&AdminClient::new(connection)?, &mut Output::new(json));
+    let client = &AdminClient::new(connection)?;
+    let out = &mut Output::new(json);
     match command {
         Command::Status => {
             let cluster = client.get("cluster", "level")?;

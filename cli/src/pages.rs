@@ -33,7 +33,8 @@ impl List<'_> {
     ) -> Result<(), CommandError> {
         let Self { path, filter, field, default_limit } = self;
         let limit = page.limit.unwrap_or(default_limit) as usize;
-        let (mut after, mut items) = (page.after, Vec::new());
+        let mut after = page.after;
+        let mut items = Vec::new();
         let mut last = loop {
             let size = (limit - items.len()).min(MAX_PAGE).to_string();
             let query = query([("limit", Some(&size)), ("after", after.as_deref())]);

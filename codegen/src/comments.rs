@@ -50,7 +50,9 @@ fn paragraphs(text: &str) -> Vec<Vec<String>> {
     let lines = text.lines().map(|line| line.get(slash..).unwrap_or(line).trim_end());
     let indent = lines.clone().filter_map(|line| line.find(|c| c != ' ')).min().unwrap_or(0);
 
-    let (mut paragraphs, mut paragraph, mut is_fenced) = (Vec::new(), Vec::new(), false);
+    let mut paragraphs = Vec::new();
+    let mut paragraph = Vec::new();
+    let mut is_fenced = false;
     for line in lines.map(|line| line.get(indent..).unwrap_or_default()) {
         let is_fence = line.trim_start().strip_prefix("```").is_some_and(|rest| !rest.contains([' ', '`']));
         if is_fence || (line.is_empty() && !is_fenced) {

@@ -111,7 +111,8 @@ fn calls(
 fn reason_to_skip(method: &MethodDescriptor, choices: &Choices) -> Result<Option<String>, Error> {
     let full = method.full_name();
     let unsupported = |problem, remedy| Err(Error::Unsupported { problem: format!("{full} {problem}"), remedy });
-    let (is_named, is_enabled) = (choices.streams.contains(full), is_chosen(method, &choices.streams));
+    let is_named = choices.streams.contains(full);
+    let is_enabled = is_chosen(method, &choices.streams);
     match (method.is_client_streaming(), method.is_server_streaming()) {
         (true, _) if is_named => unsupported(
             "uses client streaming, which grains do not support",

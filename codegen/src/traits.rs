@@ -17,13 +17,15 @@ impl ServiceGenerator for Traits {
         let full_name = format!("{}.{}", service.package, service.proto_name);
         let full_name = full_name.trim_start_matches('.');
         let Some(grain) = self.grains.iter().find(|grain| grain.service == full_name) else { return };
-        let (Grain { name, client, .. }, descriptors) = (grain, &self.descriptors);
+        let Grain { name, client, .. } = grain;
+        let descriptors = &self.descriptors;
 
         service.comments.append_with_indent(0, code);
         // Method names such as `FromJson` come from the file, and a program may use only the client.
         code.push_str("#[allow(dead_code, clippy::wrong_self_convention)]\n");
         code.push_str(&format!("#[::gristmill::grain{}]\npub trait {name} {{\n", arguments(grain)));
-        let (mut methods, mut streams) = (String::new(), String::new());
+        let mut methods = String::new();
+        let mut streams = String::new();
         for method in &service.methods {
             if let Some(call) = grain.calls.get(&method.proto_name) {
                 declare(method, call, code);

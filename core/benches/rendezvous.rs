@@ -35,7 +35,8 @@ fn measure<I, O>(name: &str, operations: u32, mut setup: impl FnMut() -> I, mut 
         f64::from(operations) / started.elapsed().as_secs_f64()
     });
     rates.sort_by(f64::total_cmp);
-    let ([min, .., max], median) = (rates, rates[SAMPLES / 2]);
+    let [min, .., max] = rates;
+    let median = rates[SAMPLES / 2];
     println!("{name:<60} {median:>10.0}/s ({min:.0} to {max:.0})");
 }
 
@@ -74,7 +75,8 @@ fn leases() {
 /// A member joins and leaves in turn. Each update computes the difference, the hashes and the new owners.
 fn topology_updates() {
     const COUNT: u32 = 1_000;
-    let (first, lists) = (rendezvous(1, members(127)), [members(128), members(127)]);
+    let first = rendezvous(1, members(127));
+    let lists = [members(128), members(127)];
     let setup = || (table(&first), lists.iter().cycle().take(COUNT as usize).cloned().collect::<Vec<_>>());
     measure("topology updates, 128 members", COUNT, setup, |(mut table, lists)| {
         let mut current = Arc::clone(&first);
@@ -89,7 +91,8 @@ fn topology_updates() {
 
 /// A join makes a node recompute the owner of each of its activations.
 fn rebalancing() {
-    let (before, after) = (rendezvous(2, members(127)), rendezvous(3, members(128)));
+    let before = rendezvous(2, members(127));
+    let after = rendezvous(3, members(128));
     let mut mine = identities(1_400_000);
     mine.retain(|identity| before.owner(identity).is_some_and(|owner| owner.id == me()));
     mine.truncate(10_000);

@@ -158,7 +158,8 @@ impl<C> Producer<C> {
         let is_ready = !self.lengths.is_empty() || self.end.is_some() || now >= self.heard + RENEWAL_INTERVAL;
         let (number, caller) = self.pull.take_if(|(number, _)| is_ready || self.is_retry || *number == self.sent.0)?;
         if number > self.sent.0 {
-            let (items, lengths) = (take(&mut self.items).into(), take(&mut self.lengths));
+            let items = take(&mut self.items).into();
+            let lengths = take(&mut self.lengths);
             self.sent = (number, Batch { items, lengths, end: self.end.clone() }.encode_to_vec().into());
         }
         Some((caller, self.sent.1.clone()))
@@ -235,7 +236,8 @@ mod tests {
     #[test]
     fn a_batch_is_bounded_by_items_and_by_bytes() {
         for (item, count) in [(&[][..], MAX_BATCH_ITEMS), (&[0; 1_024], 64)] {
-            let (mut producer, mut pushed) = (Producer::new(NOW, usize::MAX), 0);
+            let mut producer = Producer::new(NOW, usize::MAX);
+            let mut pushed = 0;
             while producer.has_room() {
                 push(&mut producer, item);
                 pushed += 1;

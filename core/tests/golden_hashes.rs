@@ -41,7 +41,9 @@ fn buckets_of_members_never_change() {
 #[test]
 fn the_view_after_a_partition_never_changes() {
     let mut membership = Membership::new(Config::lan(), member(9), 1);
-    let (was, members, request) = (MemberId::new(1), [3, 1, 2].map(MemberId::new).into(), RequestId::new(1));
+    let was = MemberId::new(1);
+    let members = [3, 1, 2].map(MemberId::new).into();
+    let request = RequestId::new(1);
     handle(&mut membership, Input::Return { through: vec![member(2).address], was, members });
     let effects = handle(&mut membership, Input::JoinRequested { request, joiner: record(4, Stage::Joining) });
     let answer = JoinAnswer::CutOff { was, view: 0xf6f6_9082_5ab8_d3e5 };

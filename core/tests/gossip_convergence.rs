@@ -206,7 +206,8 @@ fn update_is_sent_once_then_deltas_are_empty() {
     network.run(20 * ROUND);
     network.set(0, "a", 1);
     network.run(20 * ROUND);
-    let (messages, entries) = (network.messages, network.entries);
+    let messages = network.messages;
+    let entries = network.entries;
     assert!(entries <= 5 * 4 - 4, "{entries} copies: at most one each way, and none back to the source");
     network.run(100 * ROUND);
     assert_eq!(network.entries, entries);

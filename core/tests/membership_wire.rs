@@ -34,7 +34,8 @@ fn record() -> impl Strategy<Value = Arc<Record>> {
 fn body() -> impl Strategy<Value = Body> {
     let outcome = prop_oneof![Just(PingOutcome::Reached), Just(PingOutcome::Silent), Just(PingOutcome::Refused)];
     (0..7, any::<u64>(), any::<u128>(), outcome, any::<bool>()).prop_map(|(kind, number, target, outcome, refused)| {
-        let (sequence, target) = (ProbeSequence::new(number), MemberId::new(target));
+        let sequence = ProbeSequence::new(number);
+        let target = MemberId::new(target);
         match kind {
             0 => Body::Ping { sequence },
             1 => Body::PingAck { sequence },

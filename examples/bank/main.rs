@@ -132,7 +132,8 @@ async fn bank() -> Result<(), Failure> {
     // They are signed, because the payments are not added up in the order in which they were made.
     let mut expected: BTreeMap<_, _> =
         (0..ACCOUNTS).map(|account| (account.to_string(), i128::from(OPENING))).collect();
-    let (mut made, mut refunded) = (0, 0);
+    let mut made = 0;
+    let mut refunded = 0;
     for caller in callers {
         for (from, to) in caller.await?? {
             made += 1;
@@ -167,7 +168,8 @@ async fn audit(context: &ClusterContext, expected: &BTreeMap<String, i128>) -> R
         if balances == *expected {
             return Ok(());
         }
-        let (sum, all) = (balances.values().sum::<i128>(), expected.values().sum::<i128>());
+        let sum = balances.values().sum::<i128>();
+        let all = expected.values().sum::<i128>();
         if sum > all || started.elapsed() > TIMEOUT {
             return Err(format!("{sum} of {all} cents: {balances:?} instead of {expected:?}").into());
         }
@@ -182,9 +184,11 @@ async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(String, String
         if !OPEN.load(Ordering::Relaxed) {
             break;
         }
-        let (from, to) = ((caller * 7 + number * 3) % ACCOUNTS, (caller + number * 11 + 1) % (ACCOUNTS + 1));
+        let from = (caller * 7 + number * 3) % ACCOUNTS;
+        let to = (caller + number * 11 + 1) % (ACCOUNTS + 1);
         let to = if to == ACCOUNTS { CLOSED.into() } else { to.to_string() };
-        let (account, key) = (AccountClient::new(&context, from.to_string()), format!("{caller}-{number}"));
+        let account = AccountClient::new(&context, from.to_string());
+        let key = format!("{caller}-{number}");
         let answer = answer(&account, &to, &key).await?;
         // Simulates a client that lost the response and retries.
         if rand::random_bool(0.3) {
@@ -216,7 +220,8 @@ async fn answer(account: &AccountClient, to: &str, key: &str) -> Result<Result<u
 
 /// Waits until each caller has moved money a few times.
 async fn more_payments() -> Result<(), Failure> {
-    let (started, enough) = (Instant::now(), DONE.load(Ordering::Relaxed) + 10 * CALLERS);
+    let started = Instant::now();
+    let enough = DONE.load(Ordering::Relaxed) + 10 * CALLERS;
     while DONE.load(Ordering::Relaxed) < enough {
         if started.elapsed() > TIMEOUT {
             return Err(format!("{DONE:?} of {enough} payments after {TIMEOUT:?}").into());

@@ -33,7 +33,8 @@ use crate::world::World;
 fn main() {
     let mut world = World::default();
     let ash = world.start("ash", &[]);
-    let (birch, cedar) = (world.start("birch", &["ash"]), world.start("cedar", &["ash"]));
+    let birch = world.start("birch", &["ash"]);
+    let cedar = world.start("cedar", &["ash"]);
     assert!(world.converge(&[ash, birch, cedar]));
     assert!(world.now().since_origin() < Duration::from_secs(1), "joining takes a few round trips");
 

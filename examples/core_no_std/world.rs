@@ -102,7 +102,8 @@ impl World {
 
     fn handle(&mut self, id: MemberId, input: Input) {
         use membership::{Effect, Event};
-        let (now, mut out) = (self.now, Outbox::new());
+        let now = self.now;
+        let mut out = Outbox::new();
         let Some(node) = self.running(id) else { return };
         node.membership.handle(now, input, &mut out);
         for effect in out.drain_effects() {

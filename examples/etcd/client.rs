@@ -93,7 +93,8 @@ impl Client {
         method: &'static str,
         request: impl Message + 'static,
     ) -> Result<Streaming<R>, Status> {
-        let (mut grpc, mut request) = (Grpc::new(self.channel.clone()), Request::new(request));
+        let mut grpc = Grpc::new(self.channel.clone());
+        let mut request = Request::new(request);
         // Without this, a watch on an etcd member that has lost its quorum would stay open and silent.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;

@@ -139,7 +139,8 @@ async fn run() -> Result<(), Failure> {
 /// Starts members at the same time, and waits until all are up.
 async fn start_members(etcd: &Endpoint, count: usize) -> Result<Members, Failure> {
     let started = (0..count).map(|_| ChildProcess::start(&[&etcd.uri().to_string()])).collect::<Result<Vec<_>, _>>()?;
-    let (mut members, mut formed) = (Members::new(), 0);
+    let mut members = Members::new();
+    let mut formed = 0;
     for mut member in started {
         let line = member.wait_for("ed the cluster").await?;
         let (address, how) = line.split_once(' ').ok_or("the member printed no address")?;

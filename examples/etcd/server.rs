@@ -40,8 +40,10 @@ impl Server {
     /// Kills the server, starts it with the same data, and waits until it responds.
     pub(crate) async fn restart(&mut self, endpoint: &Endpoint) -> Result<(), Failure> {
         self.kill();
-        let (url, log) = (endpoint.uri().to_string(), self.folder.join("log"));
-        let (url, peer) = (url.trim_end_matches('/'), "http://127.0.0.1:0");
+        let url = endpoint.uri().to_string();
+        let log = self.folder.join("log");
+        let url = url.trim_end_matches('/');
+        let peer = "http://127.0.0.1:0";
         let process = Command::new("etcd")
             .current_dir(&self.folder)
             .args(["--data-dir", "data", "--listen-client-urls", url, "--advertise-client-urls", url])
@@ -52,7 +54,8 @@ impl Server {
             .stderr(fs::File::create(&log)?)
             .spawn()?;
         let process = self.process.insert(process);
-        let (client, deadline) = (Client::new(endpoint.clone()), Instant::now() + TIMEOUT);
+        let client = Client::new(endpoint.clone());
+        let deadline = Instant::now() + TIMEOUT;
         while let Err(error) = client.list("/").await {
             if process.try_wait()?.is_some() || Instant::now() > deadline {
                 return Err(format!("etcd did not start: {error}\n{}", fs::read_to_string(log)?).into());

@@ -28,7 +28,8 @@ pub(crate) async fn run(endpoints: &[String]) -> Result<(), Failure> {
 }
 
 async fn add(channel: &Channel, number: i64) -> Result<(), Failure> {
-    let (mut client, mut request) = (tonic::client::Grpc::new(channel.clone()), Request::new(Amount { value: 1 }));
+    let mut client = tonic::client::Grpc::new(channel.clone());
+    let mut request = Request::new(Amount { value: 1 });
     request.metadata_mut().insert("grain", "votes".parse()?);
     request.metadata_mut().insert("user", "alice".parse()?);
     request.metadata_mut().insert("once", number.into());

@@ -76,7 +76,8 @@ async fn main() -> Result<(), Failure> {
 }
 
 async fn show(mut cluster: ProcessCluster) -> Result<(), Failure> {
-    let (endpoints, votes) = (endpoints(&cluster).await, TallyClient::new(cluster.context(), "votes").idempotent());
+    let endpoints = endpoints(&cluster).await;
+    let votes = TallyClient::new(cluster.context(), "votes").idempotent();
     let kill = async {
         while votes.add(Amount { value: 0 }).await?.sum < CALLS / 10 {}
         println!("killing the member that has the grain and the client's connection");
@@ -97,8 +98,8 @@ async fn show(mut cluster: ProcessCluster) -> Result<(), Failure> {
 
 /// Returns the members' gRPC addresses, starting with the owner of the grain.
 async fn endpoints(cluster: &ProcessCluster) -> Vec<String> {
-    let (owner, mut members) =
-        (cluster.context().owner(("tally", "votes")), cluster.context().topology().members().to_vec());
+    let owner = cluster.context().owner(("tally", "votes"));
+    let mut members = cluster.context().topology().members().to_vec();
     members.sort_by_key(|member| Some(member) != owner.as_ref());
     loop {
         let files = members.iter().map(|member| std::fs::read_to_string(cluster.folder().join(member.id.to_string())));

@@ -31,7 +31,8 @@ impl Incidents {
     /// Runs a command, and returns the text to print.
     pub(crate) async fn run(&mut self, line: &str) -> Result<String, Failure> {
         let context = &self.context;
-        let (carrier, report) = (CarrierClient::new(context, "post"), ReportClient::new(context, "daily"));
+        let carrier = CarrierClient::new(context, "post");
+        let report = ReportClient::new(context, "daily");
         match line.trim().split_once(' ').unwrap_or((line.trim(), "")) {
             ("pay", count) => {
                 let pay = |order| async move { customer(context, order).pay(1000 + order, 1250).await };
@@ -49,7 +50,8 @@ impl Incidents {
             }
             ("parcels", "") => return Ok(format!("{} booked", carrier.parcels().await?)),
             ("print", count) => {
-                let (count, labels): (u64, _) = (count.parse()?, ReportClient::new(context, "labels"));
+                let count: u64 = count.parse()?;
+                let labels = ReportClient::new(context, "labels");
                 for first in (0..count).step_by(CALLS_PER_CHANGE as usize) {
                     labels.print_labels(first, CALLS_PER_CHANGE.min(count - first)).await?;
                 }
@@ -80,7 +82,8 @@ pub(crate) async fn customers(context: ClusterContext) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for (number, name) in (0..).zip(PRODUCTS.into_iter().cycle()) {
         ticks.tick().await;
-        let (product, account) = (ProductClient::new(&context, name), customer(&context, number));
+        let product = ProductClient::new(&context, name);
+        let account = customer(&context, number);
         // The dashboard shows the errors.
         tokio::spawn(async move { drop((product.view().await, account.balance().await)) });
     }

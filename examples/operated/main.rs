@@ -38,7 +38,8 @@ type Failure = Box<dyn std::error::Error>;
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
-    let (role, seeds) = (std::env::args().nth(1), std::env::args().nth(2).unwrap_or_default());
+    let role = std::env::args().nth(1);
+    let seeds = std::env::args().nth(2).unwrap_or_default();
     let is_member = match role.as_deref() {
         None => return show().await,
         Some(role @ ("member" | "gateway")) => role == "member",
@@ -58,7 +59,8 @@ async fn main() -> Result<(), Failure> {
 }
 
 async fn show() -> Result<(), Failure> {
-    let (mut members, mut seed) = (Vec::new(), String::new());
+    let mut members = Vec::new();
+    let mut seed = String::new();
     for _ in 0..3 {
         let mut member = ChildProcess::start(&["member", &seed])?;
         seed = member.wait_for("serves its dashboard").await?.split(' ').take(1).collect();
@@ -68,14 +70,16 @@ async fn show() -> Result<(), Failure> {
     tokio::spawn(customers(context.clone()));
     headline(&dashboard, "The cluster is healthy.").await?;
 
-    let (operator, member) = (context.operator("example"), context.owner(("account", "alice")).ok_or("no owner")?);
+    let operator = context.operator("example");
+    let member = context.owner(("account", "alice")).ok_or("no owner")?;
     println!("{:?}", operator.plan_drain(member.id).await?);
     let drained = operator.drain(member.id).await?;
     headline(&dashboard, &format!("The cluster is healthy. {} is drained.", member.address)).await?;
     operator.host(drained.id).await?;
     headline(&dashboard, "The cluster is healthy.").await?;
 
-    let (ready, metrics) = (get(&dashboard, "readyz")?, get(&dashboard, "metrics")?);
+    let ready = get(&dashboard, "readyz")?;
+    let metrics = get(&dashboard, "metrics")?;
     let calls: Vec<_> =
         metrics.lines().filter(|it| it.starts_with("gristmill_calls_total") && !it.ends_with(" 0")).collect();
     println!("{ready}\n{}", calls.join("\n"));

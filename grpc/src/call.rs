@@ -119,7 +119,8 @@ impl UnaryService<Bytes> for PendingRequest<'_> {
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let (target, message) = (self.take_target(), request.into_inner());
+        let target = self.take_target();
+        let message = request.into_inner();
         let has_key = target.as_ref().is_ok_and(|target| target.has_key);
         let message = match &self.method.maps {
             // The grain compares calls with an idempotency key byte by byte.
@@ -128,7 +129,8 @@ impl UnaryService<Bytes> for PendingRequest<'_> {
         };
         let Method { name, is_idempotent, errors, .. } = *self.method;
         Box::pin(async move {
-            let (grain, may_run_again) = (target?.grain, is_idempotent || has_key);
+            let grain = target?.grain;
+            let may_run_again = is_idempotent || has_key;
             let reply =
                 grain.request_encoded(name, message).await.map_err(|error| errors.failed(&error, may_run_again))?;
             Ok(Response::new(reply.data()))
@@ -142,7 +144,9 @@ impl ServerStreamingService<Bytes> for PendingRequest<'_> {
     type Future = BoxFuture<'static, Result<Response<Items>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let (target, message, deadline) = (self.take_target(), request.into_inner(), self.deadline);
+        let target = self.take_target();
+        let message = request.into_inner();
+        let deadline = self.deadline;
         let Method { name, is_idempotent, errors, .. } = *self.method;
         Box::pin(async move {
             let grain = target?.grain;

@@ -47,8 +47,8 @@ impl health_server::Health for Health {
         let changes =
             unfold((self.clone(), request.into_inner().service, None), |(health, service, told)| async move {
                 loop {
-                    let (has_ended, status) =
-                        (health.cluster.health() == Err(Unhealthy::NotRunning), health.status(&service));
+                    let has_ended = health.cluster.health() == Err(Unhealthy::NotRunning);
+                    let status = health.status(&service);
                     if told != Some(status) {
                         return Some((
                             Ok(HealthCheckResponse { status: status.into() }),

@@ -36,7 +36,8 @@ struct MessageType {
 
 impl Schema {
     pub(crate) fn decode(descriptors: &[u8]) -> Result<Self, DecodeError> {
-        let (mut types, mut requests) = (Types::new(), HashMap::new());
+        let mut types = Types::new();
+        let mut requests = HashMap::new();
         for file in FileDescriptorSet::decode(descriptors)?.file {
             let package = if file.package().is_empty() { String::new() } else { format!("{}.", file.package()) };
             add_types(&mut types, &format!(".{package}"), &file.message_type);
@@ -53,7 +54,8 @@ impl Schema {
     /// Returns `None` if the request of this method has no map at any depth.
     pub(crate) fn maps_of_request(&self, service: &str, method: &str) -> Option<Maps> {
         let request = self.requests.get(&(service.to_owned(), method.to_owned()))?;
-        let (mut pending, mut seen) = (vec![request], HashSet::new());
+        let mut pending = vec![request];
+        let mut seen = HashSet::new();
         while let Some(name) = pending.pop() {
             let Some(message) = self.types.get(name).filter(|_| seen.insert(name)) else { continue };
             if message.is_map_entry {

@@ -140,7 +140,8 @@ async fn send<M: Message + 'static, R: Message + Default + 'static>(
     metadata: &[(&str, &str)],
     message: M,
 ) -> Result<R, Status> {
-    let (mut client, mut request) = (tonic::client::Grpc::new(channel.clone()), Request::new(message));
+    let mut client = tonic::client::Grpc::new(channel.clone());
+    let mut request = Request::new(message);
     *request.metadata_mut() = MetadataMap::from_headers(
         metadata.iter().map(|(key, value)| (key.parse().unwrap(), value.parse().unwrap())).collect(),
     );
@@ -190,7 +191,9 @@ async fn equal_maps_are_the_same_keyed_call() {
 
 #[tokio::test]
 async fn invalid_metadata_is_rejected_without_calling_the_grain() {
-    let ((_cluster, _, channel), long, a) = (start().await, "a".repeat(2_000), ("grain", "a"));
+    let (_cluster, _, channel) = start().await;
+    let long = "a".repeat(2_000);
+    let a = ("grain", "a");
     let wrong: [&[_]; 6] =
         [&[], &[a, a], &[a, ("grain-bin", "w6Q")], &[("grain-bin", "/w")], &[a, ("once", "")], &[("grain", &long)]];
     for metadata in wrong {
@@ -217,7 +220,8 @@ async fn a_status_says_whether_the_grain_ran() {
 #[tokio::test]
 async fn health_follows_the_node() {
     let (cluster, _, channel) = start().await;
-    let (mut health, of) = (HealthClient::new(channel), |service: &str| HealthCheckRequest { service: service.into() });
+    let mut health = HealthClient::new(channel);
+    let of = |service: &str| HealthCheckRequest { service: service.into() };
     assert_eq!(health.check(of("")).await.unwrap().get_ref().status(), Serving);
     assert_eq!(health.check(of("other")).await.unwrap_err().code(), Code::NotFound);
     let mut changes = health.watch(of("test.Counter")).await.unwrap().into_inner();

@@ -97,7 +97,8 @@ impl Method {
         };
         G::describe(&mut finder);
         let Finder { grain_name, name_constraints, arguments, constraints, result, endpoint, refusal, .. } = finder;
-        let (kind, name) = (G::KIND, name.to_owned());
+        let kind = G::KIND;
+        let name = name.to_owned();
         let Some((access, result)) = result else { return Err(MountError::Unknown { kind, method: name }) };
         let Some(endpoint) = endpoint else { return Err(MountError::Internal { kind, method: name }) };
         let name_schema = grain_name.unwrap_or_else(|| schemas.input::<String>());
@@ -167,7 +168,8 @@ impl Visitor for Finder<'_> {
     fn argument<T: Described>(&mut self, method: &str, name: &str) {
         if method == self.wanted {
             // The grain decodes a missing argument from `null`.
-            let (schema, is_required) = (self.schemas.input::<T>(), serde_json::from_str::<T>("null").is_err());
+            let schema = self.schemas.input::<T>();
+            let is_required = serde_json::from_str::<T>("null").is_err();
             let encoding = self.schemas.encoding(&schema);
             self.arguments.push(Parameter { name: name.to_owned(), schema, encoding, is_required });
             self.constraints.add::<T>(name);

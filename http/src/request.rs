@@ -59,7 +59,8 @@ pub(crate) fn with_trace_context(grain: GrainRef, headers: &HeaderMap) -> GrainR
 
 pub(crate) fn query_arguments(request: &Parts, method: &Method) -> Result<Bytes, Failure> {
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&request.uri).map_err(invalid_arguments)?;
-    let (mut unused, mut members) = (Vec::from_iter(&method.arguments), Vec::new());
+    let mut unused = Vec::from_iter(&method.arguments);
+    let mut members = Vec::new();
     for (name, text) in pairs {
         let argument = unused.extract_if(.., |argument| argument.name == name).next();
         let argument = argument.ok_or_else(|| invalid_arguments(format!("`{name}` is unknown or repeated")))?;
@@ -85,7 +86,8 @@ pub(crate) async fn body_arguments(
     if request.uri.query().is_some_and(|query| !query.is_empty()) {
         return Err(invalid_arguments("a POST has them in its body, not in the query"));
     }
-    let (mut chunks, mut json) = (body.into_data_stream(), Vec::new());
+    let mut chunks = body.into_data_stream();
+    let mut json = Vec::new();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|_| Failure::invalid("the body could not be read"))?;
         if chunk.len() > limit - json.len() {

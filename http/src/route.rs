@@ -63,7 +63,8 @@ impl Route {
     }
 
     async fn serve(&self, request: Request) -> Result<Response, Failure> {
-        let (method, (mut request, body)) = (&self.method, request.into_parts());
+        let method = &self.method;
+        let (mut request, body) = request.into_parts();
         let is_post = request.method == http::Method::POST;
         let grain = self.grain(&mut request).await?;
         let arguments = if is_post {

@@ -29,14 +29,19 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
         return Err(Error::new_spanned(&item.generics, "a grain trait cannot have generic parameters"));
     }
     let calls = item.items.into_iter().map(Call::parse).collect::<Result<Vec<_>>>()?;
-    let (attributes, visibility, name, bounds) = (&item.attrs, &item.vis, &item.ident, item.supertraits.iter());
+    let attributes = &item.attrs;
+    let visibility = &item.vis;
+    let name = &item.ident;
+    let bounds = item.supertraits.iter();
     // A future that holds `&self` is `Send` only if the grain is `Sync`.
     let sync = calls.iter().any(|call| call.is_shared).then(|| quote!(+ ::core::marker::Sync));
-    let (declarations, arms) = (calls.iter().map(Call::declaration), calls.iter().map(|call| call.arm(name)));
+    let declarations = calls.iter().map(Call::declaration);
+    let arms = calls.iter().map(|call| call.arm(name));
     let names = calls.iter().filter(|call| call.can_be_timed()).map(Call::name);
     let client = client.unwrap_or_else(|| format_ident!("{}Client", name));
     // Every path is absolute, because the user's message types may shadow any name of the prelude.
-    let (send, future) = (quote!(::core::marker::Send), quote!(::core::future::Future));
+    let send = quote!(::core::marker::Send);
+    let future = quote!(::core::future::Future);
     let client_doc = format!("A client for a grain of the kind `{kind}`; see [`{name}`]. Cloning is cheap.");
     let kind_doc = format!("Returns the kind `{kind}`, whose activations are created by `factory`.");
     let requests = calls.iter().map(|call| call.request(visibility));
@@ -210,7 +215,8 @@ impl Call {
         let signature = method.sig;
         let (options, attributes): (Vec<_>, _) =
             method.attrs.into_iter().partition(|attribute| attribute.path().is_ident("call"));
-        let (mut idempotent, mut one_way) = (false, false);
+        let mut idempotent = false;
+        let mut one_way = false;
         for option in options {
             option.parse_nested_meta(|meta| {
                 idempotent |= meta.path.is_ident("idempotent");
@@ -285,7 +291,8 @@ impl Call {
 
     /// Generates the trait method. Unlike that of an `async fn`, its future is `Send`.
     fn declaration(&self) -> TokenStream {
-        let (attributes, mut signature) = (&self.attributes, self.signature.clone());
+        let attributes = &self.attributes;
+        let mut signature = self.signature.clone();
         let output = match &signature.output {
             ReturnType::Default => parse_quote!(()),
             ReturnType::Type(_, output) if self.item.is_some() => stream::detached(output),
@@ -314,7 +321,8 @@ impl Call {
 
     /// Generates a constant with the name of the method.
     fn name(&self) -> TokenStream {
-        let (method, name) = (&self.signature.ident, self.signature.ident.to_string());
+        let method = &self.signature.ident;
+        let name = self.signature.ident.to_string();
         let constant = format_ident!("{}", name.to_shouty_snake_case());
         let docs = format!("The name of [`{method}`](Self::{}), for timers and reminders.", method.unraw());
         quote! {
@@ -326,7 +334,8 @@ impl Call {
 
     /// Generates the match arm that dispatches the call in the grain.
     fn arm(&self, of: &Ident) -> TokenStream {
-        let (method, name) = (&self.signature.ident, self.signature.ident.to_string());
+        let method = &self.signature.ident;
+        let name = self.signature.ident.to_string();
         let arguments = self.signature.inputs.iter().skip(1).map(|input| match input {
             FnArg::Typed(input) if is_turn(&input.ty) => quote!(&::gristmill::generated::turn(context)?),
             FnArg::Typed(input) if !is_context(&input.ty) => {
@@ -348,7 +357,9 @@ impl Call {
 
     /// Generates the client method.
     fn request(&self, visibility: &syn::Visibility) -> TokenStream {
-        let (method, name, idempotent) = (&self.signature.ident, self.signature.ident.to_string(), self.idempotent);
+        let method = &self.signature.ident;
+        let name = self.signature.ident.to_string();
+        let idempotent = self.idempotent;
         let docs = self.attributes.iter().filter(|attribute| attribute.path().is_ident("doc"));
         let parameter = self.message.iter().map(|(name, message)| quote!(, #name: #message));
         let message = self.message.as_ref().map_or_else(|| quote!(()), |(name, _)| quote!(#name));

@@ -17,7 +17,8 @@ impl<M: Name> FullName<M> {
 
     const BYTES: &'static [u8; 256] = &{
         assert!(Self::LENGTH <= 256, "the full name of a message has more than 256 bytes");
-        let (package, name) = (M::PACKAGE.as_bytes(), M::NAME.as_bytes());
+        let package = M::PACKAGE.as_bytes();
+        let name = M::NAME.as_bytes();
         let mut bytes = [b'.'; 256];
         let mut at = 0;
         while at < package.len() {

@@ -19,7 +19,8 @@ fn generated_code_matches_the_proto_files() {
         .compile_fds(protox::compile(FILES, ["proto"]).unwrap())
         .unwrap();
     for file in ["actor.rs", "cluster.rs", "gristmill.rs", "remote.rs"] {
-        let (generated, kept) = (fs::read_to_string(folder.join(file)).unwrap(), Path::new("generated").join(file));
+        let generated = fs::read_to_string(folder.join(file)).unwrap();
+        let kept = Path::new("generated").join(file);
         if env::var_os("BLESS").is_some() {
             fs::write(&kept, &generated).unwrap();
         }

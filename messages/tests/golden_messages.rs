@@ -31,7 +31,8 @@ fn golden_bytes_never_change() {
 
 #[test]
 fn each_message_field_and_value_is_golden() {
-    let (protos, golden) = (protos(), golden());
+    let protos = protos();
+    let golden = golden();
     let lines = |name: &str| golden.get(name).unwrap_or_else(|| panic!("add {name} to golden_messages.txt"));
     let check = |name: &str, part: &str| {
         let is_there = lines(name).iter().any(|(text, _)| text.split(':').next() == Some(part));

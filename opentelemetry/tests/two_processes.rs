@@ -95,7 +95,8 @@ impl Back for Store {
 /// Returns one line per span: its id, its parent's id, and a description.
 fn spans(process: &str) -> String {
     let line = |SpanData { span_context: own, parent_span_id: parent, name, span_kind, status, .. }| {
-        let (trace, own) = (own.trace_id(), own.span_id());
+        let trace = own.trace_id();
+        let own = own.span_id();
         format!("{trace}{own}|{trace}{parent}|{name} {span_kind:?} {process} {status:?}\n").replace(" Unset", "")
     };
     EXPORTED.get_finished_spans().unwrap().into_iter().map(line).collect()
@@ -131,7 +132,8 @@ async fn each_turn_is_a_child_of_its_call() {
     other.arg("each_turn_is_a_child_of_its_call");
     other.envs([("TRACED_SEED", context.address().as_str()), ("TRACED_FILE", &file)]);
     let mut other = other.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-    let (back, deadline) = (BackClient::new(&context, "b"), Instant::now() + Duration::from_secs(60));
+    let back = BackClient::new(&context, "b");
+    let deadline = Instant::now() + Duration::from_secs(60);
     while let Err(error) = back.spans().await {
         assert!(Instant::now() < deadline, "{error}");
         sleep(Duration::from_millis(50)).await;

@@ -18,7 +18,9 @@ pub fn since_1970() -> Duration {
     static ANCHOR: OnceLock<(Duration, std::time::Instant)> = OnceLock::new();
     let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let jumped = || lock(JUMPS.get()?).get(&Handle::try_current().ok()?.id()).copied();
-    let (before, tokio, after) = (std::time::Instant::now(), Instant::now().into_std(), std::time::Instant::now());
+    let before = std::time::Instant::now();
+    let tokio = Instant::now().into_std();
+    let after = std::time::Instant::now();
     // Adding the difference between two clocks would step back whenever the thread is preempted between reading them.
     let since_1970 = if (before..=after).contains(&tokio) {
         wall()

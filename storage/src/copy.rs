@@ -34,7 +34,8 @@ pub async fn copy_storage(from: &dyn GrainStorage, to: &dyn GrainStorage) -> Res
     if appended > 0 {
         to.appended(appended).await?;
     }
-    let (mut grains, mut copied) = (GrainCursor::of(from), 0);
+    let mut grains = GrainCursor::of(from);
+    let mut copied = 0;
     while let Some(page) = grains.next_page().await? {
         copy_grains(from, to, &page).await?;
         copied += page.len() as u64;

@@ -116,7 +116,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     /// Counts the rows in the half-open range `keys`. The default implementation reads them all.
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
         Box::pin(async move {
-            let (mut count, mut start) = (0, keys.start.to_vec());
+            let mut count = 0;
+            let mut start = keys.start.to_vec();
             loop {
                 let rows = self.scan(&start..keys.end, Order::Ascending, COUNT_PAGE_SIZE).await?;
                 let Some((last, _)) = rows.last() else { return Ok(count) };
@@ -141,7 +142,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     /// Counts the grains of a kind that have a record. The default implementation reads all their names.
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
         Box::pin(async move {
-            let (mut count, mut last) = (0, None);
+            let mut count = 0;
+            let mut last = None;
             loop {
                 let mut names = self.names(kind, last.as_deref(), Order::Ascending, COUNT_PAGE_SIZE).await?;
                 (count, last) = (count + names.len() as u64, names.pop());

@@ -178,7 +178,8 @@ impl SqlRow {
             )));
         }
         T::from_sql_value(value).ok_or_else(|| {
-            let (found, requested) = (value.type_description(), type_name::<T>());
+            let found = value.type_description();
+            let requested = type_name::<T>();
             StorageError::Statement(format!("the column `{column}` has {found}, which cannot be read as {requested}"))
         })
     }
@@ -324,7 +325,8 @@ fn parse_real(text: &str) -> Option<f64> {
         return Some(real);
     }
     // The second form is the one in which a bound `f64` reaches a `numeric` column.
-    let (digits, size) = (whole.trim_start_matches(['+', '-', '0']), real.abs());
+    let digits = whole.trim_start_matches(['+', '-', '0']);
+    let size = real.abs();
     (digits == format!("{size:.0}") || digits == size.to_string()).then_some(real)
 }
 

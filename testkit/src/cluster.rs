@@ -102,7 +102,8 @@ impl TestClusterBuilder {
     /// If a script for the tables fails, a member fails to start, or the members do not agree in time.
     pub async fn start(self) -> TestCluster {
         let members = self.members;
-        let (network, registry) = (MemoryNetwork::new(), MemoryProvider::new());
+        let network = MemoryNetwork::new();
+        let registry = MemoryProvider::new();
         let mut cluster = TestCluster {
             settings: self,
             storage: FaultyStorage::new(MemoryStorage::new()),

@@ -205,8 +205,8 @@ fn new_findings(grain: &str, version: &Version, records: &[Record]) -> Vec<Findi
     let recorded: Vec<_> = records.iter().map(|record| (record.number, &record.version)).collect();
     let mut findings = rules::check(grain, version, &recorded);
     if let Some(((number, last), previous)) = recorded.split_first() {
-        let (unchanged, accepted) =
-            (rules::check(grain, last, &[(*number, last)]), rules::check(grain, last, previous));
+        let unchanged = rules::check(grain, last, &[(*number, last)]);
+        let accepted = rules::check(grain, last, previous);
         findings.retain(|finding| {
             let known = if finding.version == Some(*number) { &unchanged } else { &accepted };
             !known.iter().any(|known| known.is_same(finding))

@@ -155,7 +155,8 @@ impl ProcessCluster {
 
     /// Shuts a member down gracefully, with 10 s for its grains to drain.
     pub async fn shutdown(&mut self, member: usize) {
-        let (process, deadline) = (self.members.process(member), Instant::now() + WAIT_TIMEOUT);
+        let process = self.members.process(member);
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         drop(process.stdin.take());
         while matches!(process.try_wait(), Ok(None)) && Instant::now() < deadline {
             sleep(Duration::from_millis(10)).await;
@@ -169,7 +170,8 @@ impl ProcessCluster {
 
     /// Restarts a member at the same address, and returns when it has joined. A running member is killed first.
     pub async fn restart(&mut self, member: usize) {
-        let (context, address) = (&self.context, self.members.addresses[member].clone());
+        let context = &self.context;
+        let address = self.members.addresses[member].clone();
         let old = id_at(context, &address);
         self.members.kill(member);
         self.members.spawn(member);

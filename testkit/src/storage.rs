@@ -72,7 +72,8 @@ type Increment = for<'a> fn(&'a dyn GrainStorage, &'a ClusterIdentity, Option<u6
 async fn increment_concurrently(storage: &Arc<dyn GrainStorage>, grain: &ClusterIdentity, increment: Increment) {
     let mut writers = JoinSet::new();
     for _ in 0..WRITERS {
-        let (storage, grain) = (Arc::clone(storage), grain.clone());
+        let storage = Arc::clone(storage);
+        let grain = grain.clone();
         writers.spawn(async move {
             let mut written = 0;
             for _ in 0..MAX_ATTEMPTS {

@@ -279,7 +279,8 @@ impl Connection {
     ) -> Option<Result<Option<PendingCall>, CallError>> {
         let shared = &self.shared;
         let grain = if let SendMode::OneWay(grain) = mode { grain } else { &[] };
-        let (bytes, limit) = (request.encoded_len() + name_len(grain), shared.local.config().frame_limit);
+        let bytes = request.encoded_len() + name_len(grain);
+        let limit = shared.local.config().frame_limit;
         if bytes > limit {
             return Some(Err(CallError::TooLarge { bytes, limit }));
         }

@@ -239,7 +239,8 @@ pub(crate) fn large_reply(frame: &Frame, limit: usize) -> Option<LargeBody> {
 /// Appends the next part of a large frame, and returns whether it was the last one.
 #[expect(clippy::cast_possible_truncation, reason = "a part is at most `PART_SIZE` bytes")]
 pub(crate) fn put_part(large: &mut LargeBody, out: &mut Vec<u8>) -> bool {
-    let (length, is_last) = (large.remaining().min(PART_SIZE), large.remaining() <= PART_SIZE);
+    let length = large.remaining().min(PART_SIZE);
+    let is_last = large.remaining() <= PART_SIZE;
     out.put_u32(1 + length as u32);
     out.put_u8(if is_last { LAST_PART } else { PART });
     out.put(large.take(length));

@@ -68,8 +68,8 @@ impl Outcome {
 
     /// Creates the outcome of a request that ran but whose reply is too large. A retry would fail in the same way.
     pub(crate) fn reply_too_large(error: FrameError) -> Self {
-        let (code, message) =
-            ("REPLY_TOO_LARGE".into(), format!("the request ran, but its reply does not fit into a frame: {error}"));
+        let code = "REPLY_TOO_LARGE".into();
+        let message = format!("the request ran, but its reply does not fit into a frame: {error}");
         Self::Rejected { code, message, details: BTreeMap::new() }
     }
 }

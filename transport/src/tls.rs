@@ -66,7 +66,8 @@ impl Tls {
         let binding = session.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None);
         let certificate = trust.map(|trust| trust.check(session.peer_certificates().unwrap_or_default(), is_client));
         let channel = Channel { binding: binding.map_err(io::Error::other)?, certificate };
-        let ((reader, writer), session) = (socket.into_inner(), Arc::new(session.into()));
+        let (reader, writer) = socket.into_inner();
+        let session = Arc::new(session.into());
         let reader = Box::new(halves::Decrypting::new(reader.into_inner(), Arc::clone(&session)));
         Ok((Stream { reader, writer: Box::new(halves::Encrypting::new(writer, session)), remote }, channel))
     }

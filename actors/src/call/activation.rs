@@ -100,7 +100,8 @@ pub(crate) struct Envelope {
 impl Envelope {
     /// Creates a placeholder that holds the position of durable calls in a mailbox.
     pub(crate) fn ticket() -> Self {
-        let (data, origin) = (Payload::default(), Origin::default());
+        let data = Payload::default();
+        let origin = Origin::default();
         Self { message: SmolStr::new_static(TICKET), data, origin, reply: ReplyTo::default() }
     }
 

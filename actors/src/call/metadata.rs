@@ -234,7 +234,8 @@ impl Values {
     /// Encodes a call with this metadata.
     #[cold]
     pub(crate) fn wrap(&self, method: &str, message: &Payload) -> Payload {
-        let (entries, is_own) = (self.entries(), self.is_own());
+        let entries = self.entries();
+        let is_own = self.is_own();
         Payload::encode(&WithMetadata { entries, method: method.into(), message: message.into(), is_own })
     }
 

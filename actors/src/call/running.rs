@@ -91,7 +91,8 @@ thread_local! {
 impl Running {
     /// Creates the context of an active grain that is not handling a message yet.
     pub(crate) fn new(grain: Arc<ClusterIdentity>, member: MemberId) -> Self {
-        let (origin, panic) = (Origin::default(), String::new());
+        let origin = Origin::default();
+        let panic = String::new();
         Self {
             origin,
             earlier: None,

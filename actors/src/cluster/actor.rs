@@ -224,9 +224,11 @@ impl ClusterState {
             NodePhase::Running(instance)
                 if !matches!(cause, RejoinCause::Eviction) || instance.node.fenced().is_some() =>
             {
-                let (notifier, old) = (NotifyOnDrop(root.clone(), NodeSignal::Rejoined), instance.node.me.id);
+                let notifier = NotifyOnDrop(root.clone(), NodeSignal::Rejoined);
+                let old = instance.node.me.id;
                 let rejoin = Rejoin { root, end: CancellationToken::new(), grace_expired: CancellationToken::new() };
-                let (end, grace_expired) = (rejoin.end.clone().drop_guard(), rejoin.grace_expired.clone().drop_guard());
+                let end = rejoin.end.clone().drop_guard();
+                let grace_expired = rejoin.grace_expired.clone().drop_guard();
                 let next = tokio::spawn(async move {
                     let _notifier = notifier;
                     match cause {

@@ -399,7 +399,8 @@ impl ClusterConfigBuilder {
         check("name", name, is_name(name), NAME_RULE)?;
         let version = &config.settings.version;
         check("version", version, version.len() <= 128, "it must have at most 128 bytes")?;
-        let (listen, advertise) = (Address::from(config.listen.as_str()), config.advertise.as_ref());
+        let listen = Address::from(config.listen.as_str());
+        let advertise = config.advertise.as_ref();
         check("listen", &listen, is_host_and_port(&listen), HOST_AND_PORT)?;
         for (field, address) in
             advertise.map(|it| ("advertise", it)).into_iter().chain(seeds.iter().map(|it| ("seeds", it)))
@@ -494,7 +495,8 @@ impl ClusterConfigBuilder {
 fn add_markers(ClusterConfig { settings, kinds, .. }: &mut ClusterConfig) -> Result<(), ConfigError> {
     settings.indexes = kinds.iter().flat_map(|kind| kind.indexes.clone()).collect();
     for AnyIndex { id, .. } in &settings.indexes {
-        let (marker, hosts) = (id.marker(), |name: &str| kinds.iter().any(|kind| kind.name().as_str() == name));
+        let marker = id.marker();
+        let hosts = |name: &str| kinds.iter().any(|kind| kind.name().as_str() == name);
         check("index", id, settings.storage.is_some(), "the member needs a storage backend for it")?;
         let is_valid = !id.name.is_empty() && !id.name.contains(['/', '\0']) && is_name(marker.as_str());
         check(

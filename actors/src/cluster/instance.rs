@@ -267,7 +267,8 @@ impl Instance {
     /// Hands the grains over to other members and leaves the cluster. Each step has a timeout. If the future is
     /// cancelled, [`stop`](Self::stop) does the rest.
     pub(super) async fn drain(&mut self, grace: Duration) -> Result<(), ShutdownError> {
-        let (node, deadline) = (Arc::clone(&self.node), deadline_in(grace));
+        let node = Arc::clone(&self.node);
+        let deadline = deadline_in(grace);
         node.is_draining.store(true, Ordering::SeqCst);
         node.set_stopping();
         let Some(parts) = node.parts() else { return Ok(()) };

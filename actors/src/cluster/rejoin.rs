@@ -43,7 +43,8 @@ pub(super) struct Rejoin {
 
 impl Rejoin {
     pub(super) async fn after_eviction(self, mut instance: Box<Instance>) -> RejoinResult {
-        let (old, config) = (Arc::clone(&instance.node), instance.config.clone());
+        let old = Arc::clone(&instance.node);
+        let config = instance.config.clone();
         drop(instance.stop().await);
         drop(instance);
         let Some(next) = self.join(&old, &config, old.hosts(), &addresses(&old)).await else { return Ok(None) };
@@ -59,7 +60,8 @@ impl Rejoin {
         Change { hosts, grace }: Change,
     ) -> RejoinResult {
         let old = Arc::clone(&instance.node);
-        let (before, grains) = (addresses(&old), old.activations.len());
+        let before = addresses(&old);
+        let grains = old.activations.len();
         let ended = self.leave(&mut instance, grace).await;
         if !hosts {
             record_drain(&old, grains, &ended);

@@ -14,7 +14,9 @@ use crate::telemetry::event::ClusterEvent;
 
 /// The names and value formats are part of the protocol. A name that one side lacks is not compared.
 pub(super) fn shared_settings(config: &ClusterConfig) -> String {
-    let (settings, membership, transport) = (&config.settings, &config.settings.timing.membership, &config.transport);
+    let settings = &config.settings;
+    let membership = &config.settings.timing.membership;
+    let transport = &config.transport;
     macro_rules! lines {
         ($($of:ident: $($name:ident),*;)*) => {
             [$($(format!("{}={:?}", stringify!($name), $of.$name),)*)*].join("\n")

@@ -238,7 +238,8 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     fn status(&self) -> ActivationStatus {
         let (work, inner, context) = (lock(&self.work), self.lock(), &self.context);
         let waiting = work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len();
-        let (mailbox, is_busy) = (self.settings.mailbox, inner.is_busy());
+        let mailbox = self.settings.mailbox;
+        let is_busy = inner.is_busy();
         let running = work.as_ref().and_then(|work| Some((work.method.clone(), work.running_since?)));
         ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy, running }
     }

@@ -145,7 +145,8 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     if try_capture(grain, method, message) {
         return pending().await;
     }
-    let (typed, keyed) = (Typed(method, message), grain.canonical(method, || encode_canonical(message)));
+    let typed = Typed(method, message);
+    let keyed = grain.canonical(method, || encode_canonical(message));
     let reply = grain.call(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
     let unexpected = |problem| RequestError::UnexpectedReply { expected: format!("the result of {method}"), problem };
     if reply.message == STREAM {

@@ -93,9 +93,11 @@ impl HostedCall {
         let mut this = self;
         // Only this method and `drop` take the contents.
         let Some((mut envelope, slot)) = this.0.take() else { unreachable!("a call is opened once") };
-        let (method, span) = (envelope.message.clone(), slot.0.context.span(&envelope));
+        let method = envelope.message.clone();
+        let span = slot.0.context.span(&envelope);
         let _entered = span.as_deref().map(CallSpan::enter);
-        let (reply, begun) = (envelope.reply.take(), slot.0.context.begin_call(Instant::now()));
+        let reply = envelope.reply.take();
+        let begun = slot.0.context.begin_call(Instant::now());
         let answer = Answer { reply, mailbox: Arc::clone(&slot.0), method, begun, span };
         slot.0.context.apply_deferred_stop();
         drop(slot);
@@ -198,7 +200,8 @@ where
     A::Msg: From<HostedCall>,
 {
     pub(super) fn start(settings: Arc<KindSettings>, context: GrainContext, actor: A) -> Arc<Self> {
-        let (context, ending) = (Arc::new(context), Arc::<StopState>::default());
+        let context = Arc::new(context);
+        let ending = Arc::<StopState>::default();
         // The caller may be on another runtime.
         let _on_the_nodes_runtime = context.cluster.node().runtime.enter();
         let watched = GuardedActor {
@@ -214,7 +217,9 @@ where
         };
         let left =
             SharedUnhandled::new(Mutex::new(Some(Unhandled { actor: actor.get_cell(), messages: BTreeMap::new() })));
-        let (ends, leaves, this) = (ending.clone(), Arc::clone(&left), Arc::clone(&context));
+        let ends = ending.clone();
+        let leaves = Arc::clone(&left);
+        let this = Arc::clone(&context);
         tokio::spawn(async move {
             let cluster = &context.cluster;
             let started = started.await.map_err(|error| Unresolved::ActivationFailed(error.to_string()));
@@ -237,7 +242,8 @@ where
             cluster.ended(ended);
             serve_backlog(cluster.instance(), &context.identity);
         });
-        let (waiting, taken) = (AtomicUsize::new(0), AtomicU64::new(0));
+        let waiting = AtomicUsize::new(0);
+        let taken = AtomicU64::new(0);
         let mail = MailboxState { waiting, taken, ending, left, context: this };
         Arc::new(Self { actor, settings, mailbox: Arc::new(mail), idle_sweeps: AtomicU32::new(0) })
     }
@@ -277,8 +283,10 @@ where
     }
 
     fn status(&self) -> ActivationStatus {
-        let (MailboxState { waiting, context, .. }, is_busy) = (&*self.mailbox, Arc::strong_count(&self.mailbox) > 1);
-        let (waiting, mailbox) = (waiting.load(Ordering::Relaxed), self.settings.mailbox);
+        let MailboxState { waiting, context, .. } = &*self.mailbox;
+        let is_busy = Arc::strong_count(&self.mailbox) > 1;
+        let waiting = waiting.load(Ordering::Relaxed);
+        let mailbox = self.settings.mailbox;
         ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy, running: None }
     }
 

@@ -64,7 +64,8 @@ impl Intercepted {
         if is_internal || envelope.origin.metadata.is_own() {
             return Some(envelope);
         }
-        let (identity, method) = (&**self.identity(), keyed.as_ref().map_or(&*envelope.message, |call| &call.method));
+        let identity = &**self.identity();
+        let method = keyed.as_ref().map_or(&*envelope.message, |call| &call.method);
         let call = IncomingCall { identity, method, metadata: &envelope.origin.metadata };
         // This may be the reader task of a connection.
         let verdict = catch_unwind(AssertUnwindSafe(|| self.interceptors.iter().try_for_each(|check| check(&call))));

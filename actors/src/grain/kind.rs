@@ -217,7 +217,8 @@ impl Kind {
         if self.interceptors.is_empty() {
             return (self.open)(self.settings(), context);
         }
-        let (cluster, interceptors) = (context.cluster.clone(), Arc::clone(&self.interceptors));
+        let cluster = context.cluster.clone();
+        let interceptors = Arc::clone(&self.interceptors);
         Arc::new(Intercepted { inner: (self.open)(self.settings(), context), interceptors, cluster })
     }
 }

@@ -69,9 +69,11 @@ impl Outlet {
             return Err(GrainError::new(ErrorCode::Unavailable, problem));
         };
         let streams = Arc::clone(lock(&context.background).streams.get_or_insert_default());
-        let (id, inbox) = (rand::random(), Arc::default());
+        let id = rand::random();
+        let inbox = Arc::default();
         lock(&streams).insert(id, Arc::clone(&inbox));
-        let (node, identity) = (Arc::clone(node), Arc::clone(&context.identity));
+        let node = Arc::clone(node);
+        let identity = Arc::clone(&context.identity);
         Ok(Self { id, inbox, streams, node, identity, _counted: counted })
     }
 
@@ -88,13 +90,12 @@ impl Outlet {
         lock(&self.inbox).has_begun = true;
         // The stream must not be polled with the deadline of the call that opens it.
         tokio::task::yield_now().await;
-        let (mut stream, mut producer) = (
-            pin!(Some(stream)),
-            Serving(Producer::new(self.node.clock.now(), self.node.peers.local().config().frame_limit)),
-        );
+        let mut stream = pin!(Some(stream));
+        let mut producer = Serving(Producer::new(self.node.clock.now(), self.node.peers.local().config().frame_limit));
         let mut timer = pin!(sleep_until(self.node.clock.instant(producer.0.deadline())));
         poll_fn(|cx| {
-            let (producer, now) = (&mut producer.0, self.node.clock.now());
+            let producer = &mut producer.0;
+            let now = self.node.clock.now();
             {
                 let mut inbox = lock(&self.inbox);
                 inbox.waker = Some(cx.waker().clone());
@@ -221,7 +222,8 @@ impl GrainContext {
         if ![PULL, CLOSE].contains(&&*envelope.message) {
             return false;
         }
-        let (Pull { stream, number }, caller) = (envelope.data.decode().unwrap_or_default(), envelope.reply.take());
+        let Pull { stream, number } = envelope.data.decode().unwrap_or_default();
+        let caller = envelope.reply.take();
         let streams = lock(&self.background).streams.clone();
         let Some(inbox) = streams.and_then(|streams| lock(&streams).get(&stream).cloned()) else {
             // Placement may have left the start of a new activation to this message.

@@ -48,7 +48,8 @@ struct Pair {
 
 impl Pair {
     async fn start() -> Self {
-        let (network, gate) = (MemoryNetwork::new(), Arc::new(Semaphore::new(0)));
+        let network = MemoryNetwork::new();
+        let gate = Arc::new(Semaphore::new(0));
         let start = async |host: &str, seeds: &[&str]| {
             let kind = |name: &str, held: bool| {
                 let gate = Arc::clone(&gate);
@@ -114,7 +115,8 @@ impl Pair {
 async fn expired_and_dropped_calls_leave_nothing_pending() {
     let pair = Pair::start().await;
     let mut grains = pair.owned_by(1, "gated").map(|identity| pair.caller().grain(&identity).deadline(LONG));
-    let (grain, other) = (grains.next().unwrap(), grains.next().unwrap());
+    let grain = grains.next().unwrap();
+    let other = grains.next().unwrap();
     let call = || {
         let grain = grain.clone();
         tokio::spawn(async move { grain.request::<_, ()>(()).await })

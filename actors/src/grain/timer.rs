@@ -24,14 +24,17 @@ impl GrainContext {
     /// it is undone. In a trait grain, name the method with its constant, such as `Self::FLUSH` for `flush`; it takes
     /// either no message or a [`Reminder`](crate::Reminder).
     pub fn timer(&self, method: &'static str, period: Duration) -> AbortHandle {
-        let (cluster, activation, identity) = (self.cluster.clone(), self.activation, Arc::clone(&self.identity));
+        let cluster = self.cluster.clone();
+        let activation = self.activation;
+        let identity = Arc::clone(&self.identity);
         self.spawn(async move {
             loop {
                 sleep(period.max(Duration::from_millis(1))).await;
                 let Some(handle) = cluster.activation_handle(activation) else { return };
                 let (caller, answer) = oneshot::channel();
                 let data = Payload::encode(&new_reminder(method, Duration::ZERO, period));
-                let (message, reply) = (SmolStr::new_static(method), ReplyTo::local(caller));
+                let message = SmolStr::new_static(method);
+                let reply = ReplyTo::local(caller);
                 let span = cluster.span(Side::Producer, &identity, method, Relation::ChildOf(""));
                 let mut origin = Origin::traced(span.as_ref().map_or("", |span| &span.context));
                 origin.metadata.set_own();

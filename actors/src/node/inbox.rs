@@ -102,7 +102,8 @@ impl PeerRequest {
     }
 
     pub(crate) fn answer<M: Message + Name>(self, message: &M) {
-        let (name, data) = (SmolStr::new_static(full_name::<M>()), Payload::encode(message));
+        let name = SmolStr::new_static(full_name::<M>());
+        let data = Payload::encode(message);
         self.request.responder.respond(Outcome::Response { message: name, data });
     }
 

@@ -183,7 +183,8 @@ impl AnyIndex {
         decode: fn(Bytes) -> Option<Box<dyn Any>>,
         decode_versions: DecodeVersions,
     ) -> Self {
-        let (id, values) = (index.id(kind), index.values);
+        let id = index.id(kind);
+        let values = index.values;
         let values = move |state: &dyn Any| match (&values, state.downcast_ref()) {
             (IndexFunction::One(value), Some(state)) => value(state).iter().map(value_bytes).collect(),
             (IndexFunction::Many(values), Some(state)) => values(state).iter().map(value_bytes).collect(),

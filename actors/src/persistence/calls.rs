@@ -104,7 +104,9 @@ impl DurableCalls {
     /// # Errors
     /// [`StorageError::Invalid`] if the cursor is invalid; otherwise see [`StorageError`].
     pub async fn page(&self, limit: usize) -> Result<DurableCallPage, StorageError> {
-        let (Self { cluster, status, cursor }, limit, now) = (self, limit.max(1), wall_clock());
+        let Self { cluster, status, cursor } = self;
+        let limit = limit.max(1);
+        let now = wall_clock();
         let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
         let first =
             from_hex(cursor).ok_or_else(|| StorageError::Invalid("the cursor is not the `next` of a page".into()))?;
@@ -113,7 +115,8 @@ impl DurableCalls {
             DurableCallStatus::Scheduled => &[Table::Schedule],
             _ => &[Table::Inbox, Table::Schedule],
         };
-        let (first, mut calls) = (Bytes::from(first), Vec::new());
+        let first = Bytes::from(first);
+        let mut calls = Vec::new();
         for Range { start, end } in tables.iter().map(|table| table.all()) {
             let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
             while let Some(start) = next {

@@ -38,7 +38,8 @@ pub(super) async fn change(cluster: &ClusterContext, command: &Command, count: &
     // It is stuck, cannot activate, or is on an older member. Only in the last case can it still schedule calls.
     let is_unknown = matches!(&error, RequestError::Rejected(error) if error.code == ErrorCode::Unknown);
     let is_late = matches!(error, RequestError::UnknownOutcome { .. } | RequestError::DeadlineExceeded { .. });
-    let (before, may_have_run) = (*count, is_unknown || is_late);
+    let before = *count;
+    let may_have_run = is_unknown || is_late;
     match commit(&storage, command, count).await {
         Err(StorageError::StaleWriter) => Err(StorageError::Failed(format!("{grain} is too busy: {error}"))),
         Ok(()) if may_have_run && *count == before => {

@@ -127,7 +127,9 @@ impl Driver {
             has_collections: false,
             must_reload: false,
         };
-        let (inner, is_closed, priority) = (Mutex::new(inner), AtomicBool::new(false), OnceLock::new());
+        let inner = Mutex::new(inner);
+        let is_closed = AtomicBool::new(false);
+        let priority = OnceLock::new();
         Self { storage, cluster, grain, activation, inner, is_closed, priority, structure: None }
     }
 
@@ -305,7 +307,8 @@ impl Driver {
     }
 
     fn report(&self, event: Event<StorageError>) {
-        let (node, identity) = (self.cluster.instance(), &self.grain);
+        let node = self.cluster.instance();
+        let identity = &self.grain;
         let error = match event {
             Event::Call(event) => return report(node, event),
             Event::ScanFailed(error) => return logging::warn!(%identity, %error, "failed to read durable calls"),

@@ -45,7 +45,8 @@ fn assert_encoding<M: Message + Default + PartialEq + std::fmt::Debug>(message: 
 
 #[test]
 fn row_keys_never_change() {
-    let (alice, vase) = (ClusterIdentity::new("account", "älice"), ClusterIdentity::new("lot", "vase"));
+    let alice = ClusterIdentity::new("account", "älice");
+    let vase = ClusterIdentity::new("lot", "vase");
     let due = b"D\x0e\x01\x02\x03\x04\x05\x06\x07\x08lot\0vase\x000123456789abcdef";
     let scheduled = Table::Schedule.key(&vase, &[ID]);
     let rows: [(Bytes, &[u8]); 7] = [

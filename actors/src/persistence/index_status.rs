@@ -70,7 +70,8 @@ impl<'a> IndexRecord<'a> {
 
     /// Changes entries, and keeps the checkpoint.
     pub(crate) async fn build(&mut self, entries: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
-        let (record, new) = (self.record.as_mut().ok_or(StorageError::StaleWriter)?, version());
+        let record = self.record.as_mut().ok_or(StorageError::StaleWriter)?;
+        let new = version();
         let state =
             StateChange { grain: self.identity.clone(), old: Some(record.version), new: NewState::Version(new) };
         self.storage.commit(&Commit::new(Some(state), entries)).await?;

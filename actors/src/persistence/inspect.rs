@@ -120,7 +120,8 @@ impl Inspector {
     }
 
     async fn ask(&self, body: Body) -> Result<InspectResponse, InspectError> {
-        let (limit, request) = (body.timeout(), InspectRequest { body: Some(body) });
+        let limit = body.timeout();
+        let request = InspectRequest { body: Some(body) };
         let mut response = if self.0.reads_storage() {
             request.answer(&self.0).await
         } else {
@@ -148,7 +149,8 @@ impl InspectRequest {
     pub(crate) async fn answer(self, cluster: &ClusterContext) -> InspectResponse {
         let answer = async {
             let body = self.body.ok_or_else(InspectError::older_version)?;
-            let (storage, limit) = (cluster.storage().ok_or(StorageError::NoStorage)?, body.timeout());
+            let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
+            let limit = body.timeout();
             let late =
                 |_| InspectError::Failed(format!("the storage backend did not respond in {} s", limit.as_secs()));
             timeout(limit, Box::pin(body.answer(cluster, &storage))).await.map_err(late)?

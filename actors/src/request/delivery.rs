@@ -48,13 +48,14 @@ impl GrainRef {
     }
 
     pub(super) fn deliver<'a>(&'a self, message: &'a dyn Outgoing, expect: Expect, idempotent: bool) -> Delivery<'a> {
-        let (node, now) = (self.cluster.node(), Instant::now());
+        let node = self.cluster.node();
+        let now = Instant::now();
         node.telemetry.metrics.requests.add_one();
         let (observed, in_flight) = (self.observe(node, message.name(), expect, now), node.in_flight.enter());
         let inherited = || Some(Running::deadline()?.saturating_duration_since(now));
         let timeout = self.timeout.or_else(inherited).unwrap_or(node.config.request_timeout);
-        let (deadline, idempotent) =
-            (deadline_after(now, timeout), idempotent || self.idempotent || self.key.is_some());
+        let deadline = deadline_after(now, timeout);
+        let idempotent = idempotent || self.idempotent || self.key.is_some();
         let mut attempts = Attempts {
             grain: self,
             message,
@@ -138,7 +139,8 @@ impl Attempts<'_> {
     #[inline]
     fn inherit(&mut self, trace: &str) -> Result<(), RequestError> {
         if Running::is_grain() || !trace.is_empty() || !self.grain.metadata.is_none() {
-            let (grain, waits) = (self.grain, matches!(self.expect, Expect::Reply));
+            let grain = self.grain;
+            let waits = matches!(self.expect, Expect::Reply);
             let context =
                 Running::context_for(grain.cluster.id(), &grain.identity, waits, self.message.is_read(), trace);
             self.context = context.map_err(|path| RequestError::CallCycle { path })?;
@@ -146,7 +148,8 @@ impl Attempts<'_> {
             if !inherited.is_none() || !grain.metadata.is_none() {
                 grain.metadata.check(self.message.name())?;
                 self.metadata = grain.metadata.inheriting(&inherited);
-                let (bytes, limit) = (self.metadata.size(), MAX_METADATA_BYTES);
+                let bytes = self.metadata.size();
+                let limit = MAX_METADATA_BYTES;
                 if bytes > limit {
                     return Err(RequestError::MetadataTooLarge { bytes, limit });
                 }

@@ -76,7 +76,8 @@ pub(super) async fn before_sending(grain: &GrainRef, next: &Pid) {
 /// Waits until other members have read this node's one-way messages. A member does so before it leaves, since the
 /// senders of the messages that it has forwarded cannot flush it afterwards.
 pub(crate) async fn flush_connections(node: &Node) {
-    let (flush, deadline) = (Flush::default(), flush_deadline(node));
+    let flush = Flush::default();
+    let deadline = flush_deadline(node);
     join_all(node.pids.all_recipients().into_iter().map(|member| send(node, member, &flush, deadline))).await;
 }
 
@@ -88,7 +89,9 @@ pub(crate) fn reject_or_flush(node: &Arc<Node>, request: IncomingRequest) {
     let flush = (target == NO_ACTIVATION && message == FLUSH).then(|| data.decode::<Flush>());
     let (Some(Ok(Flush { grain: Some(grain), hops })), Some(timeout)) = (flush, timeout) else { return reject() };
     let deadline = deadline_in(timeout.min(node.config.request_timeout));
-    let (runtime, node, grain) = (&node.runtime, Arc::clone(node), Arc::new(grain));
+    let runtime = &node.runtime;
+    let node = Arc::clone(node);
+    let grain = Arc::new(grain);
     runtime.spawn(async move {
         drop(timeout_at(deadline, await_backlog(&node, &grain)).await);
         if let Some(hops) = hops.min(MAX_HOPS).checked_sub(1) {
@@ -110,7 +113,8 @@ fn flush_deadline(node: &Node) -> Instant {
 async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
     if node.backlog.has(grain) {
         let (marker, reached) = oneshot::channel();
-        let (message, reply) = (SmolStr::new_static(FLUSH), ReplyTo::local(marker));
+        let message = SmolStr::new_static(FLUSH);
+        let reply = ReplyTo::local(marker);
         node.backlog.add(grain, Envelope { message, data: Payload::default(), origin: Origin::default(), reply });
         serve_backlog(node, grain);
         drop(reached.await);
@@ -120,7 +124,8 @@ async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
 /// Sends a flush and waits for any outcome. It does not dial, because ordering holds only within a connection.
 async fn send(node: &Node, member: MemberId, flush: &Flush, deadline: Instant) {
     if let Some(connection) = node.peers.known(member).and_then(|endpoint| endpoint.connected(Lane::Data)) {
-        let (message, data) = (SmolStr::new_static(FLUSH), Payload::encode(flush));
+        let message = SmolStr::new_static(FLUSH);
+        let data = Payload::encode(flush);
         drop(connection.call(Request { target: NO_ACTIVATION, message, data, context: None }, deadline).await);
     }
 }

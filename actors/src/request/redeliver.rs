@@ -39,7 +39,8 @@ impl Redelivery {
     /// Runs until the backlog of the grain is empty.
     async fn run(mut self) {
         let node = Arc::clone(&self.node);
-        let (request_timeout, mut view) = (node.config.request_timeout, node.view_applied.subscribe());
+        let request_timeout = node.config.request_timeout;
+        let mut view = node.view_applied.subscribe();
         let mut retries = None;
         loop {
             let lost = self.take();
@@ -49,7 +50,8 @@ impl Redelivery {
                 }
                 return;
             };
-            let (deadline, waiting) = (deadline_after(since, request_timeout), self.messages.len());
+            let deadline = deadline_after(since, request_timeout);
+            let waiting = self.messages.len();
             let Err(error) = self.deliver(deadline).await else { continue };
             if self.messages.len() < waiting {
                 retries = None;
@@ -134,7 +136,8 @@ impl Redelivery {
     /// Sends a one-way message to another member.
     async fn forward(&self, pid: &Pid, message: Envelope, deadline: Instant) -> Result<(), (Envelope, AttemptError)> {
         let Pid::Remote { endpoint, activation } = pid else { return Ok(()) };
-        let ((name, data), context) = (message.wrapped(), message.origin.context.clone());
+        let (name, data) = message.wrapped();
+        let context = message.origin.context.clone();
         let request =
             gristmill_transport::Request { target: Target::Activation(*activation), message: name, data, context };
         let sent = async {
@@ -148,7 +151,8 @@ impl Redelivery {
 
     /// Drops the first message, and all that have waited for at least `waited`.
     fn give_up(&mut self, waited: Duration, why: &RequestError) {
-        let (mut is_first, mut lost) = (true, 0);
+        let mut is_first = true;
+        let mut lost = 0;
         self.messages.retain(|(since, message)| {
             let stays = !std::mem::take(&mut is_first) && since.elapsed() < waited;
             // Dropping a call notifies its caller, so only one-way messages count as lost.

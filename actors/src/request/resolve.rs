@@ -21,7 +21,8 @@ pub(super) type Lookup = BoxFuture<'static, Result<Pid, AttemptError>>;
 impl GrainRef {
     /// See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
     pub(super) fn look_up(&self, early: bool) -> Lookup {
-        let (node, identity) = (Arc::clone(self.cluster.node()), Arc::clone(&self.identity));
+        let node = Arc::clone(self.cluster.node());
+        let identity = Arc::clone(&self.identity);
         Box::pin(async move {
             identity.validate().map_err(|error| AttemptError::Final(error.into()))?;
             match resolve(&node, identity, early).await {
@@ -52,7 +53,8 @@ async fn resolve(node: &Arc<Node>, identity: Arc<ClusterIdentity>, early: bool) 
             Ok(pid)
         }));
     }
-    let (request, (reply, resolved)) = (node.request_id(), oneshot::channel());
+    let request = node.request_id();
+    let (reply, resolved) = oneshot::channel();
     parts.pid_cache.send(PidCacheMessage::Resolve(request, Arc::clone(&identity), reply));
     wait(resolved, || parts.pid_cache.send(PidCacheMessage::Withdraw(request, Arc::clone(&identity)))).await
 }

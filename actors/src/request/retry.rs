@@ -57,7 +57,8 @@ impl Attempts<'_> {
 
     /// Completes the first attempt, which was made at `begun`, and retries as needed.
     pub(super) async fn complete(mut self, mut attempt: Attempt, begun: Instant) -> Result<Reply, RequestError> {
-        let (mut retries, mut view) = (self.retries(), None);
+        let mut retries = self.retries();
+        let mut view = None;
         loop {
             attempt = match attempt {
                 Attempt::Queued(mut ticket) => {

@@ -57,8 +57,11 @@ pub(super) enum QueueReason {
 impl Attempts<'_> {
     /// Adds the message to the queue of the current task. `begun` is the time of the first attempt.
     pub(super) fn enqueue(&self, reason: QueueReason, begun: Instant) -> Ticket {
-        let (grain, node) = (self.grain, self.grain.cluster.node());
-        let (mut earlier, mut lookup, mut retries) = (None, None, None);
+        let grain = self.grain;
+        let node = self.grain.cluster.node();
+        let mut earlier = None;
+        let mut lookup = None;
+        let mut retries = None;
         match reason {
             QueueReason::Blocked => {}
             QueueReason::Commits(commits) => earlier = Some(commits),
@@ -79,7 +82,8 @@ impl Attempts<'_> {
         };
         let (caller, dequeued) = oneshot::channel();
         let queued = Queued { message, caller, hold: released.map(|it| (it, Instant::now() + HOLD_TIMEOUT)) };
-        let (key, position) = (QueueKey::current(grain.hash, &grain.identity), (begun, node.request_id()));
+        let key = QueueKey::current(grain.hash, &grain.identity);
+        let position = (begun, node.request_id());
         if node.send_queues.push(&key, position, queued) {
             let sender = QueueSender {
                 node: Arc::clone(node),
@@ -222,7 +226,9 @@ impl QueueSender {
     }
 
     async fn send_to(&mut self, pid: &Pid, message: &Unsent) -> Result<Dispatched, AttemptError> {
-        let (name, data, deadline) = (message.name.clone(), message.data.clone(), message.deadline);
+        let name = message.name.clone();
+        let data = message.data.clone();
+        let deadline = message.deadline;
         let (endpoint, target) = match pid {
             Pid::Local { handle, .. } => {
                 return self.attempts(message, &Encoded(name, data)).send_here(&**handle, Instant::now());

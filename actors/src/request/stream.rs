@@ -46,7 +46,8 @@ impl GrainRef {
     }
 
     pub(crate) async fn open_stream(&self, message: &dyn Outgoing) -> Result<EncodedStream, RequestError> {
-        let (node, grain) = (self.cluster.node(), self.without_key());
+        let node = self.cluster.node();
+        let grain = self.without_key();
         // Each stream has a pull in flight, and the other calls to its member need a share of the connection.
         let limit = node.peers.local().config().window.div_ceil(4) * 3;
         let owner = node.owner(&self.identity).map(|owner| owner.id).filter(|owner| *owner != node.me.id);
@@ -54,7 +55,8 @@ impl GrainRef {
             owner.map(|owner| node.streams.enter(owner, limit).ok_or(RequestError::Overloaded)).transpose()?;
         let reply = grain.call(message, message.is_read()).await?;
         let Some(Pull { stream, .. }) = reply.data.decode().ok().filter(|_| reply.message == STREAM) else {
-            let (expected, problem) = ("a stream".into(), format!("`{}` has a single result", message.name()));
+            let expected = "a stream".into();
+            let problem = format!("`{}` has a single result", message.name());
             return Err(RequestError::UnexpectedReply { expected, problem });
         };
         let (sender, batches) = mpsc::channel(1);

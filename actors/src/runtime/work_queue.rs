@@ -35,7 +35,8 @@ struct Worker {
 impl WorkQueue {
     /// Queues a job, which must not panic. It is dropped if the runtime shuts down first.
     pub(crate) fn push(&self, runtime: &Handle, job: impl FnOnce() + Send + 'static) {
-        let (job, threads) = (Box::new(job), runtime.metrics().num_workers());
+        let job = Box::new(job);
+        let threads = runtime.metrics().num_workers();
         let mut queue = lock(&self.0);
         queue.jobs.push_back(job);
         if queue.workers < threads {
@@ -93,8 +94,9 @@ mod tests {
 
     #[test]
     fn jobs_are_dropped_with_the_runtime() {
-        let (runtime, queue, held) =
-            (tokio::runtime::Builder::new_current_thread().build().unwrap(), WorkQueue::default(), Arc::new(()));
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let queue = WorkQueue::default();
+        let held = Arc::new(());
         for held in [Arc::clone(&held), Arc::clone(&held)] {
             queue.push(runtime.handle(), move || unreachable!("{held:?}"));
         }

@@ -192,7 +192,8 @@ impl ClusterContext {
         topic: impl Into<String>,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let (topic, grain) = (topic.into(), grain.into());
+        let topic = topic.into();
+        let grain = grain.into();
         grain.validate()?;
         if !grains::store(self, &topic, &grain, true).await? {
             warn_throttled!(
@@ -214,7 +215,8 @@ impl ClusterContext {
         topic: impl Into<String>,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let (topic, grain) = (topic.into(), grain.into());
+        let topic = topic.into();
+        let grain = grain.into();
         grains::store(self, &topic, &grain, false).await?;
         self.set_subscribed(&topic, grain_subscriber(grain), false).await
     }
@@ -257,7 +259,8 @@ impl ClusterContext {
         subscriber: SubscriberIdentity,
         subscribed: bool,
     ) -> Result<(), RequestError> {
-        let (topic, subscriber) = (self.grain((TOPIC_KIND, topic)).idempotent(), Some(subscriber));
+        let topic = self.grain((TOPIC_KIND, topic)).idempotent();
+        let subscriber = Some(subscriber);
         if subscribed {
             topic.request(SubscribeRequest { subscriber }).await.map(|_: SubscribeResponse| ())
         } else {

@@ -27,7 +27,8 @@ pub(crate) struct CallParameters {
 
 impl CallParameters {
     pub(super) fn filter(&self) -> Result<Filter, ApiError> {
-        let (kind, name) = (self.kind.clone(), self.name.clone());
+        let kind = self.kind.clone();
+        let name = self.name.clone();
         if kind.is_none() && name.is_some() {
             return Err(ApiError::invalid("`name` needs `kind`"));
         }

@@ -98,7 +98,8 @@ pub(super) fn running(view: &ClusterView) -> Vec<Running<'_>> {
         all.extend(node.running.iter().map(|call| Running { call, member, since: since(call) }));
     }
     all.sort_by_key(|it| Reverse(it.call.milliseconds));
-    let (mut steps, mut calls) = (0, 0);
+    let mut steps = 0;
+    let mut calls = 0;
     all.retain(|it| {
         let count = if it.call.step.is_some() { &mut steps } else { &mut calls };
         *count += 1;
@@ -109,7 +110,8 @@ pub(super) fn running(view: &ClusterView) -> Vec<Running<'_>> {
 
 impl Version<'_> {
     pub(super) fn json(&self) -> Value {
-        let (calls, errors) = (self.served.per_second, error_rate(&self.served.calls));
+        let calls = self.served.per_second;
+        let errors = error_rate(&self.served.calls);
         json!({ "version": self.name, "members": self.members.len(), "calls": calls, "errors": errors })
     }
 }

@@ -37,7 +37,9 @@ impl DurableCalls {
     /// Returns `None` if no member has a storage backend.
     pub(super) fn of(view: &ClusterView) -> Option<Self> {
         view.topology.members().iter().find(|member| has_storage(member))?;
-        let (mut summary, mut slots, mut at) = (Summary::default(), 0, view.at);
+        let mut summary = Summary::default();
+        let mut slots = 0;
+        let mut at = view.at;
         for (.., node) in view.diagnostics() {
             summary.merge(node.durable_calls.summary.clone());
             (slots, at) = (slots | node.durable_calls.slots, node.durable_calls.at.map_or(at, |it| it.min(at)));
@@ -96,7 +98,9 @@ pub(crate) fn call(item: &Item) -> Value {
 }
 
 fn group(group: &Group) -> Value {
-    let (status, kind, method) = (status_name(group.status()), non_empty(&group.grain.kind), non_empty(&group.method));
+    let status = status_name(group.status());
+    let kind = non_empty(&group.grain.kind);
+    let method = non_empty(&group.method);
     let conditions = [("status", Some(status)), ("kind", kind), ("method", method), ("error", non_empty(&group.error))];
     let conditions = conditions.into_iter().filter_map(|(name, value)| Some((name.into(), value?.into())));
     let filter: Map<_, _> = conditions.chain(kind.map(|_| ("job".into(), group.is_job.into()))).collect();

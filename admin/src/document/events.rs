@@ -40,9 +40,11 @@ pub(crate) fn events(view: &ClusterView, limit: usize, should_fold: bool) -> Val
 }
 
 fn fold<'a>(newest_first: impl Iterator<Item = &'a Event>, should_fold: bool) -> Vec<Fold<'a>> {
-    let (mut folds, mut open) = (Vec::<Fold<'_>>::new(), HashMap::<_, usize>::new());
+    let mut folds = Vec::<Fold<'_>>::new();
+    let mut open = HashMap::<_, usize>::new();
     for event in newest_first {
-        let (key, at) = (key(&event.note).filter(|_| should_fold), event.note.at);
+        let key = key(&event.note).filter(|_| should_fold);
+        let at = event.note.at;
         let newer = key.as_ref().and_then(|key| folds.get_mut(*open.get(key)?));
         if let Some(fold) = newer.filter(|fold| fold.since <= at + FOLD_WINDOW) {
             (fold.times, fold.since) = (fold.times + 1, at);

@@ -24,7 +24,8 @@ impl Rate {
     }
 
     pub(super) fn json(&self) -> Value {
-        let (p50, p99) = (milliseconds(&self.calls, 0.5), milliseconds(&self.calls, 0.99));
+        let p50 = milliseconds(&self.calls, 0.5);
+        let p99 = milliseconds(&self.calls, 0.99);
         json!({ "calls": self.per_second, "errors": error_rate(&self.calls), "p50": p50, "p99": p99 })
     }
 }

@@ -16,7 +16,8 @@ pub(crate) fn grain(
     report: Result<GrainReport, ReportError>,
     view: &ClusterView,
 ) -> Value {
-    let (unanswered, report) = (report.as_ref().err().map(ToString::to_string), report.unwrap_or_default());
+    let unanswered = report.as_ref().err().map(ToString::to_string);
+    let report = report.unwrap_or_default();
     let callers = view.reports().filter(|(name, _)| *name != report.owner);
     let callers = callers.flat_map(|(name, node)| node.report.failures.iter().map(move |it| (name, it)));
     let own = report.failures.iter().map(|it| (&*report.owner, it));

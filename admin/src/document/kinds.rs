@@ -84,7 +84,8 @@ impl Kind<'_> {
 pub(crate) fn history(view: &ClusterView) -> Value {
     let from = (view.at - view.at % MINUTE).saturating_sub(59 * MINUTE);
     let series = |kind: &str| {
-        let (none, minutes) = (CallCounts::default(), (0..60).map(|minute| from + minute * MINUTE));
+        let none = CallCounts::default();
+        let minutes = (0..60).map(|minute| from + minute * MINUTE);
         let minutes = minutes.map(|at| (at, view.minutes.get(&at).and_then(|calls| calls.get(kind)).unwrap_or(&none)));
         let seconds = |at| view.at.saturating_sub(at).clamp(1_000, MINUTE) as f64 / 1e3;
         json!({

@@ -57,10 +57,10 @@ pub(super) fn all(view: &ClusterView) -> Vec<Row<'_>> {
 
 impl<'a> Row<'a> {
     fn new(view: &'a ClusterView, name: &'a str, sighting: Option<&'a Sighting>) -> Self {
-        let (node, member) =
-            (view.nodes.get(name), view.topology.members().iter().find(|it| it.address.as_str() == name));
-        let (state, unresponsive) =
-            (state(view.at, node, member, sighting), node.and_then(|node| node.unresponsive.as_ref()));
+        let node = view.nodes.get(name);
+        let member = view.topology.members().iter().find(|it| it.address.as_str() == name);
+        let state = state(view.at, node, member, sighting);
+        let unresponsive = node.and_then(|node| node.unresponsive.as_ref());
         let last = |wanted: fn(&Note) -> bool| {
             view.events.newest_first().map(|event| &event.note).find(|note| note.about == name && wanted(note))
         };

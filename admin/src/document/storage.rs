@@ -41,7 +41,8 @@ impl<'a> Storage<'a> {
         let mut all = Self::default();
         for (name, _, node) in nodes {
             let Some(report) = &node.storage else { continue };
-            let (reads, writes) = (state(&report.reads), state(&report.writes));
+            let reads = state(&report.reads);
+            let writes = state(&report.writes);
             let worst = reads.0.max(writes.0);
             if worst > all.state {
                 (all.state, all.since, all.affected, all.affects_only_writes, all.error) =

@@ -36,7 +36,9 @@ fn as_text(data: &[u8], is_truncated: bool) -> Option<&str> {
 
 /// Indents valid JSON. Parsing it would sort its keys, and round integers of more than 64 bits.
 fn indented(json: &str) -> String {
-    let (mut text, mut depth, mut is_string) = (String::new(), 0_usize, false);
+    let mut text = String::new();
+    let mut depth = 0_usize;
+    let mut is_string = false;
     let mut letters = json.chars().peekable();
     let new_line = |text: &mut String, depth| text.extend(["\n", &"  ".repeat(depth)]);
     while let Some(letter) = letters.next() {

@@ -70,7 +70,8 @@ fn storage(out: &mut DescriptorEncoder<'_>, report: &StorageReport, age: impl Fn
         out.encode_descriptor("storage_operations", "Operations of the storage backend.", None, Counter)?;
     for (name, operations) in types {
         for outcome in [Outcome::Ok, Outcome::Failed, Outcome::Cancelled] {
-            let (labels, count) = ([("type", name), ("outcome", outcome.name())], operations.totals.of(outcome));
+            let labels = [("type", name), ("outcome", outcome.name())];
+            let count = operations.totals.of(outcome);
             counters.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
         }
     }
@@ -87,7 +88,8 @@ fn storage(out: &mut DescriptorEncoder<'_>, report: &StorageReport, age: impl Fn
     if report.connection_limit == 0 {
         return Ok(());
     }
-    let (in_use, limit) = (report.connections_in_use as f64, report.connection_limit as f64);
+    let in_use = report.connections_in_use as f64;
+    let limit = report.connection_limit as f64;
     single(out, "storage_connections_in_use", Gauge, "Database connections that are in use.", in_use)?;
     single(out, "storage_connections_limit", Gauge, "The most database connections that this node opens.", limit)
 }

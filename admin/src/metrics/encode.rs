@@ -26,7 +26,8 @@ pub(super) fn histogram(
     counts: &CallCounts,
     exported: fn(Duration) -> bool,
 ) -> fmt::Result {
-    let (mut buckets, mut pending) = (Vec::new(), 0);
+    let mut buckets = Vec::new();
+    let mut pending = 0;
     for (bound, calls) in counts.buckets() {
         pending += calls;
         if bound.is_none_or(exported) {

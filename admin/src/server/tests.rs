@@ -45,7 +45,8 @@ impl Port {
             .route("/large", get(async || (Extension(Authenticated), "x".repeat(LARGE))))
             .route("/echo", post(async |body: Bytes| (Extension(Authenticated), body)))
             .route("/command", get(|| sleep(COMMAND_TIME).map(|()| (Extension(Authenticated), "done"))));
-        let ((backlog, accepted), shutdown) = (mpsc::unbounded_channel(), CancellationToken::new());
+        let (backlog, accepted) = mpsc::unbounded_channel();
+        let shutdown = CancellationToken::new();
         Self { backlog, task: tokio::spawn(accept(Backlog(accepted), router, shutdown.clone())), shutdown }
     }
 
@@ -87,7 +88,8 @@ async fn unauthenticated_connections_evict_only_each_other() {
     let unread = "GET /livez HTTP/1.1\r\n\r\n".repeat(150);
     for text in ["", "GET /livez HT", "GET /livez HTTP/1.1\r\ncontent-length: 9\r\n\r\n", &unread] {
         let port = Port::open();
-        let (command, download) = (port.get("/command").await, port.get("/large").await);
+        let command = port.get("/command").await;
+        let download = port.get("/large").await;
         let mut idle = port.send_many(1_050, text).await;
         port.assert_alive().await;
         assert!(idle.iter_mut().map(is_open).filter(|is_open| *is_open).count() <= MAX_CONNECTIONS);
@@ -130,7 +132,8 @@ async fn idle_and_slow_clients_are_disconnected() {
 #[tokio::test(start_paused = true)]
 async fn stopping_waits_for_the_requests_in_flight() {
     let port = Port::open();
-    let (command, _slow) = (port.send("GET /command HTTP/1.1\r\n\r\n").await, port.send("GET /li").await);
+    let command = port.send("GET /command HTTP/1.1\r\n\r\n").await;
+    let _slow = port.send("GET /li").await;
     port.assert_alive().await;
     port.shutdown.cancel();
     timeout(COMMAND_TIME + Duration::from_secs(1), port.task).await.unwrap().unwrap();

@@ -42,7 +42,8 @@ impl Events {
             }
             return;
         }
-        let (id, first) = (format!("{run:016x}-{}", note.number), note.at);
+        let id = format!("{run:016x}-{}", note.number);
+        let first = note.at;
         self.0
             .insert(self.0.partition_point(|it| it.note.at <= first), Event { id, note, reporters: vec![run], first });
         if self.0.len() > MAX_EVENTS {

@@ -69,7 +69,8 @@ impl Node {
                 return ReportDelta::default();
             }
         };
-        let (notes, minutes) = (take(&mut report.notes), take(&mut report.minutes));
+        let notes = take(&mut report.notes);
+        let minutes = take(&mut report.minutes);
         let has_restarted = self.report.at > 0 && self.report.run != report.run;
         if has_restarted || report.at.abs_diff(self.report.at) > STALE_AFTER {
             self.earlier = [report.clone(), report.clone()];

@@ -85,7 +85,8 @@ fn before(data: &str) -> String {
 
 async fn measure(name: &str, storage: impl GrainStorage) {
     let config = || ClusterConfig::builder("bench").request_timeout(Duration::from_secs(1_000));
-    let (kind, begin) = (House::kind(House::default).index(PRICE).index(SELLER), Instant::now());
+    let kind = House::kind(House::default).index(PRICE).index(SELLER);
+    let begin = Instant::now();
     let (member, context) =
         ClusterActor::start_member(config().storage(storage).kind(kind).build().unwrap()).await.unwrap();
     assert_eq!(context.find(SELLER).count().await, Ok(setting("GRAINS", 1_000_000)));
@@ -125,7 +126,8 @@ async fn first_pages<K>(name: &str, case: &str, find: impl Fn(u64) -> Find<Aucti
 
 /// Measures the commits of two cases alternately, with `grains` grains that each have one caller.
 async fn compare(name: &str, context: &ClusterContext, grains: usize, [case, base]: [&'static str; 2]) {
-    let (mut rates, mut costs) = (Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut costs = Vec::new();
     for _ in 0..repetitions() {
         let own = rate(context, grains, case).await;
         costs.push(rate(context, grains, base).await / own);

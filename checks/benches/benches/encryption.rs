@@ -68,7 +68,8 @@ impl Side {
     /// Returns the calls per second, and the CPU time of both processes per call.
     async fn measure(&self, bytes: usize, in_flight: usize) -> (f64, f64) {
         static CALLS: AtomicU64 = AtomicU64::new(0);
-        let (grains, payload) = (self.grains, &*vec![7; bytes].leak());
+        let grains = self.grains;
+        let payload = &*vec![7; bytes].leak();
         let caller = |task: usize| {
             move || async move {
                 CALLS.fetch_add(1, Ordering::Relaxed);
@@ -83,9 +84,11 @@ impl Side {
     /// Connects all peers concurrently.
     async fn burst(&self, secret: &str) -> Vec<Result<Connection, ConnectError>> {
         let peers = (0..PEERS).map(|id| {
-            let (member, secret) = (MemberId::new(id.into()), Secret::new(secret.as_bytes()));
+            let member = MemberId::new(id.into());
+            let secret = Secret::new(secret.as_bytes());
             let peer = LocalPeer { cluster: "bench".into(), member, address: None, secret };
-            let (local, address) = (Local::new(peer, TransportConfig::lan()).unwrap(), self.member.said.clone());
+            let local = Local::new(peer, TransportConfig::lan()).unwrap();
+            let address = self.member.said.clone();
             async move { dial(&TcpNetwork::new(), &address, Lane::Data, None, &local, Arc::new(NoopHandler)).await }
         });
         peers.collect::<JoinSet<_>>().join_all().await
@@ -99,14 +102,16 @@ impl Handler for NoopHandler {
 }
 
 async fn compare() {
-    let (encrypted, plain) = (Side::start(SECRET).await, Side::start("").await);
+    let encrypted = Side::start(SECRET).await;
+    let plain = Side::start("").await;
     for (bytes, in_flight) in [(64, 1), (64, 100), (64, 1_000), (4 << 10, 100), (64 << 10, 16), (1 << 20, 4)] {
         let case = format!("{bytes} bytes x{in_flight} ");
         if wanted(&case) {
-            let (mut rates, mut times) = (Vec::new(), Vec::new());
+            let mut rates = Vec::new();
+            let mut times = Vec::new();
             for _ in 0..repetitions() {
-                let (with, without) =
-                    (encrypted.measure(bytes, in_flight).await, plain.measure(bytes, in_flight).await);
+                let with = encrypted.measure(bytes, in_flight).await;
+                let without = plain.measure(bytes, in_flight).await;
                 rates.push(with.0 / without.0);
                 times.push(with.1 / without.1);
             }
@@ -115,7 +120,8 @@ async fn compare() {
         }
     }
     if wanted("handshakes") {
-        let (mut bursts, mut refusals) = (Vec::new(), Vec::new());
+        let mut bursts = Vec::new();
+        let mut refusals = Vec::new();
         for _ in 0..repetitions() {
             let before = encrypted.time_of_member().await;
             let refused = encrypted.burst("a guess").await;

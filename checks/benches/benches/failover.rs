@@ -101,7 +101,9 @@ fn main() {
 
 /// Returns `None` if the surviving member stopped.
 fn round(size: usize, fault: &Fault, setup: Setup) -> Option<Times> {
-    let (spare_host, client_host, database_host) = (size + 1, size + 2, size + 3);
+    let spare_host = size + 1;
+    let client_host = size + 2;
+    let database_host = size + 3;
     let lab = Lab::set_up(database_host).expect("this benchmark needs network namespaces");
     let mut database = Database::start(&lab, database_host).expect("this benchmark needs PostgreSQL");
     // A lone member is replaced by one on a second host.
@@ -178,7 +180,8 @@ fn longest_gap(caller: &Replica, operation: Operation, fault: impl FnOnce()) -> 
     let (running, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {
         let probes = scope.spawn(move || {
-            let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+            let mut last = Instant::now();
+            let mut longest = Duration::ZERO;
             loop {
                 let is_last = ended.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Disconnected);
                 until("all grains answer", || caller.has_stopped() || caller.sweep(operation, DEADLINE) == GRAINS);

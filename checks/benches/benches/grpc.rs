@@ -69,8 +69,8 @@ async fn serve(role: String) {
 }
 
 async fn call(channel: Channel, path: &'static str, grain: usize) {
-    let (mut client, mut request) =
-        (tonic::client::Grpc::new(channel), Request::new(Question { service: "x".repeat(PAYLOAD) }));
+    let mut client = tonic::client::Grpc::new(channel);
+    let mut request = Request::new(Question { service: "x".repeat(PAYLOAD) });
     request.metadata_mut().insert("grain", grain.into());
     client.ready().await.unwrap();
     let answer = client.unary::<_, Answer, _>(request, path.parse().unwrap(), tonic_prost::ProstCodec::default());
@@ -78,13 +78,15 @@ async fn call(channel: Channel, path: &'static str, grain: usize) {
 }
 
 async fn compare() {
-    let (bare, member) = (OtherProcess::start("bare"), OtherProcess::start("member"));
+    let bare = OtherProcess::start("bare");
+    let member = OtherProcess::start("member");
     let gateway = OtherProcess::start(member.said.split_once(',').unwrap().1);
     let callers = |server: &OtherProcess, path| {
         let endpoint = Channel::from_shared(server.said.split_once(',').unwrap().0.to_owned()).unwrap();
         let channels = [(); 4].map(|()| endpoint.connect_lazy());
         move |task: usize| {
-            let (channel, mut grains) = (channels[task % 4].clone(), (task * 31..).step_by(7));
+            let channel = channels[task % 4].clone();
+            let mut grains = (task * 31..).step_by(7);
             move || call(channel.clone(), path, grains.next().unwrap() % 1_000)
         }
     };

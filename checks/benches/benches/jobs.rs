@@ -77,7 +77,8 @@ impl Worker {
 }
 
 async fn job(worker: &WorkerClient) {
-    let (number, (sender, result)) = (JOBS.fetch_add(1, Relaxed), oneshot::channel());
+    let number = JOBS.fetch_add(1, Relaxed);
+    let (sender, result) = oneshot::channel();
     WAITING.lock().unwrap().insert(number, sender);
     worker.start(number).await.unwrap();
     assert_eq!(timeout(PATIENCE, result).await.unwrap().unwrap(), number + STEPS);
@@ -106,7 +107,8 @@ fn callers<F: 'static>(
 
 /// Checks that each step and each change has happened once, and that all jobs have removed their rows.
 async fn check(server: &Server, workers: &[WorkerClient]) {
-    let (session, rows) = (server.session("bench").await, "SELECT FROM gristmill_rows WHERE key >= 'J' AND key < 'K'");
+    let session = server.session("bench").await;
+    let rows = "SELECT FROM gristmill_rows WHERE key >= 'J' AND key < 'K'";
     let removal = async {
         while !session.query(rows, &[]).await.unwrap().is_empty() {
             sleep(Duration::from_millis(10)).await;
@@ -132,8 +134,8 @@ async fn measure() {
     check(&server, workers).await;
     for (grains, in_flight) in [(GRAINS, 1), (GRAINS, 100), (1, 100)] {
         let [case, other] = ["job", "twelve changes"].map(|name| format!("{name}, {grains} grains"));
-        let (jobs, baselines) =
-            (callers(&workers[..grains], in_flight, job), callers(&workers[..grains], in_flight, baseline));
+        let jobs = callers(&workers[..grains], in_flight, job);
+        let baselines = callers(&workers[..grains], in_flight, baseline);
         compare_calls(&[in_flight], (&case, jobs), (&other, baselines)).await;
         check(&server, workers).await;
     }

@@ -93,7 +93,8 @@ async fn call(counts: &[usize], (case, other): (&str, &str), count: usize) {
         actors.push(spawn().await);
     }
     // Leaked, because all callers would contend on a reference count.
-    let (grains, actors): (&'static [_], &'static [_]) = (grains.leak(), actors.leak());
+    let grains: &'static [_] = grains.leak();
+    let actors: &'static [_] = actors.leak();
     let call_grain = |task| {
         let mut turn = task * 7_919;
         move || {
@@ -134,7 +135,8 @@ async fn call_typed() {
 
 async fn tell() {
     let context = node().await;
-    let (mut rates, mut others) = (Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut others = Vec::new();
     for _ in 0..repetitions() {
         let grain = context.grain(("number", "told"));
         let began = Instant::now();
@@ -183,7 +185,8 @@ async fn activate() {
     for task in tasks {
         task.await.unwrap();
     }
-    let (count, warm) = (grains() as f64, resident());
+    let count = grains() as f64;
+    let warm = resident();
     let rate = count / began.elapsed().as_secs_f64();
     // Two sweeps later all of them are cold.
     tokio::time::sleep(Duration::from_secs(11)).await;
@@ -221,7 +224,10 @@ async fn spawn_actors() {
 }
 
 fn in_other_processes(case: &str, argument: &str) {
-    let (mut rates, mut warm, mut cold, mut drained) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut warm = Vec::new();
+    let mut cold = Vec::new();
+    let mut drained = Vec::new();
     for _ in 0..repetitions() {
         let other = OtherProcess::start(argument);
         let mut figures = other.said.split(' ').map(|figure| figure.parse::<f64>().unwrap());

@@ -75,7 +75,9 @@ async fn fill(storage: &PostgresStorage, grains: u64) {
 
 /// Returns the response, and the time that it took in milliseconds.
 fn get(address: SocketAddr, path: &str) -> (String, f64) {
-    let (begun, mut socket, mut text) = (Instant::now(), TcpStream::connect(address).unwrap(), String::new());
+    let begun = Instant::now();
+    let mut socket = TcpStream::connect(address).unwrap();
+    let mut text = String::new();
     socket.write_all(format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes()).unwrap();
     socket.read_to_string(&mut text).unwrap();
     (text, begun.elapsed().as_secs_f64() * 1e3)
@@ -90,7 +92,8 @@ async fn admin() {
     let config = ClusterConfig::builder("bench").storage(storage);
     let config = kinds.fold(config, |config, kind| config.kind(kind)).build().unwrap();
     let address = Admin::new(&config).data_access("localhost").serve("127.0.0.1:0").await.unwrap().address();
-    let (started, (_cluster, context)) = (Instant::now(), ClusterActor::start_member(config).await.unwrap());
+    let started = Instant::now();
+    let (_cluster, context) = ClusterActor::start_member(config).await.unwrap();
     let name = move || {
         while !get(address, "/api/cluster").0.contains("payment has 140 dead letters") {
             std::thread::sleep(Duration::from_secs(1));
@@ -131,7 +134,9 @@ async fn drain() {
     let (_client, client) = ClusterActor::start_client(config).await.unwrap();
     let callers: JoinSet<_> =
         (0..100).map(|number| call([&member, &client][number % 2].clone(), number * 100)).collect();
-    let (operator, mut id, mut times) = (client.operator("bench"), member.id(), Vec::new());
+    let operator = client.operator("bench");
+    let mut id = member.id();
+    let mut times = Vec::new();
     for _ in 0..repetitions() {
         sleep(Duration::from_secs(2)).await;
         let begun = Instant::now();
@@ -150,9 +155,11 @@ async fn drain() {
 
 /// Calls 10,000 grains round-robin. Returns the number of calls, and the maximum latency in milliseconds.
 async fn call(context: ClusterContext, first: usize) -> (f64, f64) {
-    let (mut calls, mut slowest) = (0, Duration::ZERO);
+    let mut calls = 0;
+    let mut slowest = Duration::ZERO;
     while !DONE.load(Ordering::Relaxed) {
-        let (begun, name) = (Instant::now(), ((first + calls) % 10_000).to_string());
+        let begun = Instant::now();
+        let name = ((first + calls) % 10_000).to_string();
         let _: Number = context.request(("number", name), Number { value: 1 }).await.unwrap();
         (calls, slowest) = (calls + 1, slowest.max(begun.elapsed()));
     }

@@ -34,7 +34,8 @@ async fn capacity(grain: &GrainRef) -> f64 {
     let answered = Arc::new(AtomicU64::new(0));
     let callers: Vec<_> = (0..4)
         .map(|_| {
-            let (grain, answered) = (grain.clone(), Arc::clone(&answered));
+            let grain = grain.clone();
+            let answered = Arc::clone(&answered);
             tokio::spawn(async move {
                 loop {
                     grain.request::<_, ()>(()).await.unwrap();
@@ -49,7 +50,8 @@ async fn capacity(grain: &GrainRef) -> f64 {
 }
 
 async fn rate(answered: &AtomicU64) -> f64 {
-    let (before, began) = (answered.load(Ordering::Relaxed), Instant::now());
+    let before = answered.load(Ordering::Relaxed);
+    let began = Instant::now();
     tokio::time::sleep(MEASURED).await;
     (answered.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64()
 }
@@ -58,13 +60,16 @@ async fn rate(answered: &AtomicU64) -> f64 {
 async fn goodput(grain: &GrainRef, offered: f64) -> f64 {
     let answered = Arc::new(AtomicU64::new(0));
     let caller = tokio::spawn({
-        let (grain, answered) = (grain.clone(), Arc::clone(&answered));
+        let grain = grain.clone();
+        let answered = Arc::clone(&answered);
         async move {
-            let (began, mut sent) = (Instant::now(), 0.0);
+            let began = Instant::now();
+            let mut sent = 0.0;
             loop {
                 while sent < began.elapsed().as_secs_f64() * offered {
                     sent += 1.0;
-                    let (grain, answered) = (grain.clone(), Arc::clone(&answered));
+                    let grain = grain.clone();
+                    let answered = Arc::clone(&answered);
                     tokio::spawn(async move {
                         if grain.request::<_, ()>(()).await.is_ok() {
                             answered.fetch_add(1, Ordering::Relaxed);

@@ -60,13 +60,15 @@ fn main() {
     run(async {
         let folder = std::env::temp_dir().join(format!("gristmill-bench-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
-        let (storage, reminders) = (SqliteStorage::open(folder.join("state")).unwrap(), setting("REMINDERS", 100_000));
+        let storage = SqliteStorage::open(folder.join("state")).unwrap();
+        let reminders = setting("REMINDERS", 100_000);
         let config =
             ClusterConfig::builder("bench").storage(storage.clone()).kind(Clock::kind(|| Clock)).build().unwrap();
         let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
         wait_for_next_year(&storage).await;
         // Allow time to set all of them.
-        let (began, first) = (Instant::now(), Duration::from_secs(10 + reminders / 4_000));
+        let began = Instant::now();
+        let first = Duration::from_secs(10 + reminders / 4_000);
         let callers: Vec<_> = (0..1_000)
             .map(|caller| {
                 let context = context.clone();

@@ -89,7 +89,8 @@ where
 }
 
 async fn compare() {
-    let (member, cells) = (OtherProcess::start("serve"), OtherProcess::start("bare"));
+    let member = OtherProcess::start("serve");
+    let cells = OtherProcess::start("bare");
     let config = ClusterConfig::builder("bench").seeds([member.said.as_str()]).build().unwrap();
     let (_cluster, context) = ClusterActor::start_member(config).await.unwrap();
     let grains: Vec<_> = (0..GRAINS).map(|index| RemoteClient::new(&context, name(index))).collect();
@@ -138,11 +139,15 @@ async fn compare() {
     }
 
     if wanted("beside large") {
-        let (mut alone, mut beside, mut transfers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut alone = Vec::new();
+        let mut beside = Vec::new();
+        let mut transfers = Vec::new();
         let large = Echo { payload: vec![7; LARGE].into() };
         for _ in 0..repetitions() {
             alone.push(closed_loop(100, call_grain).await.p99);
-            let (done, large, began) = (Arc::new(AtomicU64::new(0)), large.clone(), Instant::now());
+            let done = Arc::new(AtomicU64::new(0));
+            let large = large.clone();
+            let began = Instant::now();
             let transfer = tokio::spawn({
                 let done = Arc::clone(&done);
                 async move {
@@ -165,7 +170,8 @@ async fn compare() {
     }
 
     if wanted("one-way") {
-        let (mut rates, mut others) = (Vec::new(), Vec::new());
+        let mut rates = Vec::new();
+        let mut others = Vec::new();
         for _ in 0..repetitions() {
             let tell = move |index: usize| async move { grains[index % GRAINS].tell(Echo::new()).await.unwrap() };
             rates.push(flood(tell, || async { grains[0].told().await.unwrap() }).await);

@@ -59,7 +59,8 @@ async fn measure<S: GrainStorage + Clone>(name: &str, open: impl Fn(PathBuf) -> 
     let folder = std::env::temp_dir().join(format!("gristmill-bench-{name}-{}", std::process::id()));
     std::fs::create_dir(&folder).unwrap();
     for (callers, grains) in [(1, 1_000), (100, 20_000), (1_000, setting("GRAINS", 50_000))] {
-        let (mut first, mut again) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut again = Vec::new();
         for repetition in 0..repetitions() {
             let storage = open(folder.join(format!("{callers}-{repetition}"))).unwrap();
             first.push(once(&storage, callers, grains, 1).await);

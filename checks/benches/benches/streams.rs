@@ -102,7 +102,8 @@ fn question(items: i32) -> Question {
 }
 
 async fn open(channel: &Channel, path: &str, items: i32) -> Streaming<Answer> {
-    let (mut client, mut request) = (tonic::client::Grpc::new(channel.clone()), Request::new(question(items)));
+    let mut client = tonic::client::Grpc::new(channel.clone());
+    let mut request = Request::new(question(items));
     request.metadata_mut().insert("grain", 0.into());
     client.ready().await.unwrap();
     let answers = client.server_streaming(request, path.parse().unwrap(), tonic_prost::ProstCodec::default());
@@ -115,7 +116,8 @@ async fn read<T, E: Debug>(
     open: impl Future<Output: Stream<Item = Result<T, E>> + Unpin>,
     number: impl Fn(T) -> i32,
 ) -> f64 {
-    let (began, mut count) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut count = 0;
     let mut stream = open.await;
     while let Some(item) = stream.next().await {
         assert_eq!(number(item.unwrap()), count);
@@ -146,12 +148,14 @@ where
 
 async fn measure() {
     let items = setting("ITEMS", 2_000_000).try_into().unwrap();
-    let (bare, member) = (OtherProcess::start("bare"), OtherProcess::start("member"));
+    let bare = OtherProcess::start("bare");
+    let member = OtherProcess::start("member");
     let [to_bare, to_member] = [&bare, &member]
         .map(|server| Channel::from_shared(server.said.split_once(',').unwrap().0.to_owned()).unwrap().connect_lazy());
     let config = ClusterConfig::builder("bench").seeds([member.said.split_once(',').unwrap().1]);
     let (_client, context) = ClusterActor::start_client(config.build().unwrap()).await.unwrap();
-    let (ticker, checker) = (TickerClient::new(&context, "0"), CheckerClient::new(&context, "0"));
+    let ticker = TickerClient::new(&context, "0");
+    let checker = CheckerClient::new(&context, "0");
 
     let status = |answer: Answer| answer.status;
     let tonic = || read(items, open(&to_bare, "/grpc.health.v1.Health/Watch", items), status);

@@ -96,7 +96,8 @@ async fn subscribe(context: &ClusterContext, topic: &str, subscribers: u32, nats
 async fn measure(context: &ClusterContext, expected: u64, publish: impl Future<Output = ()>) -> (f64, f64) {
     let began = Instant::now();
     publish.await;
-    let (mut received, mut arrived) = (0, Instant::now());
+    let mut received = 0;
+    let mut arrived = Instant::now();
     while received < expected && arrived.elapsed() < Duration::from_secs(1) {
         let now: Number = context.request(("subscriber", "bench"), Number { value: 0 }).await.unwrap();
         if now.value > received {

@@ -144,7 +144,8 @@ pub async fn serve(names: impl Iterator<Item = String>, announce: impl FnOnce(St
         let (socket, _) = listener.accept().await.unwrap();
         socket.set_nodelay(true).unwrap();
         let (reader, writer) = socket.into_split();
-        let (writer, cells) = (Writer::start(writer), Arc::clone(&cells));
+        let writer = Writer::start(writer);
+        let cells = Arc::clone(&cells);
         tokio::spawn(read(reader, move |frame| cells[&frame.target].deliver((frame, Arc::clone(&writer)))));
     }
 }

@@ -118,7 +118,9 @@ pub fn run<T: Send + 'static>(main: impl Future<Output = T> + Send + 'static) ->
 /// Prints one measurement.
 pub fn report(case: impl Display, metric: impl Display, unit: &str, mut values: Vec<f64>) {
     values.sort_by(f64::total_cmp);
-    let (median, least, greatest) = (values[values.len() / 2], values[0], values[values.len() - 1]);
+    let median = values[values.len() / 2];
+    let least = values[0];
+    let greatest = values[values.len() - 1];
     println!("RESULT\t{case}\t{metric}\t{unit}\t{median:.3}\t{least:.3}\t{greatest:.3}\t{}", values.len());
 }
 
@@ -147,9 +149,12 @@ where
     let sampled = if in_flight == 1 { 1 } else { 8 };
     let tasks: Vec<_> = (0..in_flight)
         .map(|index| {
-            let (phase, mut call) = (Arc::clone(&phase), caller(index));
+            let phase = Arc::clone(&phase);
+            let mut call = caller(index);
             tokio::spawn(async move {
-                let (mut calls, mut counted, mut latencies) = (0_u64, 0_u64, Vec::<f64>::new());
+                let mut calls = 0_u64;
+                let mut counted = 0_u64;
+                let mut latencies = Vec::<f64>::new();
                 loop {
                     calls += 1;
                     let began = calls.is_multiple_of(sampled).then(Instant::now);
@@ -177,7 +182,8 @@ where
         began.elapsed().as_secs_f64()
     });
     let seconds = seconds.await.unwrap();
-    let (mut calls, mut latencies) = (0, Vec::new());
+    let mut calls = 0;
+    let mut latencies = Vec::new();
     for task in tasks {
         let (counted, timed) = task.await.unwrap();
         calls += counted;
@@ -221,7 +227,8 @@ pub async fn compare_calls<C, F, D, G>(
         if !wanted(&format!("{case} call x{in_flight} ")) {
             continue;
         }
-        let (mut loads, mut others) = (Vec::new(), Vec::new());
+        let mut loads = Vec::new();
+        let mut others = Vec::new();
         for _ in 0..repetitions() {
             loads.push(closed_loop(in_flight, &caller).await);
             others.push(closed_loop(in_flight, &other_caller).await);

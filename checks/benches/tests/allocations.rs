@@ -39,14 +39,16 @@ async fn a_call_allocates_at_most_once() {
     let context = member(&[]).await;
     member(&[&context.address().to_string()]).await;
     let grains = (0..100).map(|index| context.grain(("number", index.to_string())));
-    let (mut here, mut there) = (None, None);
+    let mut here = None;
+    let mut there = None;
     for grain in grains {
         call(&grain).await;
         let is_here = context.owner(grain.identity()).unwrap().id == context.id();
         let place = if is_here { &mut here } else { &mut there };
         place.get_or_insert(grain);
     }
-    let (here, there) = (here.unwrap(), there.unwrap());
+    let here = here.unwrap();
+    let there = there.unwrap();
     // The reply channel.
     assert_eq!(allocations(async || call(&here).await).await, 1);
     let tell = async || {

@@ -44,7 +44,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     frames.extend(crate::handshake::frames().into_iter().map(Frame::Other));
     let mut streams: Vec<_> = frames.iter().map(encode).collect();
 
-    let (name, mut named) = (grain.encode_to_vec(), Vec::new());
+    let name = grain.encode_to_vec();
+    let mut named = Vec::new();
     frame::encode_request(0, 0, &request, &name, request.encoded_len() + frame::name_len(&name), &mut named);
     let part = |kind, bytes: &[u8]| [&(bytes.len() as u32 + 1).to_be_bytes()[..], &[kind], bytes].concat();
     let (head, tail) = named[PREFIX..].split_at(20);
@@ -65,7 +66,9 @@ struct Read {
 }
 
 fn read(mut stream: &[u8], limit: usize, lengths: &[usize]) -> Read {
-    let (mut decoder, mut frames, mut decoded) = (Decoder::new(limit), Vec::new(), Decoded::default());
+    let mut decoder = Decoder::new(limit);
+    let mut frames = Vec::new();
+    let mut decoded = Decoded::default();
     let chunks = lengths.iter().cycle().map_while(|length| stream.split_off(..stream.len().clamp(1, *length)));
     let end = { chunks }.try_for_each(|chunk| {
         decoder.buffer().extend_from_slice(chunk);

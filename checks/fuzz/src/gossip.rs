@@ -43,7 +43,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let seed = |full_state_wanted| {
         let request = |entries| {
-            let (from, id, digest) = (id(2), DeltaId::new(1), StateDigest::new(1));
+            let from = id(2);
+            let id = DeltaId::new(1);
+            let digest = StateDigest::new(1);
             step(REQUEST, 0, &GossipRequest::from(Delta { from, id, digest, full_state_wanted, entries }))
         };
         let ack = |delta_id| GossipResponse { state: None, state_digest: 1, delta_id, full_state_wanted };
@@ -71,7 +73,8 @@ struct Node {
 
 impl Node {
     fn input(&mut self, action: u8, number: u8, bytes: &[u8]) -> Option<Input> {
-        let (peer, key) = (id(number % 8), (number % 8).to_string().into());
+        let peer = id(number % 8);
+        let key = (number % 8).to_string().into();
         Some(match action {
             REQUEST => Input::Requested { request: RequestId::new(1), delta: read::<GossipRequest, _>(bytes)? },
             ANSWER => Input::Answered { from: peer, ack: (&GossipResponse::decode(bytes).ok()?).into() },
@@ -89,7 +92,8 @@ impl Node {
 
     fn handle(&mut self, input: Input) {
         let is_own = matches!(input, Input::Set { .. } | Input::Remove { .. });
-        let (mut unanswered, mut out) = (i32::from(matches!(input, Input::Requested { .. })), Outbox::new());
+        let mut unanswered = i32::from(matches!(input, Input::Requested { .. }));
+        let mut out = Outbox::new();
         // The state machine checks its own invariants: both build profiles enable debug assertions.
         self.gossip.handle(self.now, input, &mut out);
         for effect in out.drain_effects() {

@@ -109,12 +109,15 @@ struct Side {
 
 impl Side {
     fn new(index: u8, flags: [u8; 2], salt: u64) -> Self {
-        let (own, other) = (flags[usize::from(index)], flags[usize::from(1 - index)]);
+        let own = flags[usize::from(index)];
+        let other = flags[usize::from(1 - index)];
         let [secret, former_secret] = secrets(own).map(|number| Secret::new(&salt.to_be_bytes().repeat(number.into())));
         let mut policy = Policy::default();
         policy.former_secret = former_secret;
         (policy.has_certificate, policy.requires_encryption) = (own & CERTIFICATE != 0, own & STRICT != 0);
-        let (member, nonce, expected) = (MemberId::new(index.into()), Nonce::new([index; 16]), Some(MemberId::new(1)));
+        let member = MemberId::new(index.into());
+        let nonce = Nonce::new([index; 16]);
+        let expected = Some(MemberId::new(1));
         let local = LocalPeer { cluster: "shop".into(), member, address: Some("host:1".into()), secret };
         let machine = match (index, own & OLD) {
             (0, 0) => Machine::New(Opening::initiator(local, &policy, Lane::Data, expected, nonce)),
@@ -128,7 +131,8 @@ impl Side {
     }
 
     fn handle(&mut self, input: Input) {
-        let (mut out, channel) = (Outbox::new(), self.channel());
+        let mut out = Outbox::new();
+        let channel = self.channel();
         match &mut self.machine {
             Machine::Old(handshake) => handshake.handle(input, &mut out),
             Machine::New(opening) => {
@@ -177,13 +181,16 @@ impl Side {
         if self.own & !(OLD | INTERCEPTED) == 0 || self.channel().certificate == Some(Ok(())) {
             return;
         }
-        let (own, other, either) = (secrets(self.own), secrets(self.other), self.own | self.other);
+        let own = secrets(self.own);
+        let other = secrets(self.other);
+        let either = self.own | self.other;
         let (version, is_proven) = match either & OLD {
             0 => (5, self.is_direct() && own.iter().any(|secret| *secret != 0 && other.contains(secret))),
             _ => (4, either & STRICT == 0 && own[0] != 0 && own[0] == other[0]),
         };
         assert!(is_proven, "{:#x} wrongly authenticated {:#x}", self.own, self.other);
-        let (member, address) = (MemberId::new((1 - self.index).into()), Some("host:1".into()));
+        let member = MemberId::new((1 - self.index).into());
+        let address = Some("host:1".into());
         assert!(peer.is_none_or(|peer| *peer == Peer { member, address, lane: Lane::Data, version }), "{peer:?}");
     }
 }

@@ -55,7 +55,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let updates = records.iter().cloned().map(Arc::new).collect();
         step(action, from, &MembershipMessage::from(&Message { updates, digest: TableDigest::new(1), body }))
     };
-    let (sequence, target, wait) = (ProbeSequence::new(1), id(3), step(WAIT, 12, &()));
+    let sequence = ProbeSequence::new(1);
+    let target = id(3);
+    let wait = step(WAIT, 12, &());
     // Number 0 answers a poll.
     let poll = Body::PingAck { sequence: ProbeSequence::new(0) };
     let greetings = [2, 3, 4].map(|from| message(AGREEING, from, &[up(from)], poll.clone())).concat();

@@ -101,7 +101,8 @@ impl Crate {
 
     /// The pairs of sibling modules of which the first imports from the second, and the imports through the root.
     fn imports(&self) -> (BTreeSet<(String, String)>, Vec<String>) {
-        let (mut edges, mut through_root) = (BTreeSet::new(), Vec::new());
+        let mut edges = BTreeSet::new();
+        let mut through_root = Vec::new();
         for (module, paths) in self.modules.iter().filter(|(module, _)| !module.is_empty()) {
             for (path, _) in paths {
                 let mut through = Vec::new();
@@ -152,7 +153,8 @@ fn flatten(tree: &UseTree, mut prefix: Segments, paths: &mut Vec<(Segments, Opti
 
 /// Finds the paths that begin with `crate::` or `super::`, also inside macros.
 fn find_paths(tokens: TokenStream, paths: &mut Vec<(Segments, Option<String>)>) {
-    let (mut path, mut colons) = (Segments::new(), 0);
+    let mut path = Segments::new();
+    let mut colons = 0;
     for token in tokens.into_iter().map(Some).chain([None]) {
         match &token {
             Some(TokenTree::Punct(punct)) if punct.as_char() == ':' => colons += 1,

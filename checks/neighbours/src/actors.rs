@@ -79,7 +79,8 @@ pub async fn run() -> Outcome {
     // A serialized message, as `ractor_cluster` delivers it, must not stop an actor of the node.
     #[cfg(feature = "cluster")]
     for actor in ractor::registry::get_all_pids() {
-        let (variant, args) = (String::new(), b"text".to_vec());
+        let variant = String::new();
+        let args = b"text".to_vec();
         drop(actor.send_serialized(ractor::message::SerializedMessage::Cast { variant, args, metadata: None }));
     }
     assert_eq!(context.request::<_, i64>(("echo", "hall"), 7_i64).await?, 7);

@@ -38,7 +38,8 @@ impl Account for Ledger {
 async fn main() -> Outcome {
     let mut arguments = std::env::args().skip(1);
     let mut folder = || arguments.next().map(PathBuf::from).ok_or("run this program with .ci/neighbours");
-    let (data, certificates) = (folder()?, folder()?);
+    let data = folder()?;
+    let certificates = folder()?;
 
     tls::between_nodes(&certificates).await?;
     if let Some(url) = arguments.next() {

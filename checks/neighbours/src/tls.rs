@@ -33,7 +33,8 @@ pub fn of_the_service(certificates: &Path) -> Outcome {
     let mut client = ClientConnection::new(Arc::new(client), "shop.internal".try_into()?)?;
     let mut server = ServerConnection::new(Arc::new(server))?;
     for _ in 0..3 {
-        let (mut request, mut response) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut response = Vec::new();
         if client.write_tls(&mut request)? > 0 {
             server.read_tls(&mut request.as_slice())?;
             server.process_new_packets()?;

@@ -108,7 +108,8 @@ impl Filter {
     /// Returns the query string, which is empty without a filter.
     pub(crate) fn query(&self) -> String {
         let [kind, name] = self.grain.parts();
-        let (job, until) = (self.job.map(|it| it.to_string()), self.until.map(|it| it.to_string()));
+        let job = self.job.map(|it| it.to_string());
+        let until = self.until.map(|it| it.to_string());
         query([
             ("status", self.status.as_deref()),
             ("kind", kind),

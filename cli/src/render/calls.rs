@@ -10,7 +10,8 @@ use crate::output::TextBuffer;
 use crate::shell;
 
 pub(crate) fn call_counts(buffer: &mut TextBuffer, document: &Value) {
-    let (counts, now) = (&document["durable_calls"], &document["at"]);
+    let counts = &document["durable_calls"];
+    let now = &document["at"];
     match &counts["at"] {
         _ if counts.is_null() => return buffer.line(Plain, NO_STORAGE),
         Value::Null => buffer.line(Warning, "The count is incomplete. A filter, such as --status, lists the calls."),

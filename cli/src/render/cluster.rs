@@ -21,7 +21,8 @@ pub(crate) fn status(buffer: &mut TextBuffer, cluster: &Value) {
         buffer.line(style(&storage["state"]), &format!("storage: {}", storage_summary(storage)));
     }
     if let counted @ Value::String(_) = &cluster["durable_calls"]["at"] {
-        let (totals, age) = (totals(&cluster["durable_calls"]), relative(counted, &cluster["at"]));
+        let totals = totals(&cluster["durable_calls"]);
+        let age = relative(counted, &cluster["at"]);
         buffer.line(Plain, &format!("durable calls: {totals}; counted {age}"));
     }
     list(&cluster["unchecked"]).iter().for_each(|it| buffer.line(Warning, &format!("unchecked: {}", text(it))));
@@ -35,7 +36,8 @@ pub(crate) fn status(buffer: &mut TextBuffer, cluster: &Value) {
         [Left("KIND"), Right("HOSTS"), Right("GRAINS"), Right("CALLS/S"), Right("ERRORS"), Right("P50"), Right("P99")];
     let row = |kind: &Value| {
         let [name, hosts, grains] = texts(kind, ["name", "hosts", "grains"]);
-        let (p50, p99) = (milliseconds(&kind["p50"]), milliseconds(&kind["p99"]));
+        let p50 = milliseconds(&kind["p50"]);
+        let p99 = milliseconds(&kind["p99"]);
         (Plain, [name, hosts, grains, rate(&kind["calls"]), percent(&kind["errors"]), p50, p99])
     };
     buffer.table(columns, list(&cluster["kinds"]).iter().map(row));
@@ -57,7 +59,8 @@ pub(crate) fn members(buffer: &mut TextBuffer, cluster: &Value) {
     ];
     let row = |node: &Value| {
         let [name, state, version, grains, why] = texts(node, ["name", "state", "version", "grains", "why"]);
-        let (since, load) = (relative(&node["since"], &cluster["at"]), percent(&node["load"]));
+        let since = relative(&node["since"], &cluster["at"]);
+        let load = percent(&node["load"]);
         let [(served, failed), (calls, errors)] =
             [&node["served"], node].map(|it| (rate(&it["calls"]), percent(&it["errors"])));
         (style(&node["state"]), [name, state, since, version, grains, load, served, failed, calls, errors, why])

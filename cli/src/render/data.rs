@@ -45,7 +45,8 @@ pub(crate) fn collections(buffer: &mut TextBuffer, data: &Value) {
         let row = |row: &Value| (Plain, [format!("  {}", text(&row["key"])), stored(&row["value"])]);
         buffer.table([Left("  KEY"), Left("VALUE")], list(&collection["rows"]).iter().map(row));
         if let Some(next) = collection["next"].as_str() {
-            let (grain, next) = (shell::grain(data), shell::quoted(next));
+            let grain = shell::grain(data);
+            let next = shell::quoted(next);
             buffer.line(Plain, "");
             field(buffer, "more", &format!("gristmill data {grain} --collection {name} --after {next}"));
         }

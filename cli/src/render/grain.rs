@@ -13,7 +13,9 @@ use crate::shell;
 const MAX_STORED_CALLS: usize = 20;
 
 pub(crate) fn grain(buffer: &mut TextBuffer, grain: &Value) {
-    let (name, activation, now) = (texts(grain, ["kind", "name"]).join("/"), &grain["activation"], &grain["at"]);
+    let name = texts(grain, ["kind", "name"]).join("/");
+    let activation = &grain["activation"];
+    let now = &grain["at"];
     match grain["unanswered"].as_str() {
         Some(why) => buffer.line(Bad, &format!("The state of {name} is unknown: {why}")),
         None if activation.is_null() => buffer.line(Heading, &format!("{name} is not active.")),

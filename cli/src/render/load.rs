@@ -33,7 +33,8 @@ pub(crate) fn top(buffer: &mut TextBuffer, document: &Value) {
     buffer.table([Left("STILL RUNNING"), Left("METHOD"), Left("STEP"), Right("FOR"), Left("MEMBER")], running.map(row));
 
     let row = |it: &Value| {
-        let ([kind, name], [calls, errors, p50, p99]) = (texts(it, ["kind", "name"]), statistics(it));
+        let [kind, name] = texts(it, ["kind", "name"]);
+        let [calls, errors, p50, p99] = statistics(it);
         (Plain, [kind, name, calls, errors, p50, p99])
     };
     let columns = [Left("KIND"), Left("METHOD"), Right("CALLS/S"), Right("ERRORS"), Right("P50"), Right("P99")];
@@ -55,9 +56,11 @@ pub(crate) fn storage(buffer: &mut TextBuffer, document: &Value) {
     let nodes = list(&document["members"]).iter().chain(list(&document["clients"]));
     let rows = nodes.filter(|node| node["storage"].is_object()).flat_map(|node| {
         ["reads", "writes"].map(|operations| {
-            let (name, storage) = (text(&node["name"]), &node["storage"]);
+            let name = text(&node["name"]);
+            let storage = &node["storage"];
             let [calls, errors, p50, p99] = statistics(&storage[operations]);
-            let (state, connections) = (&storage["state"], connections(storage).unwrap_or_else(|| text(&Value::Null)));
+            let state = &storage["state"];
+            let connections = connections(storage).unwrap_or_else(|| text(&Value::Null));
             (style(state), [name, text(state), connections, operations.into(), calls, errors, p50, p99])
         })
     });

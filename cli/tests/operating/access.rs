@@ -33,10 +33,12 @@ async fn only_health_checks_need_no_login() {
 async fn command_requires_operator_role_token_and_same_origin() {
     let node = Node::start(member()).await;
     let server = node.server_with_users().await;
-    let (oncall, guest) = (("authorization", &*basic("oncall")), ("authorization", &*basic("guest")));
+    let oncall = ("authorization", &*basic("oncall"));
+    let guest = ("authorization", &*basic("guest"));
     let session = server.request("GET", "/api/session", &[oncall]).json();
     let token = ("gristmill-token", session["token"].as_str().unwrap());
-    let (cookie, wrong) = (("cookie", &*format!("gristmill-token={}", token.1)), (token.0, &*"0".repeat(32)));
+    let cookie = ("cookie", &*format!("gristmill-token={}", token.1));
+    let wrong = (token.0, &*"0".repeat(32));
     for path in COMMAND_PATHS {
         server.request("POST", path, &[guest, token, cookie]).assert_text(403, "read-only access");
         for headers in [&[oncall][..], &[oncall, token], &[oncall, cookie], &[oncall, wrong, cookie]] {

@@ -99,7 +99,8 @@ impl Wallet {
     }
 
     pub(crate) fn send(&mut self, turn: &Turn<Self>, orders: Vec<Order>) {
-        let (wallet, memo) = (|name| WalletClient::new(turn, name), || SECRET.to_owned());
+        let wallet = |name| WalletClient::new(turn, name);
+        let memo = || SECRET.to_owned();
         for (number, order) in (1..).zip(orders) {
             match order {
                 Order::Credit(to, cents) => _ = turn.send(wallet(to).credit(cents, memo())),
@@ -233,7 +234,8 @@ impl Bank {
     /// Returns the values of a series on both members; zero where it is missing.
     pub(crate) fn metric(&self, series: &str) -> [f64; 2] {
         self.members.each_ref().map(|member| {
-            let (scrape, prefix) = (member.server.get("/metrics").text, format!("gristmill_{series} "));
+            let scrape = member.server.get("/metrics").text;
+            let prefix = format!("gristmill_{series} ");
             scrape.lines().find_map(|line| line.strip_prefix(&prefix)).map_or(0.0, |value| value.parse().unwrap())
         })
     }

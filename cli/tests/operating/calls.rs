@@ -93,7 +93,8 @@ async fn filters_select_exactly_what_they_say() {
     .into_iter()
     .enumerate()
     {
-        let (filter, server) = (filter.split(' ').collect::<Vec<_>>(), bank.servers()[number % 2]);
+        let filter = filter.split(' ').collect::<Vec<_>>();
+        let server = bank.servers()[number % 2];
         let matches = ids(&until(|| bank.calls(&filter), |calls| calls.len() == 1));
         // The command skips a failing call that changes under it.
         let discard = || server.run(&[&["discard", "--yes", "--json"], &*filter].concat());
@@ -190,7 +191,8 @@ async fn pages_list_each_call_and_job_once() {
     let all = ids(&bank.calls(&[]));
     assert_eq!((all.len(), BTreeSet::from_iter(&all).len()), (618, 618));
     for (server, limit) in bank.servers().into_iter().zip([1, 2]) {
-        let (mut seen, mut after) = (Vec::new(), String::new());
+        let mut seen = Vec::new();
+        let mut after = String::new();
         while seen.len() < 22 {
             let page = server.get(&format!("/api/calls?limit={limit}{after}")).assert_text(200, "calls").json();
             assert!(items(&page["calls"]).len() <= limit, "{page}");

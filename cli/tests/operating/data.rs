@@ -56,7 +56,8 @@ impl Odd {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_shows_state_collections_and_calls() {
     let bank = Bank::start_with(|config, _| config.kind(Resident::kind(Resident::default))).await;
-    let (note, big) = ("a\x1b[2J\u{202e}\nforged", u128::MAX.to_string());
+    let note = "a\x1b[2J\u{202e}\nforged";
+    let big = u128::MAX.to_string();
     bank.wallet("alice").fill(note.into(), 45).await.unwrap();
     bank.wallet("alice2").fill("other".into(), 1).await.unwrap();
     bank.send("alice", [Later("alice".into()), Credit("alice".into(), 1)]);
@@ -65,7 +66,8 @@ async fn data_shows_state_collections_and_calls() {
     CustomerClient::new(&bank.client.context, "bob").move_to(address).await.unwrap();
 
     for server in bank.servers() {
-        let (reply, text) = (server.run(&["data", "wallet/alice", "--json"]), server.run(&["data", "wallet/alice"]));
+        let reply = server.run(&["data", "wallet/alice", "--json"]);
+        let text = server.run(&["data", "wallet/alice"]);
         let data = reply.assert_text(0, &big).json();
         assert_eq!((&data["state"]["format"], &data["state"]["value"]["note"]), (&json!("json"), &json!(note)));
         assert_eq!((&data["counts"]["scheduled"], &data["counts"]["refused"]), (&json!(1), &json!(1)));
@@ -108,7 +110,8 @@ async fn erase_removes_what_its_dry_run_lists() {
     })
     .await;
     for (server, name) in bank.servers().into_iter().zip(["alice", "bob"]) {
-        let (grain, neighbour) = (&*format!("wallet/{name}"), &*format!("wallet/{name}2"));
+        let grain = &*format!("wallet/{name}");
+        let neighbour = &*format!("wallet/{name}2");
         bank.wallet(&format!("{name}2")).fill(SECRET.into(), 2).await.unwrap();
         bank.wallet(name).fill(SECRET.into(), 3).await.unwrap();
         bank.wallet(name).add(5, SECRET.into()).once("order 1").await.unwrap();

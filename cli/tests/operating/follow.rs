@@ -21,7 +21,8 @@ async fn each_event_is_printed_once_across_a_server_restart() {
     port.set_nonblocking(true).unwrap();
     let server = TestServer(port.local_addr().unwrap().to_string());
     let mut follower = KilledOnDrop(server.command(&["events", "--follow", "--json"]).spawn().unwrap());
-    let (output, (sender, lines)) = (BufReader::new(follower.0.stdout.take().unwrap()), mpsc::channel());
+    let output = BufReader::new(follower.0.stdout.take().unwrap());
+    let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
 
     let mut ids = HashSet::new();

@@ -138,7 +138,8 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
     let [old, new] = bank.members.each_ref().map(|member| name_on(&bank.client.context, &member.address));
     // The hot grain is called on its own member, and an interval catches up, so the rate holds on a loaded machine.
     for (node, name, milliseconds) in [(&bank.members[0], &old, 2), (&bank.client, &new, 100)] {
-        let (quote, mut ticks) = (QuoteClient::new(&node.context, name), interval(Duration::from_millis(milliseconds)));
+        let quote = QuoteClient::new(&node.context, name);
+        let mut ticks = interval(Duration::from_millis(milliseconds));
         tokio::spawn(async move {
             loop {
                 ticks.tick().await;

@@ -77,7 +77,8 @@ async fn run_clients() {
 /// Returns once the handler of a command waits for its body, which has two bytes.
 fn begin_command(address: &str, login: &str) -> TcpStream {
     const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
-    let (mut stream, token) = (TcpStream::connect(address).unwrap(), "0".repeat(32));
+    let mut stream = TcpStream::connect(address).unwrap();
+    let token = "0".repeat(32);
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     let head = format!(
         "POST /api/grains/account/bob/end HTTP/1.1\nauthorization: {login}\ngristmill-token: {token}\n\

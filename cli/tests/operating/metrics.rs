@@ -50,7 +50,8 @@ async fn member_counts_each_client_call_once() {
     let node = Node::start(member()).await;
     let config = ClusterConfig::builder("shop").seeds([&*node.address]).build().unwrap();
     let (_client, context) = ClusterActor::start_client(config).await.unwrap();
-    let (account, mut calls) = (AccountClient::new(&context, "alice"), 0.0);
+    let account = AccountClient::new(&context, "alice");
+    let mut calls = 0.0;
     let call_and_poll = || {
         block_on(account.deposit(1)).unwrap();
         calls += 1.0;

@@ -6,7 +6,8 @@ use crate::node::{Node, member, until};
 async fn member_is_drained_and_resumes_hosting() {
     let first = Node::start(member()).await;
     let second = Node::start(member().seeds([&*first.address])).await;
-    let (server, address) = (&first.server, &*second.address);
+    let server = &first.server;
+    let address = &*second.address;
     until(|| [&first, &second].map(|node| node.context.topology().members().len()), |sizes| *sizes == [2, 2]);
 
     let drained = server.run(&["drain", address, "--yes", "--grace", "17", "--why", "a new disk"]);

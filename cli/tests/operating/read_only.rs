@@ -73,7 +73,8 @@ async fn status_shows_unchecked_parts_and_events_are_folded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn text_cannot_control_the_terminal() {
-    let (node, text) = (Node::start(member()).await, "a\x1b[2J\u{9b}\u{202e}\nb");
+    let node = Node::start(member()).await;
+    let text = "a\x1b[2J\u{9b}\u{202e}\nb";
     node.account("alice").fail(text.into()).await.unwrap_err();
     let escaped = r"a\u001b[2J\u009b\u202e\nb";
     for command in [&["status"][..], &["errors"], &["grain", "account/alice"], &["status", "--json"]] {
@@ -101,7 +102,8 @@ async fn closed_pipe_keeps_the_exit_code() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loopback_needs_neither_scheme_nor_proxy() {
-    let (node, proxy) = (Node::start(member()).await, TestServer::from_router(Router::new()).await);
+    let node = Node::start(member()).await;
+    let proxy = TestServer::from_router(Router::new()).await;
     let server = TestServer(node.server.0.replace("http://", "") + "/");
     run(server.command(&["members"]).env("ALL_PROXY", proxy.0)).assert_text(0, &node.address);
 }

@@ -36,7 +36,8 @@ impl v2::Greeter for Formal {
 async fn two_greeters_answer_on_one_member() {
     let config = ClusterConfig::builder("hello").kind(v1::Greeter::kind(|| Casual)).kind(v2::Greeter::kind(|| Formal));
     let (_cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
-    let (first, second) = (v1::GreeterClient::new(&context, "door"), v2::GreeterClient::new(&context, "door"));
+    let first = v1::GreeterClient::new(&context, "door");
+    let second = v2::GreeterClient::new(&context, "door");
     assert_eq!(first.greet(v1::Name { name: "Ada".into() }).await.unwrap().name, "Hi Ada");
     assert_eq!(second.greet(v2::Name { title: "Dr".into(), name: "Ada".into() }).await.unwrap().name, "Dear Dr Ada");
     assert_eq!(second.receive_().await.unwrap(), "receive");

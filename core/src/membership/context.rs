@@ -126,7 +126,8 @@ impl Context {
 
     /// Notifies a member that it was declared dead. It may still be running, cut off from gossip.
     pub(super) fn notify_dead(&mut self, dead: &Arc<Record>) {
-        let (to, address) = (dead.id(), dead.member().address.clone());
+        let to = dead.id();
+        let address = dead.member().address.clone();
         let message = Message { updates: [Arc::clone(dead)].into(), digest: self.table.digest(), body: Body::Gossip };
         self.out.effect(Effect::Send { to, address, message });
     }

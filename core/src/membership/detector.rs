@@ -327,7 +327,8 @@ impl Detector {
 
     pub(super) fn ask_helpers(&mut self, sequence: ProbeSequence, refused: bool, cx: &mut Context) -> Option<Finding> {
         let probe = self.probes.get_mut(&sequence)?;
-        let (target, started) = (probe.member, probe.started);
+        let target = probe.member;
+        let started = probe.started;
         let able = |record: &Record| record.id() != target && record.status() == MemberStatus::Up;
         let helpers = cx.random_members(cx.config.indirect_probes, able);
         if helpers.is_empty() {

@@ -235,7 +235,8 @@ impl Membership {
         }
         assert_eq!(self.me().claim(), None, "a running node has refuted every claim");
         for record in cx.table.others() {
-            let (id, is_suspect) = (record.id(), record.status() == MemberStatus::Suspect);
+            let id = record.id();
+            let is_suspect = record.status() == MemberStatus::Suspect;
             let ends = cx.timers.deadline(Task::Suspicion(id)).is_some();
             assert!(ends == is_suspect && self.suspicions.contains(id) == is_suspect, "suspicions end: {record:?}");
             let expires = cx.timers.deadline(Task::Expire(id)).is_some();

@@ -283,10 +283,12 @@ impl Partition {
     /// Determines which side this node is on, and polls the members. Returns the unreachable members that are not
     /// suspects yet, to be probed indirectly, or an error if this node must stop.
     pub(super) fn watch(&mut self, suspicions: &Suspicions, cx: &mut Context) -> Result<Vec<MemberId>, Fence> {
-        let (now, config) = (cx.now, &cx.config);
+        let now = cx.now;
+        let config = &cx.config;
         let others = self.members.keys().copied().filter(|member| *member != cx.me());
         let lost: Vec<_> = others.clone().filter(|member| self.is_lost(*member, suspicions)).collect();
-        let (has_others, size) = (others.clone().next().is_some(), self.members.len());
+        let has_others = others.clone().next().is_some();
+        let size = self.members.len();
         for member in &lost {
             self.lost_at.insert(*member, now);
         }
@@ -359,7 +361,9 @@ impl Partition {
 fn has_majority(members: &Members, is_reachable: impl Fn(MemberId) -> bool) -> bool {
     let mut by_view: Vec<_> = members.iter().map(|(member, voter)| (voter.view(), *member)).collect();
     by_view.sort_unstable();
-    let (mut counted, mut here, mut oldest) = (0, 0, None);
+    let mut counted = 0;
+    let mut here = 0;
+    let mut oldest = None;
     by_view.chunk_by(|(one, _), (other, _)| one == other).all(|newcomers| {
         for (_, member) in newcomers {
             let is_here = is_reachable(*member);

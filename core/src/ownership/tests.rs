@@ -24,7 +24,8 @@ struct Fixture {
 
 impl Fixture {
     fn new(record: Owners) -> Self {
-        let (me, poll_interval) = (MemberId::new(5), Duration::from_secs(1));
+        let me = MemberId::new(5);
+        let poll_interval = Duration::from_secs(1);
         let config = Config { cluster: "shop".into(), me, process: None, poll_interval, allows_split_brain: false };
         let machine = Ownership::new(config, Timestamp::ZERO, 1);
         let mut fixture = Self { machine, record, has_witness: false, discards: 0, is_refused: false };
@@ -34,8 +35,10 @@ impl Fixture {
 
     /// Runs a tick and the poll that follows it.
     fn tick(&mut self, second: u64) {
-        let (now, topology) = (Timestamp::from_millis(second * 1000), &topology(5));
-        let (mut next, mut out) = (Some(Input::Tick), Outbox::new());
+        let now = Timestamp::from_millis(second * 1000);
+        let topology = &topology(5);
+        let mut next = Some(Input::Tick);
+        let mut out = Outbox::new();
         while let Some(input) = next.take() {
             let environment =
                 Environment { now, topology, may_be_dead: false, is_isolated: false, has_witness: self.has_witness };

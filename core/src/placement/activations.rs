@@ -295,7 +295,8 @@ impl Activations {
         if let Some(missing) = self.handover.ask(now) {
             missing.iter().for_each(|member| out.effect(Effect::AskConfirmation(*member)));
             if self.handover.held() > 0 && !missing.is_empty() {
-                let (identities, after) = (self.handover.held(), self.handover.since_change(now));
+                let identities = self.handover.held();
+                let after = self.handover.since_change(now);
                 out.event(Event::Waiting { identities, members: missing, after });
             }
             let held = self.handover.take_held();
@@ -481,7 +482,9 @@ impl Activations {
         // A grain that starts draining before it is active stops without serving a request.
         if slot.state == SlotState::Activating {
             slot.state = SlotState::Active;
-            let (location, identity, kind) = (slot.location(self.me), Arc::clone(&slot.identity), slot.kind);
+            let location = slot.location(self.me);
+            let identity = Arc::clone(&slot.identity);
+            let kind = slot.kind;
             self.table.count_started(kind);
             answer(self.waiters.remove(&activation).unwrap_or_default(), &Ok(location), out);
             out.event(Event::Started(location, identity));
@@ -496,7 +499,8 @@ impl Activations {
         out: &mut ActivationsOut,
     ) {
         let Some(slot) = self.table.remove(activation) else { return };
-        let (location, has_started) = (slot.location(self.me), slot.has_started());
+        let location = slot.location(self.me);
+        let has_started = slot.has_started();
         let Slot { identity, state, .. } = slot;
         match end {
             Ok(reason) if has_started => {

@@ -130,7 +130,8 @@ pub fn to_terminated(
     address: &Address,
     clock: ActivationEpoch,
 ) -> cluster::ActivationTerminated {
-    let (pid, cluster_identity) = (Some(location.to_pid(address)), Some(identity.clone()));
+    let pid = Some(location.to_pid(address));
+    let cluster_identity = Some(identity.clone());
     cluster::ActivationTerminated { pid, cluster_identity, reason: reason.to_string(), clock: clock.get() }
 }
 
@@ -157,7 +158,8 @@ mod tests {
     use prost::Message;
 
     fn location() -> Location {
-        let (activation, epoch) = (ActivationId::try_from(9).unwrap(), ActivationEpoch::new(1_800_000_000_000_000));
+        let activation = ActivationId::try_from(9).unwrap();
+        let epoch = ActivationEpoch::new(1_800_000_000_000_000);
         Location { member: MemberId::new(0xabc), activation, epoch }
     }
 

@@ -145,7 +145,8 @@ fn unresolved_identity_is_retried_until_the_deadline() {
         Unresolved::Unreachable("refused".into()),
     ];
     for reason in curable {
-        let (mut request, failure) = (plain(), Failure::Unresolved(reason));
+        let mut request = plain();
+        let failure = Failure::Unresolved(reason);
         assert_eq!(request.handle(at(0), failure.clone(), LOW, || true), back_off(50));
         assert_eq!(request.handle(at(4_960), failure.clone(), LOW, || true), Effect::GiveUp(failure));
     }
@@ -194,7 +195,8 @@ fn passed_deadline_says_whether_the_message_was_sent() {
 
 #[test]
 fn waits_end_before_the_deadline() {
-    let (mut request, failure) = (plain(), not_delivered(NotDeliveredReason::NotStarted));
+    let mut request = plain();
+    let failure = not_delivered(NotDeliveredReason::NotStarted);
     assert_eq!(request.handle(at(4_949), failure.clone(), LOW, || true), back_off(50));
     assert_eq!(request.handle(at(4_950), failure.clone(), LOW, || true), Effect::GiveUp(failure));
 }
@@ -202,7 +204,9 @@ fn waits_end_before_the_deadline() {
 #[test]
 fn attempts_are_few_and_spread_over_the_time() {
     for random in [LOW, HIGH] {
-        let (mut request, mut now, mut waits) = (plain(), at(0), Vec::new());
+        let mut request = plain();
+        let mut now = at(0);
+        let mut waits = Vec::new();
         while let Effect::Retry { after, .. } =
             request.handle(now, not_delivered(NotDeliveredReason::Unreachable), random, || true)
         {

@@ -224,8 +224,9 @@ impl Handshake {
         nonce: Nonce,
     ) -> Result<(ConnectChallenge, Greeting), Event> {
         // Check the version first, because other fields may change their meaning in later versions.
-        let ((min, max), (oldest, newest)) =
-            ((request.min_version, request.max_version), self.versions.clone().into_inner());
+        let min = request.min_version;
+        let max = request.max_version;
+        let (oldest, newest) = self.versions.clone().into_inner();
         let version = max.min(newest);
         if version < min.max(oldest) {
             let why = if version == OLDEST_VERSION && oldest > version { ", which does not encrypt" } else { "" };
@@ -258,7 +259,8 @@ impl Handshake {
         challenge: &ConnectChallenge,
     ) -> Result<Greeting, Event> {
         check_nonce(&challenge.nonce)?;
-        let (member, version) = (challenge.member_id.parse::<MemberId>().map_err(malformed)?, challenge.version);
+        let member = challenge.member_id.parse::<MemberId>().map_err(malformed)?;
+        let version = challenge.version;
         if !self.versions.contains(&version) {
             return Err(refused(RefusalKind::Version, format!("{version} was not offered")));
         }

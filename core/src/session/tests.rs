@@ -110,7 +110,8 @@ fn both_sides_learn_about_each_other() {
 
 #[test]
 fn golden_frames_and_proofs_never_change() {
-    let (mut alice, mut bob) = (alice(None), acceptor(local(BOB)));
+    let mut alice = alice(None);
+    let mut bob = acceptor(local(BOB));
     let request = sent(&mut alice, Input::Start);
     let expected = ConnectRequest {
         cluster_name: "shop".into(),
@@ -261,7 +262,8 @@ fn unexpected_frames_are_malformed() {
             assert_eq!(refuses(&mut side, frame.clone()), RefusalKind::Malformed);
         }
     }
-    let (mut alice, mut bob) = (alice(None), acceptor(local(BOB)));
+    let mut alice = alice(None);
+    let mut bob = acceptor(local(BOB));
     let request = sent(&mut alice, Input::Start);
     let challenge = sent(&mut bob, received(request));
     let proof = sent(&mut alice, received(challenge));

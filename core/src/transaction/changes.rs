@@ -155,7 +155,8 @@ impl Entry {
     /// The changes for an operator's command to run the call now. A dead letter restarts at the end of its inbox.
     #[must_use]
     pub fn retry(&self, now: u64) -> Vec<(Bytes, RowChange)> {
-        let (mut changes, call) = (Changes::default(), self.call.clone());
+        let mut changes = Changes::default();
+        let call = self.call.clone();
         if Table::DeadLetters.has(&self.key) {
             let StoredCall { kind, name, method, message, id, traceparent, trace, sender, metadata, job, .. } = call;
             let call = StoredCall { kind, name, method, message, id, sender, metadata, job, ..StoredCall::default() };
@@ -213,7 +214,8 @@ impl Changes {
 
     /// Appends a call to the inbox of its target.
     pub(super) fn send(&mut self, call: &StoredCall) {
-        let (inbox, value) = (Table::Inbox.key(&call.target(), &[]), encoded(call));
+        let inbox = Table::Inbox.key(&call.target(), &[]);
+        let value = encoded(call);
         self.bytes += inbox.len() + value.len();
         self.appended.push((inbox, value));
     }

@@ -224,7 +224,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         if !self.is_open() {
             return;
         }
-        let (calls, activated) = (self.calls.get_or_insert_default(), self.activated.unwrap_or(environment.now));
+        let calls = self.calls.get_or_insert_default();
+        let activated = self.activated.unwrap_or(environment.now);
         // The sweeper sends a separate wake for the inbox.
         if due.calls.is_empty() {
             calls.inbox.wake(&self.grain, due, (self.member, activated), environment, &mut self.pipeline);

@@ -45,7 +45,8 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
     if is_expired(&entry.call, now) {
         return reject(changes, entry, error, now);
     }
-    let (mut call, target) = (entry.call.clone(), entry.call.target());
+    let mut call = entry.call.clone();
+    let target = entry.call.target();
     call.failures = call.failures.saturating_add(1);
     let backoff = backoff(call.failures);
     call.last_error = truncated(&error).into();
@@ -77,7 +78,8 @@ pub(super) enum Replacement {
 }
 
 pub(super) fn replace(mut call: StoredCall, error: String, now: u64) -> (Replacement, CallEvent) {
-    let (target, method) = (call.target(), call.method.clone());
+    let target = call.target();
+    let method = call.method.clone();
     if let Some(or) = call.or.take() {
         let StoredCall { traceparent, trace, sender, .. } = call;
         let fallback = StoredCall { sent: now, traceparent, trace, sender, ..*or };

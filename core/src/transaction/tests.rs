@@ -160,7 +160,8 @@ fn read_waits_for_earlier_turns_only() {
 
 #[test]
 fn commit_without_state_gives_a_new_version() {
-    let (mut alice, call) = (Activation::loaded(), call("bob", NOW));
+    let mut alice = Activation::loaded();
+    let call = call("bob", NOW);
     let sent = vec![(Table::Inbox.key(&grain("bob"), &[]), RowChange::Append(encoded(&call)))];
     for (old, number) in [(LOADED, 1), (version(1), 2)] {
         assert_eq!(alice.turn("a", |turn| _ = turn.push(Outgoing::Send(call.clone()))), [Flush]);
@@ -171,7 +172,8 @@ fn commit_without_state_gives_a_new_version() {
 
 #[test]
 fn failed_turn_stores_nothing_and_reloads() {
-    let (mut alice, mut transaction) = (Activation::loaded(), Box::<Transaction<Text>>::default());
+    let mut alice = Activation::loaded();
+    let mut transaction = Box::<Transaction<Text>>::default();
     transaction.save(state("a"), vec![]);
     let ended = Input::TurnEnded("a", Outcome::Failed("bug".into()), Some(transaction));
     assert_eq!(alice.step(ended), [Reload, Reply("a", Confirmed)]);
@@ -288,7 +290,9 @@ fn marker_of_a_lost_member_counts_as_a_crash() {
 
 /// Runs one tick over sorted rows. Returns the number of rows that it has read, and the grains that it has woken.
 fn tick(sweeper: &mut Sweeper, rows: &[(Bytes, Bytes)]) -> (usize, Vec<ClusterIdentity>) {
-    let (mut read, mut woken, mut out) = (0, Vec::new(), Outbox::new());
+    let mut read = 0;
+    let mut woken = Vec::new();
+    let mut out = Outbox::new();
     let mut next = Some(Response::Tick(None));
     while let Some(response) = next.take() {
         sweeper.handle(NOW, response, &mut out);
@@ -326,7 +330,8 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
     let schedule = rows_of(&|position, number| due(&grains[position], number));
 
     for (rows, max_read, ticks) in [(inboxes, 512, 8), (schedule, 128 + 16 * 512, 3)] {
-        let (mut sweeper, mut all) = (Sweeper::new(0), alloc::collections::BTreeSet::new());
+        let mut sweeper = Sweeper::new(0);
+        let mut all = alloc::collections::BTreeSet::new();
         for _ in 0..ticks {
             let (read, woken) = tick(&mut sweeper, &rows);
             assert!(read <= max_read, "{read} rows");
@@ -342,7 +347,8 @@ fn deletion_depends_on_the_calls_that_it_has_read() {
     let mut alice = Activation::loaded();
     assert_eq!(alice.turn("a", |turn| turn.delete_grain(vec![])), [Flush]);
     assert!(matches!(alice.flush()[..], [Effect::Scan(Scan::Commit, ..)]));
-    let (scheduled, stored) = (Table::Schedule.key(&grain("alice"), &[&[1; 16]]), encoded(&call("alice", NOW)));
+    let scheduled = Table::Schedule.key(&grain("alice"), &[&[1; 16]]);
+    let stored = encoded(&call("alice", NOW));
     let due = keys::due(&scheduled, NOW);
     let found = vec![(due.clone(), Bytes::new()), (scheduled.clone(), stored.clone())];
     assert!(matches!(alice.step(Input::Scanned(Scan::Commit, Ok(found)))[..], [Effect::Scan(Scan::Commit, ..)]));

@@ -169,7 +169,8 @@ async fn a_function_sees_the_extensions_of_a_layer() {
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_header_is_rejected_without_calling_the_grain() {
-    let ((_nodes, routes), long) = (start(headers).await, "a".repeat(5_000));
+    let (_nodes, routes) = start(headers).await;
+    let long = "a".repeat(5_000);
     let routes = routes.unwrap();
     let cases: [(&[_], _); 6] = [
         (&[ACME, ("x-tenant", "other")], "InvalidArgument no yes"),
@@ -195,7 +196,8 @@ async fn an_invalid_header_name_is_an_error_at_startup() {
 #[tokio::test(start_paused = true)]
 async fn a_denied_call_has_the_status_permission_denied() {
     let (_nodes, routes) = start(headers).await;
-    let (routes, key) = (routes.unwrap(), ("once", "key"));
+    let routes = routes.unwrap();
+    let key = ("once", "key");
     // The stored reply is not given to another tenant.
     first(&routes, "Desk/Show", &[ACME, key]).await.unwrap();
     let cases: [(_, &[_]); 5] = [

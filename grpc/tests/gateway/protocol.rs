@@ -126,7 +126,8 @@ fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {
 
 #[tokio::test(start_paused = true)]
 async fn each_failure_has_its_status_code() {
-    let (setup, empty) = (Setup::start().await, framed(&()));
+    let setup = Setup::start().await;
+    let empty = framed(&());
     let cases: [(&str, &[_], Vec<u8>, &str); 15] = [
         ("Fill", &[], empty.clone(), "Ok - -"),
         ("Fill", &[("content-type", "application/grpc+proto")], empty.clone(), "Ok - -"),
@@ -233,7 +234,9 @@ async fn the_status_comes_before_the_clients_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn trace_headers_reach_the_grain() {
-    let (setup, parent, state) = (Setup::start().await, ("traceparent", PARENT), |state| ("tracestate", state));
+    let setup = Setup::start().await;
+    let parent = ("traceparent", PARENT);
+    let state = |state| ("tracestate", state);
     let cases: [(&[_], _); 5] = [
         (&[parent, state("a=1,b=2")], format!("{PARENT} a=1,b=2")),
         (&[state("b=2"), parent, state(""), state("a=1 , c=3")], format!("{PARENT} b=2,a=1,c=3")),

@@ -89,7 +89,8 @@ struct Setup {
 
 impl Setup {
     async fn start() -> Self {
-        let (network, blocks) = (MemoryNetwork::new(), Arc::default());
+        let network = MemoryNetwork::new();
+        let blocks = Arc::default();
         let config = |host| ClusterConfig::builder("test").network(Arc::new(network.host(host)));
         let weak = Arc::downgrade(&blocks);
         let member = config("a").listen("a:7").kind(Source::kind(move || Source { opened: 0, blocks: weak.clone() }));
@@ -130,7 +131,8 @@ where
     S: GrpcService<Body, ResponseBody: HttpBody<Data = Bytes, Error: Into<StdError>> + Send + 'static>,
     R: Message + Default + 'static,
 {
-    let (mut client, mut request) = (Grpc::new(service), Request::new(message));
+    let mut client = Grpc::new(service);
+    let mut request = Request::new(message);
     let metadata = metadata.iter().chain(&[("grain", "a")]);
     *request.metadata_mut() = MetadataMap::from_headers(
         metadata.map(|(key, value)| (key.parse().unwrap(), value.as_bytes().try_into().unwrap())).collect(),
@@ -248,7 +250,8 @@ async fn flow_control_and_cancellation_reach_the_grain() {
     /// Several times the buffers of HTTP/2 and the batches between the nodes.
     const MAX_BUFFERED_BLOCKS: usize = 4_000;
 
-    let (setup, incoming) = (Setup::start().await, TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap());
+    let setup = Setup::start().await;
+    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
     let channel = Channel::from_shared(format!("http://{}", incoming.local_addr().unwrap())).unwrap();
     tokio::spawn(Server::builder().add_routes(setup.routes.clone()).serve_with_incoming(incoming));
     let channel = channel.initial_stream_window_size(256 * 1_024).connect().await.unwrap();

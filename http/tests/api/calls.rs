@@ -117,7 +117,8 @@ async fn a_query_has_strings_without_quotes_and_json() {
 #[tokio::test(start_paused = true)]
 async fn a_tuple_name_has_a_segment_for_each_element() {
     let (cluster, router) = start(api()).await;
-    let (router, id) = (Router::new().nest("/{version}", router), uuid::Uuid::from_u128(u128::MAX));
+    let router = Router::new().nest("/{version}", router);
+    let id = uuid::Uuid::from_u128(u128::MAX);
     let path = format!("/v1/card/a%2Fb/{}/7/block", id.to_string().to_uppercase());
     assert_eq!(call(&router, post(&path), "{}").await, (200, json!(false)));
     assert!(CardClient::new(cluster.member(0).context(), ("a/b".to_owned(), id, 7)).block().await.unwrap());

@@ -38,7 +38,9 @@ impl Block {
     /// Returns `None` if nothing can be generated.
     pub(super) fn parse(options: TokenStream, item: &mut ItemImpl, errors: &mut Vec<Error>) -> Option<Self> {
         let this = (*item.self_ty).clone();
-        let (mut parsed, mut indexes, mut collections) = (Vec::new(), Vec::new(), Vec::new());
+        let mut parsed = Vec::new();
+        let mut indexes = Vec::new();
+        let mut collections = Vec::new();
         let mut topics_and_metadata = Vec::new();
         for item in &mut item.items {
             match item {
@@ -109,7 +111,8 @@ impl Block {
         }
         for parameter in &method.parameters {
             let Parameter::Services(own) = parameter else { continue };
-            let (first, other) = (text(self.services.get_or_insert_with(|| own.clone())), text(own));
+            let first = text(self.services.get_or_insert_with(|| own.clone()));
+            let other = text(own);
             if first != other {
                 let problem = format!(
                     "the host provides one value by reference, here a `{first}`: put the `{other}` and the `{first}` \

@@ -13,7 +13,8 @@ use super::types::bare;
 
 pub(super) fn expand(block: &Block) -> TokenStream {
     let Block { this, client, options, methods, indexes, .. } = block;
-    let (support, error) = (quote!(::gristmill::generated::structure), quote!(::gristmill::GrainError));
+    let support = quote!(::gristmill::generated::structure);
+    let error = quote!(::gristmill::GrainError);
     let name = options.name_type.as_ref().map_or_else(|| quote!(::std::string::String), ToTokens::to_token_stream);
     let services = services(block);
     // The trait checks these bounds once. With `for`, the compiler assumes them here even if they do not hold.

@@ -78,7 +78,8 @@ impl Method {
     /// Removes the `call` attributes from the item, also if it has an error.
     pub(super) fn parse(item: &mut ImplItemFn, this: &Type) -> Result<Self> {
         let options: Vec<_> = item.attrs.extract_if(.., |attribute| attribute.path().is_ident("call")).collect();
-        let (signature, ident) = (&item.sig, &item.sig.ident);
+        let signature = &item.sig;
+        let ident = &item.sig.ident;
         let CallOptions { name, is_prost, is_self_only, is_subscriber } = CallOptions::parse(&options)?;
         let shape = match signature.receiver().map(|receiver| &receiver.kind) {
             Some(ReceiverKind::Reference(_, _, Some(_))) => Shape::Change,
@@ -195,7 +196,8 @@ impl Parameter {
                 return Ok(Self::Context(name.span()));
             }
             (Some((name, _)), _) if is_context(&input.ty) => {
-                let (this, of) = (text(this), text(&input.ty));
+                let this = text(this);
+                let of = text(&input.ty);
                 let or = match (&*name.to_string(), shape) {
                     ("Job", _) => ", or remove `self` to make it a job",
                     ("Turn", Shape::Job) => ", whose `update` has a turn",
@@ -251,7 +253,8 @@ pub(super) fn takes_job(signature: &Signature) -> bool {
 /// Returns the type of the host's value, or an error if the reference is probably meant as an argument.
 fn services(reference: &TypeReference) -> std::result::Result<&Type, String> {
     let of = bare(&reference.elem);
-    let (borrowed, owned) = (text(of), owned(of));
+    let borrowed = text(of);
+    let owned = owned(of);
     if borrowed != owned || split(of).is_some_and(|(name, _)| PLAIN_DATA.iter().any(|plain| name == plain)) {
         Err(format!("`&{borrowed}` cannot be sent to a grain: write `{owned}`"))
     } else if contains(of, "impl") {

@@ -34,7 +34,9 @@ impl Default for Options {
 
 impl Parse for Options {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
-        let (mut options, mut seen, mut reads_schema) = (Self::default(), Vec::<Ident>::new(), None);
+        let mut options = Self::default();
+        let mut seen = Vec::<Ident>::new();
+        let mut reads_schema = None;
         while !input.is_empty() {
             let is_bare_kind = input.peek(LitStr);
             let key = if is_bare_kind { Ident::new("kind", input.span()) } else { input.parse()? };

@@ -19,7 +19,8 @@ pub(super) struct Rejected {
 impl Rejected {
     /// Also completes a `&Turn` or `&View` in the item with `<Self>`, which its body relies on.
     pub(super) fn new(item: &mut ImplItemFn, error: &Error, this: &Type) -> Self {
-        let (mut arguments, mut services) = (Vec::new(), None);
+        let mut arguments = Vec::new();
+        let mut services = None;
         for input in typed_inputs(&item.sig).filter(|input| !is_context(&input.ty)) {
             match Parameter::parse(input, Shape::Change, this) {
                 Ok(Parameter::Services(of)) => services = Some(of),
@@ -37,7 +38,8 @@ impl Rejected {
                 last.arguments = PathArguments::AngleBracketed(parse_quote!(<Self>));
             }
         }
-        let (ident, error) = (&item.sig.ident, error.to_compile_error());
+        let ident = &item.sig.ident;
+        let error = error.to_compile_error();
         let conditions = item.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
         let request = quote!(#(#conditions)* pub fn #ident(&self #(, #arguments)*) -> [(); #error] { loop {} });
         Self { request, services }

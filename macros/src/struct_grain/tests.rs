@@ -107,7 +107,8 @@ fn inherent_items(expanded: TokenStream) -> Vec<String> {
 /// Each `compile_error!` as its first token and its message.
 fn errors(expanded: TokenStream) -> Vec<String> {
     use proc_macro2::TokenTree::{Group, Ident};
-    let (mut found, mut token) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut token = None;
     for tree in expanded {
         match tree {
             Ident(name) if name == "compile_error" => token = name.span().source_text(),

@@ -122,7 +122,8 @@ struct Setup {
 impl Setup {
     async fn start(traces: fn(ClusterConfigBuilder) -> ClusterConfigBuilder) -> Self {
         LazyLock::force(&EXPORTED);
-        let (network, (record, recorded)) = (MemoryNetwork::new(), unbounded_channel());
+        let network = MemoryNetwork::new();
+        let (record, recorded) = unbounded_channel();
         let config = |host| traces(ClusterConfig::builder("test").network(Arc::new(network.host(host))));
         let member = config("a").listen("a:7").storage(MemoryStorage::new()).kind(Worker::kind(|| Worker));
         let member = member.kind(Kind::new("sink", move || Recorder(record.clone()))).build().unwrap();
@@ -216,7 +217,8 @@ async fn a_recurring_call_starts_linked_traces() {
     for (name, expected) in cases {
         let count: usize = expected.iter().sum();
         setup.job(name, PARENT).run(u32::try_from(count).unwrap() - 1).await.unwrap();
-        let (runs, all) = (runs(name, count).await, EXPORTED.get_finished_spans().unwrap());
+        let runs = runs(name, count).await;
+        let all = EXPORTED.get_finished_spans().unwrap();
         let traces: Vec<_> = runs.chunk_by(|a, b| a.span_context.trace_id() == b.span_context.trace_id()).collect();
         assert_eq!(traces.iter().map(|runs| runs.len()).collect::<Vec<_>>(), expected, "{name}");
         let find = |id| all.iter().find(|span| span.span_context.span_id() == id).unwrap();

@@ -37,7 +37,8 @@ pub(super) fn create_backup(
         return Err(StorageError::Failed(format!("{} already exists", backup.display())));
     }
     let original = fs::metadata(original).map_err(|error| failed(original, &error))?;
-    let (temporary, mut options) = (temporary_name(backup), OpenOptions::new());
+    let temporary = temporary_name(backup);
+    let mut options = OpenOptions::new();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let file = options.write(true).create_new(true).open(&temporary).map_err(|error| failed(backup, &error))?;

@@ -125,7 +125,8 @@ impl RedbStorage {
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
         // Only a write transaction sees what another process saved just before it was killed.
         self.change(false, |_| Ok(Ok(()))).await?;
-        let (file, path) = (Arc::clone(&self.file), file_ops::resolve(&path.into())?);
+        let file = Arc::clone(&self.file);
+        let path = file_ops::resolve(&path.into())?;
         spawn_blocking(move || file.copy(&path)).await.map_err(failed)?
     }
 
@@ -189,7 +190,8 @@ fn commit(database: &Database, changes: &mut [Box<dyn RedbOperation>]) -> Result
 
 impl<'a> Tables<'a> {
     fn open(transaction: &'a WriteTransaction) -> Result<Self, redb::Error> {
-        let (state, reminders) = (transaction.open_table(STATE)?, transaction.open_table(REMINDERS)?);
+        let state = transaction.open_table(STATE)?;
+        let reminders = transaction.open_table(REMINDERS)?;
         Ok(Self { state, reminders, due: transaction.open_table(DUE)? })
     }
 
@@ -255,7 +257,8 @@ impl GrainStorage for RedbStorage {
             let mut matching = Vec::new();
             for stored in reminders.range((kind.as_str(), identity.as_str(), "")..)? {
                 let (key, value) = stored?;
-                let ((other_kind, other, method), (version, due, period, _)) = (key.value(), value.value());
+                let (other_kind, other, method) = key.value();
+                let (version, due, period, _) = value.value();
                 if (other_kind, other) != (&*kind, &*identity) {
                     break;
                 }
@@ -272,7 +275,8 @@ impl GrainStorage for RedbStorage {
         old: Option<u64>,
         new: Option<Reminder>,
     ) -> StorageFuture<'a, ()> {
-        let (grain, method) = (grain.clone(), method.to_owned());
+        let grain = grain.clone();
+        let method = method.to_owned();
         Box::pin(self.change(false, move |tables| {
             let stored = tables.reminders.get((grain.kind.as_str(), grain.identity.as_str(), method.as_str()))?;
             if stored.map(|stored| stored.value().0) != old {
@@ -323,7 +327,8 @@ impl GrainStorage for RedbStorage {
         // Names contain no NUL character, so this key sorts immediately after the previous name.
         let start = after.map(|grain| (grain.kind.clone(), format!("{}\0", grain.identity))).unwrap_or_default();
         Box::pin(self.change(true, move |Tables { state, reminders, .. }| {
-            let (kind, name) = (start.0.as_str(), start.1.as_str());
+            let kind = start.0.as_str();
+            let name = start.1.as_str();
             let mut grains = BTreeSet::new();
             for record in state.range((kind, name)..)?.take(limit) {
                 let (key, _) = record?;

@@ -115,7 +115,8 @@ impl SqliteStorage {
         let mut wal = limiter(wal::QUERY_PAUSE)?;
         let (queries, query_thread) = start_reader(connect_reader(&path)?, move || wal.enforce())?;
         let wal = Some(limiter(wal::COMMIT_PAUSE)?);
-        let ((changes, write_queue), written) = (mpsc::channel(), Arc::clone(&path));
+        let (changes, write_queue) = mpsc::channel();
+        let written = Arc::clone(&path);
         let write_thread = start(move || {
             Writer { path: &written, connection: &writer, wal }.serve(&write_queue);
             // Close the writer last: only the last connection checkpoints and removes the write-ahead log.
@@ -137,7 +138,8 @@ impl SqliteStorage {
     /// Fails if a statement fails or cannot take effect, the script would leave a foreign key violated, or the file
     /// stays locked.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
-        let (path, statements) = (Arc::clone(&self.path), statements.to_owned());
+        let path = Arc::clone(&self.path);
+        let statements = statements.to_owned();
         spawn_blocking(move || script::run(&path, &statements)).await.map_err(failed)?
     }
 
@@ -147,7 +149,8 @@ impl SqliteStorage {
     /// # Errors
     /// Fails if `path` already exists or cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
-        let (from, to) = (Arc::clone(&self.path), file_ops::resolve(&path.into())?);
+        let from = Arc::clone(&self.path);
+        let to = file_ops::resolve(&path.into())?;
         spawn_blocking(move || file::copy(&from, &to)).await.map_err(failed)?
     }
 
@@ -284,7 +287,8 @@ impl GrainStorage for SqliteStorage {
         let ClusterIdentity { kind, identity } = grain.clone();
         Box::pin(self.read(move |connection| {
             let record = |row: &Row<'_>| {
-                let (version, data) = (row.get::<_, i64>(0)?.cast_unsigned(), row.get::<_, Vec<u8>>(2)?.into());
+                let version = row.get::<_, i64>(0)?.cast_unsigned();
+                let data = row.get::<_, Vec<u8>>(2)?.into();
                 Ok(Record { version, schema: row.get(1)?, data })
             };
             connection.prepare_cached(LOAD)?.query_row([kind.as_str(), identity.as_str()], record).optional()
@@ -307,7 +311,8 @@ impl GrainStorage for SqliteStorage {
         old: Option<u64>,
         new: Option<Reminder>,
     ) -> StorageFuture<'a, ()> {
-        let (grain, method) = (grain.clone(), method.to_owned());
+        let grain = grain.clone();
+        let method = method.to_owned();
         Box::pin(async move {
             self.change(move |connection| change::reminder(connection, &grain, &method, old, new.as_ref())).await?;
             Ok(())
@@ -353,7 +358,8 @@ impl GrainStorage for SqliteStorage {
         const DOWN: &str =
             "SELECT key, value FROM gristmill_rows WHERE key >= ?1 AND key < ?2 ORDER BY key DESC LIMIT ?3";
         let text = if order == Order::Ascending { UP } else { DOWN };
-        let (start, end) = (keys.start.to_vec(), keys.end.to_vec());
+        let start = keys.start.to_vec();
+        let end = keys.end.to_vec();
         Box::pin(self.read(move |connection| {
             let limit = i64::try_from(limit).unwrap_or(i64::MAX);
             let row = |row: &Row<'_>| Ok((row.get::<_, Vec<u8>>(0)?.into(), row.get::<_, Vec<u8>>(1)?.into()));

@@ -26,7 +26,8 @@ impl Budget {
     /// One-way messages, timers and `on_deactivate` have no caller that would retry, so they wait longer. Activations
     /// and work outside a grain are retried, so they wait only briefly during an outage.
     pub(crate) fn current() -> Self {
-        let (caller, now) = (Caller::current(), Instant::now());
+        let caller = Caller::current();
+        let now = Instant::now();
         let remaining =
             caller.deadline.map(|end| end.saturating_duration_since(now)).filter(|remaining| !remaining.is_zero());
         match remaining.map(|remaining| now + remaining - (remaining / 10).min(Duration::from_millis(100))) {

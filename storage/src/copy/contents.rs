@@ -123,7 +123,8 @@ async fn compare_grain(
     superset: &dyn GrainStorage,
     grain: &ClusterIdentity,
 ) -> Result<Comparison, StorageError> {
-    let (record, expected) = (subset.load(grain).await?, reminders(subset, grain).await?);
+    let record = subset.load(grain).await?;
+    let expected = reminders(subset, grain).await?;
     if record.is_some() && superset.load(grain).await? != record {
         return Ok(Comparison::Differs(format!("the state of {grain}")));
     }

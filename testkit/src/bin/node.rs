@@ -60,7 +60,8 @@ async fn serve(
     context: ClusterContext,
 ) -> Result<(), Failure> {
     while let Some(line) = commands.next_line().await? {
-        let (cluster, context) = (Arc::clone(&cluster), context.clone());
+        let cluster = Arc::clone(&cluster);
+        let context = context.clone();
         tokio::spawn(async move {
             let (tag, command) = line.split_once(' ').unwrap_or((&line, ""));
             match execute(&cluster, &context, command).await {
@@ -120,8 +121,11 @@ async fn print_events(mut events: EventStream) {
 }
 
 fn config(mut arguments: impl Iterator<Item = String>) -> Result<ClusterConfig, Failure> {
-    let (mut cluster, mut listen, mut seeds) = ("e2e".to_owned(), "127.0.0.1:0".to_owned(), Vec::new());
-    let (mut fast, mut on_eviction) = (false, OnEviction::default());
+    let mut cluster = "e2e".to_owned();
+    let mut listen = "127.0.0.1:0".to_owned();
+    let mut seeds = Vec::new();
+    let mut fast = false;
+    let mut on_eviction = OnEviction::default();
     while let Some(flag) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
         match flag.as_str() {

@@ -104,7 +104,8 @@ type CompareCase<'a> = fn(&mut Comparison<'a>, &'a Shape, &'a Shape) -> Vec<Mism
 
 impl<'a> Comparison<'a> {
     fn shapes(&mut self, written: &'a Shape, read: &'a Shape, compare: CompareCase<'a>) -> Vec<Mismatch> {
-        let (cases, readers) = (self.writer.cases(written, Side::Written), self.reader.cases(read, Side::Read));
+        let cases = self.writer.cases(written, Side::Written);
+        let readers = self.reader.cases(read, Side::Read);
         let overlaps = cases.iter().any(|case| readers.iter().any(|reader| is_candidate(case, reader)));
         let mut mismatches = Vec::new();
         for &case in &cases {
@@ -180,7 +181,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn objects(&mut self, written: &'a Object, read: &'a Object) -> Vec<Mismatch> {
-        let (mut mismatches, mut provided) = (Vec::new(), Vec::new());
+        let mut mismatches = Vec::new();
+        let mut provided = Vec::new();
         for (name, field) in written.fields(Side::Written) {
             let step = field.step(name);
             let is_optional = field.written == Presence::Optional;
@@ -244,7 +246,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn other_type(&self, written: &Shape, read: &Shape, overlaps: bool) -> Cause {
-        let (written, read) = (self.writer.summary(written, Side::Written), self.reader.summary(read, Side::Read));
+        let written = self.writer.summary(written, Side::Written);
+        let read = self.reader.summary(read, Side::Read);
         if overlaps { Cause::Range { written, read } } else { Cause::Type { written, read } }
     }
 }
@@ -281,7 +284,8 @@ fn unknown_variant(case: &Shape, readers: &[&Shape]) -> Option<Cause> {
     let variant = case.variant()?;
     let known: Vec<_> = readers.iter().filter_map(|reader| reader.variant()).collect();
     if known.contains(&variant) {
-        let (written, read) = (format!("the variant `{variant}` in one form"), "another form".to_owned());
+        let written = format!("the variant `{variant}` in one form");
+        let read = "another form".to_owned();
         return Some(Cause::Type { written, read });
     }
     if let Some(read) = readers.iter().find(|reader| is_candidate(reader, case)).and_then(|reader| reader.variant()) {

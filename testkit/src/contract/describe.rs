@@ -82,7 +82,8 @@ impl Describer {
     }
 
     fn shape<T: JsonSchema>(&mut self) -> Shape {
-        let (written, read) = (self.written.subschema_for::<T>(), self.read.subschema_for::<T>());
+        let written = self.written.subschema_for::<T>();
+        let read = self.read.subschema_for::<T>();
         self.convert_definitions();
         merge(
             convert(written.as_value(), self.written.definitions()),

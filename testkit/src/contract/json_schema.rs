@@ -149,7 +149,8 @@ impl Converter<'_> {
         for (name, property) in schema["properties"].as_object().into_iter().flatten() {
             let is_required = items(&schema["required"]).any(|required| required == name);
             let presence = if is_required { Presence::Required } else { Presence::Optional };
-            let (shape, tag) = (self.shape(property), is_required && property.get("const").is_some());
+            let shape = self.shape(property);
+            let tag = is_required && property.get("const").is_some();
             let field = Field { shape, written: presence, read: presence, tag, aliases: BTreeSet::new() };
             object.fields.insert(name.clone(), field);
         }

@@ -171,7 +171,8 @@ impl<'a> Check<'a> {
             if new.reads_schema > old.reads_schema.max(new.schema) {
                 return;
             }
-            let (schema, reads) = (new.schema.min(old.reads_schema), old.reads_schema + 1);
+            let schema = new.schema.min(old.reads_schema);
+            let reads = old.reads_schema + 1;
             remedy = format!(
                 "Upgrade in two steps: release `#[grain(schema = {schema}, reads_schema = {reads})]` without using the \
                  addition, and then `#[grain(schema = {reads})]`"
@@ -181,7 +182,8 @@ impl<'a> Check<'a> {
     }
 
     fn report(&mut self, path: &str, problem: impl Into<String>, remedy: impl Into<String>) {
-        let (problem, remedy) = (problem.into(), remedy.into());
+        let problem = problem.into();
+        let remedy = remedy.into();
         let finding = Finding { path: path.to_owned(), problem, remedy, version: self.number };
         if !self.findings.iter().any(|known| known.is_same(&finding)) {
             self.findings.push(finding);

@@ -112,7 +112,9 @@ pub(super) struct Types(pub(super) BTreeMap<String, Shape>);
 impl Types {
     /// The alternatives of `shape`. None of them is a `Ref`, a `OneOf` or `Asymmetric`.
     pub(super) fn cases<'a>(&'a self, shape: &'a Shape, side: Side) -> Vec<&'a Shape> {
-        let (mut cases, mut pending, mut seen) = (Vec::new(), vec![shape], BTreeSet::new());
+        let mut cases = Vec::new();
+        let mut pending = vec![shape];
+        let mut seen = BTreeSet::new();
         while let Some(shape) = pending.pop() {
             match shape {
                 Shape::Ref(name) => pending.extend(self.0.get(name).filter(|_| seen.insert(name))),

@@ -143,7 +143,8 @@ impl Trial {
             let mut simulation = self.simulation();
             let mut outcome = Outcome::default();
             outcome.violation = self.drive(&mut simulation, &mut outcome).err();
-            let (trace, armed) = (simulation.trace, simulation.checker.armed);
+            let trace = simulation.trace;
+            let armed = simulation.checker.armed;
             Outcome { trace, armed, grains: simulation.placement.counts, ..outcome }
         };
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
@@ -210,7 +211,8 @@ impl Trial {
     #[must_use]
     pub fn shrink(&self) -> Self {
         let rule = |trial: &Self| trial.run().violation.map(|violation| violation.rule);
-        let (mut best, broken) = (self.clone(), rule(self));
+        let mut best = self.clone();
+        let broken = rule(self);
         while let Some(smaller) = best.smaller().into_iter().find(|trial| broken.is_some() && rule(trial) == broken) {
             best = smaller;
         }
@@ -221,7 +223,8 @@ impl Trial {
         let faults = &self.schedule.0;
         let with = |faults: Vec<_>| Self { schedule: Schedule(faults), ..self.clone() };
         let without = |range: std::ops::Range<usize>| with([&faults[..range.start], &faults[range.end..]].concat());
-        let (half, count) = (faults.len() / 2, faults.len());
+        let half = faults.len() / 2;
+        let count = faults.len();
         let mut smaller = if count > 3 { vec![without(0..half), without(half..count)] } else { Vec::new() };
         smaller.extend((0..count).map(|index| without(index..index + 1)));
         let highest = faults.iter().flat_map(|(_, fault)| &fault.hosts).max().map_or(0, |host| host.0);

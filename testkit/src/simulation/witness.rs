@@ -52,7 +52,8 @@ impl Plan {
     #[must_use]
     pub fn shrink(&self, defect: Option<Defect>) -> Self {
         let rule = |plan: &Self| plan.run(defect).err().map(|violation| violation.rule);
-        let (mut best, broken) = (self.clone(), rule(self));
+        let mut best = self.clone();
+        let broken = rule(self);
         for index in (0..self.actions.len()).rev() {
             let mut smaller = best.clone();
             smaller.actions.remove(index);

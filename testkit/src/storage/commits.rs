@@ -135,9 +135,11 @@ async fn appended_rows_keep_their_order(storage: &dyn GrainStorage) {
         let changes =
             [("list/a", 0), ("list/b", 1), ("list/a", 2), ("list/a", 3)].map(|(key, n)| (key, Append(text(n))));
         assert_eq!(commit(storage, None, changes).await, Ok(()), "{ACCEPTS}");
-        let (a, b) = (rows(storage, "list/a").await, rows(storage, "list/b").await);
+        let a = rows(storage, "list/a").await;
+        let b = rows(storage, "list/b").await;
         assert_eq!((values(&a), values(&b)), ([0, 2, 3].map(text).into(), vec![text(1)]), "{ORDER}");
-        let (numbers, other) = ([0, 1, 2].map(|row| suffix(&a[row].0, "list/a")), suffix(&b[0].0, "list/b"));
+        let numbers = [0, 1, 2].map(|row| suffix(&a[row].0, "list/a"));
+        let other = suffix(&b[0].0, "list/b");
         assert!(last < numbers[0], "{UNIQUE}: {numbers:?} follow {last}");
         assert!(numbers[0] < other && other < numbers[1], "{ORDER}: {numbers:?} and {other}");
         last = numbers[2];

@@ -193,7 +193,8 @@ impl Traffic {
             if queued.requests >= queue_bytes || (call.is_some() && !calls.has_room(window)) {
                 return Err(QueueError::Full);
             }
-            let (is_first, batch) = (calls.waiting() == 0, (!is_large).then_some(queue.batch()));
+            let is_first = calls.waiting() == 0;
+            let batch = (!is_large).then_some(queue.batch());
             let (id, milliseconds) = match call {
                 Some(((deadline, left), caller)) => (calls.begin(Call { deadline, caller, is_large, batch }), left),
                 None => (0, 0),

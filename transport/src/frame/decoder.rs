@@ -46,7 +46,9 @@ impl Decoder {
     /// Creates a decoder that rejects frames of more than `limit` bytes, excluding the prefix.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        let (buffer, copies, parts) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
+        let buffer = BytesMut::new();
+        let copies = BytesMut::new();
+        let parts = BytesMut::new();
         Self { buffer, copies, parts, parts_read: 0, last_message: SmolStr::default(), last_read: None, limit }
     }
 
@@ -195,8 +197,10 @@ fn decode(
                 Ok(activation) => Target::Activation(activation),
                 Err(_) => Target::System(SystemActor::try_from(i32::from(actor)).unwrap_or_default()),
             };
-            let (message, context) = (body.try_get_u32().map_err(malformed)?, body.try_get_u32().map_err(malformed)?);
-            let (message, mut context) = (part(&mut body, message)?, part(&mut body, context)?);
+            let message = body.try_get_u32().map_err(malformed)?;
+            let context = body.try_get_u32().map_err(malformed)?;
+            let message = part(&mut body, message)?;
+            let mut context = part(&mut body, context)?;
             let grain = grain(&mut context)?;
             let context = match context.is_empty() {
                 true => None,
@@ -208,8 +212,10 @@ fn decode(
         }
         Some(&REPLY) => {
             body.advance(1);
-            let (id, message) = (body.try_get_u64().map_err(malformed)?, body.try_get_u32().map_err(malformed)?);
-            let (message, data) = (part(&mut body, message)?, payload(body));
+            let id = body.try_get_u64().map_err(malformed)?;
+            let message = body.try_get_u32().map_err(malformed)?;
+            let message = part(&mut body, message)?;
+            let data = payload(body);
             read_name(message, name)?;
             sink.reply(id, name.clone(), data);
         }

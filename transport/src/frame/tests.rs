@@ -111,7 +111,8 @@ fn golden_bytes_of_requests_and_replies() {
 #[test]
 fn golden_bytes_of_a_named_grain() {
     let Frame::Request { request, .. } = request(0, 7, vec![0xca, 0xfe], 0) else { panic!() };
-    let (grain, mut bytes) = (ClusterIdentity::new("k", "alice"), Vec::new());
+    let grain = ClusterIdentity::new("k", "alice");
+    let mut bytes = Vec::new();
     let name = grain.encode_to_vec();
     let length = request.encoded_len() + name_len(&name);
     encode_request(0, 0, &request, &name, length, &mut bytes);

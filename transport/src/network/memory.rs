@@ -127,7 +127,9 @@ impl Hub {
     }
 
     fn direction(&mut self, from: &str, to: &str) -> Arc<Direction> {
-        let (from, to, condition) = (from.into(), to.into(), Mutex::new((Condition::Open, None)));
+        let from = from.into();
+        let to = to.into();
+        let condition = Mutex::new((Condition::Open, None));
         let direction = Arc::new(Direction { from, to, condition });
         self.directions.retain(|direction| direction.strong_count() > 0);
         self.directions.push(Arc::downgrade(&direction));

@@ -79,7 +79,8 @@ impl Certificates {
             Ok(all) if !all.is_empty() => Ok(all),
             _ => Err(about(path, "the file contains no PEM certificate")),
         };
-        let (mut authorities, chain) = (RootCertStore::empty(), certificates(&*self.certificate, chain)?);
+        let mut authorities = RootCertStore::empty();
+        let chain = certificates(&*self.certificate, chain)?;
         authorities.add_parsable_certificates(certificates(&self.authority, authority)?);
         let key = PrivateKeyDer::from_pem_slice(key);
         let key = key.map_err(|_| about(&self.key, "the file contains no unencrypted PEM private key"))?;
@@ -202,7 +203,8 @@ impl Trust {
             return Err("is missing".into());
         }
         let usage = if of_server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
-        let (algorithms, roots) = (CRYPTO.signature_verification_algorithms.all, &self.authorities.roots);
+        let algorithms = CRYPTO.signature_verification_algorithms.all;
+        let roots = &self.authorities.roots;
         let verified = first.verify_for_usage(algorithms, roots, intermediates, UnixTime::now(), usage, None, None);
         verified.map_err(|error| match error {
             Error::CertExpired { .. } => "has expired".into(),

@@ -61,7 +61,8 @@ impl Keys {
         CRYPTO.secure_random.fill(&mut seed).map_err(|_| "the system random number generator failed")?;
         let key = PrivateKeyDer::Pkcs8(sequence(&[b"\x02\x01\x00", ED25519, b"\x04\x22\x04\x20", &seed]).into());
         let signer = CRYPTO.key_provider.load_private_key(key.clone_key()).map_err(|error| error.to_string())?;
-        let (public, no_name) = (signer.public_key().ok_or("the key has no public part")?, sequence(&[]));
+        let public = signer.public_key().ok_or("the key has no public part")?;
+        let no_name = sequence(&[]);
         let content = sequence(&[VERSION_AND_SERIAL, ED25519, &no_name, &sequence(&[TIME, TIME]), &no_name, &public]);
         let certificate = sequence(&[&content, ED25519, b"\x03\x01\x00"]);
         Self::new(vec![certificate.into()], key, false).map_err(|error| error.to_string())

@@ -272,7 +272,8 @@ impl Handler for Nested {
 pub(crate) async fn nested_calls_complete_with_a_full_window(net: Net) {
     const CALLS: usize = 300;
     let config = TransportConfig { window: 4, queue_frames: 8, queue_bytes: 64 * 1024, ..TransportConfig::test() };
-    let (alice, bob) = (Arc::new(Nested::default()), Arc::new(Nested::default()));
+    let alice = Arc::new(Nested::default());
+    let bob = Arc::new(Nested::default());
     let acceptor = Acceptor::start(net.listen("bob").await, local(BOB, &config), bob.clone());
     let address = acceptor.address().to_string();
     let dialed = dial(&*net.host("alice"), &address, Lane::Data, None, &local(ALICE, &config), alice.clone()).await;

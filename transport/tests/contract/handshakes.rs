@@ -88,7 +88,8 @@ impl Handler for Quarantine {
 pub(crate) async fn refused_peer_receives_the_reason(net: Net) {
     let config = TransportConfig::test();
     let acceptor = Acceptor::start(net.listen("bob").await, local(BOB, &config), Arc::new(Quarantine));
-    let (network, address) = (net.host("alice"), acceptor.address().to_string());
+    let network = net.host("alice");
+    let address = acceptor.address().to_string();
     let dial_as =
         async |member| dial(&*network, &address, Lane::Data, None, &local(member, &config), Arc::new(Quarantine)).await;
     let error = dial_as(ALICE).await.unwrap_err();

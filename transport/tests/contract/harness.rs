@@ -195,7 +195,8 @@ impl Bob {
     }
 
     pub(crate) fn with(net: &Net, local: Local, listener: Box<dyn Listener>) -> Self {
-        let ((handler, watch), config) = (script(), local.config().clone());
+        let (handler, watch) = script();
+        let config = local.config().clone();
         let acceptor = Acceptor::start(listener, local, handler);
         let address = acceptor.address().to_string();
         Self { net: net.clone(), acceptor, address, watch, config }

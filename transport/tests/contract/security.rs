@@ -71,12 +71,14 @@ async fn relayed(
     pause: Duration,
     mut alter: impl FnMut(&mut Vec<u8>) -> bool + Send + 'static,
 ) -> Result<Connection, ConnectError> {
-    let (mut listener, mut far) = (bob.net.listen("eve").await, bob.connect_raw().await.0);
+    let mut listener = bob.net.listen("eve").await;
+    let mut far = bob.connect_raw().await.0;
     let address = listener.local_address();
     tokio::spawn(async move {
         let mut near = listener.accept().await.unwrap();
         let forth = async {
-            let (mut piece, mut continues) = (Vec::with_capacity(1 << 16), true);
+            let mut piece = Vec::with_capacity(1 << 16);
+            let mut continues = true;
             while continues && near.reader.read_buf(&mut piece).await? > 0 {
                 continues = alter(&mut piece);
                 far.writer.write_all(&piece).await?;
@@ -167,7 +169,8 @@ async fn truncated_or_altered_session_delivers_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_stops_halfway_is_dropped() {
     let bob = start(local(BOB, &TransportConfig::test())).await;
-    let (pieces, mut eve) = (recorded(&bob).await, bob.connect_raw().await);
+    let pieces = recorded(&bob).await;
+    let mut eve = bob.connect_raw().await;
     eve.write(&pieces[0]).await;
     eve.frame().await.unwrap();
     eve.write(&pieces[1][..20]).await;
@@ -216,7 +219,8 @@ async fn only_certificates_of_the_cluster_are_accepted() {
 async fn an_expired_certificate_is_refused() {
     let bob = start(certified(BOB, shop()).unwrap()).await;
     let mut opening = Opening::initiator(peer(ALICE), &Policy::default(), Lane::Data, None, Nonce::new([1; 16]));
-    let (mut out, mut eve) = (Outbox::new(), bob.connect_raw().await);
+    let mut out = Outbox::new();
+    let mut eve = bob.connect_raw().await;
     let sent = |out: &mut Outbox<_, _>| {
         let (Some(Effect::Send(frame)), mut bytes) = (out.drain_effects().next(), Vec::new()) else { panic!() };
         encode(&frame.into(), 4_096, &mut bytes).unwrap();
@@ -227,12 +231,14 @@ async fn an_expired_certificate_is_refused() {
     let Some(Frame::Other(challenge)) = eve.frame().await else { panic!() };
     opening.handle(Input::Received(Some(challenge)), &mut out);
 
-    let (mut roots, key) = (RootCertStore::empty(), PrivateKeyDer::from_pem_file(file("tls.key")).unwrap());
+    let mut roots = RootCertStore::empty();
+    let key = PrivateKeyDer::from_pem_file(file("tls.key")).unwrap();
     let [authority, own] = ["ca.crt", "expired.crt"].map(|name| CertificateDer::from_pem_file(file(name)).unwrap());
     roots.add(authority).unwrap();
     #[allow(deprecated)] // as ring is
     let config = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(vec![own], key).unwrap();
-    let (name, socket) = ("shop.internal".try_into().unwrap(), tokio::io::join(eve.0.reader, eve.0.writer));
+    let name = "shop.internal".try_into().unwrap();
+    let socket = tokio::io::join(eve.0.reader, eve.0.writer);
     let mut tls = TlsConnector::from(Arc::new(config)).connect(name, socket).await.unwrap();
     let binding = tls.get_ref().1.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None).unwrap();
     opening.encrypted(Channel { binding, certificate: None }, &mut out);
@@ -293,7 +299,8 @@ async fn certificates_reload_without_closing_connections() {
 async fn calls_unread_at_a_close_are_unsent() {
     let bob = start(local(BOB, &CONFIG)).await;
     let (connection, _alice) = bob.dial().await;
-    let (accepted, read) = (bob.watch.connected().await, call(&connection, request("hold", ""), soon()));
+    let accepted = bob.watch.connected().await;
+    let read = call(&connection, request("hold", ""), soon());
     let _held = bob.watch.held().await;
     let Net::Memory(network) = &bob.net else { panic!() };
     network.cut("alice", "bob");
@@ -310,7 +317,8 @@ async fn unread_calls_of_protocol_4_are_refused() {
     let bob = start(local(BOB, &CONFIG)).await;
     // A small call may overtake a large one.
     for read in [[(1, 1), (2, 100_000)], [(2, 1), (1, 100_000)]] {
-        let ((mut raw, accepted), mut held) = (bob.raw().await, Vec::new());
+        let (mut raw, accepted) = bob.raw().await;
+        let mut held = Vec::new();
         for (id, bytes) in read {
             raw.send(Frame::Request { id, milliseconds: 60_000, request: request("hold", vec![0; bytes]) }).await;
             held.push(bob.watch.held().await);

@@ -66,7 +66,8 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
     type Slots = (Option<T>, Rest::Slots);
 
     fn write(&self, names: &[&str], to: &mut Vec<u8>) -> Result<(), String> {
-        let ((name, rest), member) = (split(names), to.len());
+        let (name, rest) = split(names);
+        let member = to.len();
         to.push(b'"');
         to.extend_from_slice(name.as_bytes());
         to.extend_from_slice(b"\":");
@@ -163,7 +164,8 @@ fn write_object(names: Names, arguments: &impl Arguments, to: &mut Vec<u8>) -> R
 
 /// Decodes arguments. An unknown argument is an error, because the method would run without it.
 pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, String> {
-    let (mut deserializer, mut current) = (serde_json::Deserializer::from_slice(json), None);
+    let mut deserializer = serde_json::Deserializer::from_slice(json);
+    let mut current = None;
     let slots = deserializer.deserialize_map(Object::<A> { names, current: &mut current, arguments: PhantomData });
     match (slots.and_then(|slots| deserializer.end().map(|()| slots)), current) {
         (Ok(slots), _) => A::finish(slots, names),

@@ -91,7 +91,8 @@ fn documented_limits_match_the_code() {
     let config = ClusterConfig::builder("shop").kind(Kind::new("nothing", Nothing::default)).build().unwrap();
     let transport = &config.transport;
     let topics = crate::system::topic::CONFIG;
-    let (activations, lookups) = (activations::Config::lan(), pid_cache::Config::default());
+    let activations = activations::Config::lan();
+    let lookups = pid_cache::Config::default();
     let [changes, turns, bytes, calls, key, window_size] = {
         use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
         [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
@@ -140,7 +141,8 @@ fn documented_limits_match_the_code() {
     assert_eq!(rows.len(), expected.len());
     for (row, (what, values)) in rows.into_iter().zip(expected) {
         let mut cells = row.split('|').skip(1).map(str::trim);
-        let (name, bound) = (cells.next().unwrap(), cells.next().unwrap());
+        let name = cells.next().unwrap();
+        let bound = cells.next().unwrap();
         assert!(name.starts_with(what), "{name} instead of {what}");
         assert_eq!(numbers(bound), values.iter().map(|value| *value as u64).collect::<Vec<_>>(), "{name}");
     }

@@ -85,7 +85,8 @@ impl<G: Grain> Cell<G> {
             task.cell.lock().waker = Some(waker);
             let Some(start) = task.start.take() else { return };
             let end = {
-                let (stopped, mut main_loop) = (&task.cell.stopped, pin!(task.cell.main_loop(start)));
+                let stopped = &task.cell.stopped;
+                let mut main_loop = pin!(task.cell.main_loop(start));
                 poll_fn(move |cx| match stopped.load(Ordering::Acquire) {
                     true => Poll::Ready(TaskExit::Deactivated(DeactivationReason::Unresponsive)),
                     false => main_loop.as_mut().poll(cx),
@@ -110,9 +111,11 @@ impl<G: Grain> Cell<G> {
             },
         };
         let mut running = self.running(false);
-        let (overload, begun) = (LoadShedder::default(), self.context.since);
+        let overload = LoadShedder::default();
+        let begun = self.context.since;
         let mut turn = TurnState { grain: Some(grain), message: None, overload, lease: None, begun };
-        let (mut is_first, mut budget) = (true, TURN_BUDGET);
+        let mut is_first = true;
+        let mut budget = TURN_BUDGET;
         loop {
             // The task yields between messages, so that a discard in the meantime returns all that have not run.
             if budget == 0 {
@@ -162,7 +165,8 @@ impl<G: Grain> Cell<G> {
             }
             // The block keeps the reply out of the task's future.
             let slow_path = {
-                let (limit, begun) = (self.settings.turn_timeout, self.context.begin_call(turn.begun));
+                let limit = self.settings.turn_timeout;
+                let begun = self.context.begin_call(turn.begun);
                 let name = &message.message;
                 let handled =
                     self.run(name, limit, &mut running, || grain.receive(Call::new(message), &self.context)).await;
@@ -345,7 +349,8 @@ impl<G: Grain> Cell<G> {
     /// Waits until this node holds its lease, which shows that it has not been evicted. Callers time out if their
     /// deadline passes in the meantime.
     pub(super) async fn await_lease(&self) {
-        let (cluster, now) = (&self.context.cluster, Instant::now());
+        let cluster = &self.context.cluster;
+        let now = Instant::now();
         if !cluster.lease().holds(now, &mut None) {
             if let Some(next) = self.expire(now) {
                 cluster.expire_at(self.context.activation, next);
@@ -370,7 +375,8 @@ impl<G: Grain> Cell<G> {
     }
 
     pub(super) fn running(&self, activates: bool) -> Option<Box<Running>> {
-        let (grain, member) = (Arc::clone(&self.context.identity), self.context.cluster.id());
+        let grain = Arc::clone(&self.context.identity);
+        let member = self.context.cluster.id();
         Some(Box::new(Running { activates, ..Running::new(grain, member) }))
     }
 
@@ -383,7 +389,8 @@ impl<G: Grain> Cell<G> {
         code: impl FnOnce() -> F,
     ) -> Result<F::Output, Interruption> {
         let mut code = pin!(AssertUnwindSafe(async { code().await }).catch_unwind());
-        let (mut waits, mut timer) = (false, None);
+        let mut waits = false;
+        let mut timer = None;
         poll_fn(|cx| {
             if let Some(running) = running.as_mut().filter(|running| waits && running.has_callers())
                 && lock(&self.work).as_ref().is_some_and(|work| work.caller.is_none() || work.caller.is_cancelled())
@@ -491,7 +498,8 @@ struct CellTask<G: Grain> {
 
 impl<G: Grain> Drop for CellTask<G> {
     fn drop(&mut self) {
-        let (cell, activation) = (&self.cell, self.cell.context.activation);
+        let cell = &self.cell;
+        let activation = self.cell.context.activation;
         if !matches!(self.end, TaskExit::Cold)
             && let Some(driver) = cell.context.known_driver()
         {

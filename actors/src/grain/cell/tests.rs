@@ -239,7 +239,8 @@ fn call(cell: &Cell<Script>, name: &str, timeout: Duration) -> (Result<(), NotDe
     let (caller, answer) = oneshot::channel();
     let now = Instant::now();
     let deadline = Some(Deadline { begin: now, end: now + timeout });
-    let (origin, reply) = (Origin { deadline, ..Origin::default() }, ReplyTo::local(caller));
+    let origin = Origin { deadline, ..Origin::default() };
+    let reply = ReplyTo::local(caller);
     let delivered = cell.deliver(Envelope { message: name.into(), data: Payload::default(), origin, reply });
     (delivered.map_err(|(reason, _)| reason), answer)
 }
@@ -314,7 +315,8 @@ async fn full_mailbox_rejects_messages() {
 #[tokio::test]
 async fn panic_is_answered_and_ends_the_activation() {
     let mut fixture = Fixture::cold(settings()).await;
-    let (panics, behind) = (fixture.send("panic"), fixture.send("a"));
+    let panics = fixture.send("panic");
+    let behind = fixture.send("a");
     match failure(panics).await {
         Unanswered::Rejected(error) => assert_eq!(error.code, ErrorCode::Panicked),
         other => panic!("{other:?}"),
@@ -329,7 +331,8 @@ async fn panic_is_answered_and_ends_the_activation() {
 #[tokio::test]
 async fn kind_may_keep_a_panicked_grain() {
     let fixture = Fixture::cold(KindSettings { on_panic: OnPanic::Keep, ..settings() }).await;
-    let (panics, behind) = (fixture.send("panic"), fixture.send("a"));
+    let panics = fixture.send("panic");
+    let behind = fixture.send("a");
     assert!(matches!(failure(panics).await, Unanswered::Rejected(_)));
     answers(behind).await;
 }
@@ -387,7 +390,8 @@ async fn activation_ends_even_if_on_deactivate_fails() {
 #[tokio::test]
 async fn stop_leaves_only_the_running_call_unknown() {
     let mut fixture = Fixture::cold(settings()).await;
-    let (running, taken) = (fixture.send("wait"), fixture.send("a"));
+    let running = fixture.send("wait");
+    let taken = fixture.send("a");
     fixture.until_turn(1).await;
     let queued = fixture.send("b");
     fixture.cell.drain(DeactivationReason::ShuttingDown);
@@ -473,7 +477,8 @@ async fn overloaded_grain_sheds_late_calls() {
     // Four times as many calls as it can answer.
     for number in 0..1_000 {
         let (_, answer) = call(&fixture.cell, &format!("slow {number:03}"), SLOW * 20);
-        let (deadline, answered) = (Instant::now() + SLOW * 20, Arc::clone(&answered));
+        let deadline = Instant::now() + SLOW * 20;
+        let answered = Arc::clone(&answered);
         tokio::spawn(async move {
             if let Ok(Ok(Ok(_))) = tokio::time::timeout_at(deadline, answer).await {
                 answered.fetch_add(1, Ordering::SeqCst);
@@ -504,7 +509,8 @@ async fn long_turn_does_not_trigger_load_shedding() {
 async fn turn_timeout_ends_the_activation() {
     let mut fixture = Fixture::cold(KindSettings { turn_timeout: Some(SLOW * 2), ..settings() }).await;
     answers(fixture.send("slow")).await;
-    let (hangs, behind) = (fixture.send("hang"), fixture.send("a"));
+    let hangs = fixture.send("hang");
+    let behind = fixture.send("a");
     match failure(hangs).await {
         Unanswered::Failed(Failure::UnknownOutcome(why)) => assert!(why.contains("took longer than 100ms"), "{why}"),
         other => panic!("{other:?}"),
@@ -555,7 +561,8 @@ async fn no_message_is_lost_between_cold_and_warm() {
     let fixture = Arc::new(Fixture::cold(settings()).await);
     let done = Arc::new(AtomicBool::new(false));
     let sweeper = std::thread::spawn({
-        let (fixture, done) = (Arc::clone(&fixture), Arc::clone(&done));
+        let fixture = Arc::clone(&fixture);
+        let done = Arc::clone(&done);
         move || {
             while !done.load(Ordering::SeqCst) {
                 fixture.cell.sweep(Duration::from_secs(1));
@@ -564,7 +571,8 @@ async fn no_message_is_lost_between_cold_and_warm() {
     });
     let all = Arc::new(Barrier::new(3));
     let callers = [0, 1, 2].map(|caller| {
-        let (fixture, all) = (Arc::clone(&fixture), Arc::clone(&all));
+        let fixture = Arc::clone(&fixture);
+        let all = Arc::clone(&all);
         tokio::spawn(async move {
             for round in 0..1_000 {
                 all.wait().await;

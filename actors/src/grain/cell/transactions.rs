@@ -45,7 +45,9 @@ impl<G: Grain> Cell<G> {
             }
             JOB => {
                 let Envelope { message, data, origin, .. } = message;
-                let (message, data, origin) = (message.clone(), data.clone(), origin.clone());
+                let message = message.clone();
+                let data = data.clone();
+                let origin = origin.clone();
                 InternalStep::Call(Box::new(Envelope { message, data, origin, reply: ReplyTo::default() }), false)
             }
             DELETE => {
@@ -132,7 +134,8 @@ impl<G: Grain> Cell<G> {
     async fn handle_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<InternalStep, GrainError> {
         let malformed = |error: prost::DecodeError| GrainError::new(ErrorCode::InvalidArgument, error.to_string());
         let call: KeyedCall = message.data.decode().map_err(malformed)?;
-        let (key, deadline) = (driver.key_of(&call)?, message.origin.deadline.map(|deadline| deadline.end));
+        let key = driver.key_of(&call)?;
+        let deadline = message.origin.deadline.map(|deadline| deadline.end);
         loop {
             let (mut caller, _) = self.take_caller();
             let local = deadline.filter(|_| caller.is_local());

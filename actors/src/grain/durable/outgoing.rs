@@ -92,7 +92,8 @@ impl<F: Future> OutgoingCall for GrainCall<F> {
 impl Captured {
     /// Returns the call if it can be stored.
     pub(crate) fn checked(self) -> Result<(StoredCall, Hash), GrainError> {
-        let (call, invalid) = (self.call?, |problem| GrainError::new(ErrorCode::InvalidArgument, problem));
+        let call = self.call?;
+        let invalid = |problem| GrainError::new(ErrorCode::InvalidArgument, problem);
         call.target().validate().map_err(|error| invalid(error.to_string()))?;
         if call.message.len() > MAX_CALL_BYTES {
             return Err(invalid(format!(

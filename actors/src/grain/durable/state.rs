@@ -108,7 +108,8 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
         if driver.has_state() {
             return Err(StorageError::LoadedTwice);
         }
-        let (cluster, limit) = (context.cluster.clone(), context.cluster.instance().config.max_state_size);
+        let cluster = context.cluster.clone();
+        let limit = context.cluster.instance().config.max_state_size;
         let mut binding =
             StateBinding { driver, cluster, is_saved: false, schema: SCHEMA, limit, entries: BTreeSet::new() };
         let value = binding.load(READS).await.map_err(|error| match error {
@@ -220,7 +221,8 @@ impl StateBinding {
     }
 
     async fn save(&mut self, record: Option<Record>) -> Result<(), StorageError> {
-        let (entries, is_saved) = (self.entries_of(record.as_ref()), record.iter().any(has_state));
+        let entries = self.entries_of(record.as_ref());
+        let is_saved = record.iter().any(has_state);
         let rows = index::changes(&self.driver.grain().identity, &self.entries, &entries);
         self.driver.save(new_data(record), rows).await?;
         (self.entries, self.is_saved) = (entries, is_saved);

@@ -44,7 +44,9 @@ async fn actor_with_a_call_to_answer_is_not_idle() {
     let sweeps = || [handle.sweep(second), handle.sweep(second), handle.sweep(second)];
     assert_eq!(sweeps(), [false, true, true]);
     let deliver = || {
-        let (message, data, reply) = ("test".into(), Payload::default(), ReplyTo::default());
+        let message = "test".into();
+        let data = Payload::default();
+        let reply = ReplyTo::default();
         handle.deliver(Envelope { message, data, origin: Origin::default(), reply }).unwrap();
     };
 
@@ -69,7 +71,8 @@ async fn panic_counts_as_a_failure_of_the_member() {
     let config = ClusterConfig::builder("hosted").timing(Timing::test()).kind(kind).build().unwrap();
     let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
     for panics in [false, true] {
-        let (grain, call) = (context.grain(("keeper", "a")), kept.recv());
+        let grain = context.grain(("keeper", "a"));
+        let call = kept.recv();
         let handle = async { tokio::spawn(call.await.unwrap().open(|_, answer| fail(answer, panics))).await };
         let (reply, handled) = tokio::join!(grain.request_encoded("test", Default::default()), handle);
         assert_eq!((reply.is_err(), handled.is_err()), (true, panics));

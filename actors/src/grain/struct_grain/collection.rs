@@ -189,7 +189,8 @@ impl<K: Key, V> Collection<K, V> {
         order: Order,
         limit: usize,
     ) -> Result<Vec<(K, V)>, CallError> {
-        let (prefix, driver) = (self.prefix(&source)?, &source.scope.driver);
+        let prefix = self.prefix(&source)?;
+        let driver = &source.scope.driver;
         let keys = span(&prefix, &keys, bytes_of);
         let rows = match source.is_turn {
             true => driver.read_rows(keys, order, limit).await.map_err(read_error),

@@ -72,7 +72,8 @@ struct StructHandle<G: GrainState> {
 /// Creates the driver of a struct grain's activation.
 pub(super) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
     context.driver.get_or_init(|| {
-        let (storage, cluster) = (Driver::storage_or_none(context.cluster.storage()), context.cluster.clone());
+        let storage = Driver::storage_or_none(context.cluster.storage());
+        let cluster = context.cluster.clone();
         let driver = Driver::new(storage, cluster, Arc::clone(&context.identity), (context.activation, context.epoch));
         Arc::new(driver.for_struct_grain())
     })
@@ -83,7 +84,8 @@ impl<G: GrainState> StructHandle<G> {
         let driver = Arc::clone(create_driver(&context));
         let reads = Arc::new(Reads::new(context.for_turn(), driver, services));
         let jobs = const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&reads)));
-        let (shared, max_reads) = ((Arc::clone(&reads), jobs.clone()), settings.mailbox);
+        let shared = (Arc::clone(&reads), jobs.clone());
+        let max_reads = settings.mailbox;
         let make = move || Changes { reads: Arc::clone(&shared.0), jobs: shared.1.clone() };
         Arc::new(Self {
             cell: Cell::new(settings, context, Arc::new(make)),

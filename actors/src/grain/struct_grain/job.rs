@@ -66,7 +66,8 @@ impl<G: GrainState> Job<G> {
             return value;
         }
         let busy = self.begin().await;
-        let (key, id) = (format!("{:032x}", step.key(&self.run.id)), step.id(&self.run.id));
+        let key = format!("{:032x}", step.key(&self.run.id));
+        let id = step.id(&self.run.id);
         let failures = self.run.lock().failures.as_ref().map_or(0, |failures| failures.of_step(id));
         self.run.lock().unfinished.insert(id);
         let work = async {
@@ -172,7 +173,8 @@ impl<G: GrainState> Job<G> {
     }
 
     async fn await_state<T>(&self, step: &Step, limit: Duration, condition: impl Fn(&G) -> Option<T>) -> Option<T> {
-        let (driver, deadline) = (&self.view.0.scope.driver, Step { is_deadline: true, ..step.clone() });
+        let driver = &self.view.0.scope.driver;
+        let deadline = Step { is_deadline: true, ..step.clone() };
         let mut end: Option<u64> = self.recorded(&deadline).await;
         loop {
             // Another wait of this job must not make it look idle until a later deadline.

@@ -40,9 +40,11 @@ impl<G: GrainState> JobHost<G> {
 
     /// Handles the message of a runner, or a wake-up.
     pub(super) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
-        let (mut message, snapshot): (Message, _) = (call.decode_unnamed()?, self.reads.driver.begin_change(true));
+        let mut message: Message = call.decode_unnamed()?;
+        let snapshot = self.reads.driver.begin_change(true);
         let current = Current::<G>::of(snapshot.as_ref())?;
-        let (mut jobs, mut lost) = (current.jobs.as_deref().cloned().unwrap_or_default(), Vec::new());
+        let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
+        let mut lost = Vec::new();
         let (admission, mut state) = (jobs.admit(&message, self.me), None);
         let is_discarded = (message.request == Some(Request::Discard(()))).then_some(admission == Admission::New);
         let reply =
@@ -109,7 +111,10 @@ impl<G: GrainState> JobHost<G> {
     }
 
     fn in_turn<T>(&self, change: impl FnOnce(&mut JobTurn<'_, Sql>) -> T) -> Result<T, GrainError> {
-        let (driver, me, may_run, now) = (&self.reads.driver, self.me, self.may_run(), wall_clock());
+        let driver = &self.reads.driver;
+        let me = self.me;
+        let may_run = self.may_run();
+        let now = wall_clock();
         let grain = driver.grain();
         let changed =
             driver.turn(|turn| change(&mut JobTurn { grain, me, may_run, now, transaction: &mut turn.transaction }));

@@ -63,7 +63,8 @@ impl<G: GrainState> Reads<G> {
         if self.driver.is_closed() || self.driver.is_discarded() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
-        let (others, read) = (self.in_flight.fetch_add(1, Ordering::Relaxed), InFlight(Arc::clone(self)));
+        let others = self.in_flight.fetch_add(1, Ordering::Relaxed);
+        let read = InFlight(Arc::clone(self));
         if others >= limit {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
@@ -99,7 +100,8 @@ impl<G: GrainState> Reads<G> {
 
     /// Runs a read that is not `async`, unless it would have to wait.
     fn run_at_once(&self, method: &Method, envelope: &Envelope) -> Option<Answer> {
-        let (view, now) = (self.view.get()?, Instant::now());
+        let view = self.view.get()?;
+        let now = Instant::now();
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
         let snapshot = self.driver.stored_snapshot().filter(|_| may_begin && self.failure(envelope, now).is_none())?;
         self.run(method, envelope, now, self.read(view, &snapshot, method, envelope)).now_or_never()
@@ -107,7 +109,8 @@ impl<G: GrainState> Reads<G> {
 
     /// Waits for the activation, a stored snapshot and the lease, and runs the read until it has a failure.
     async fn wait_and_run(self: &Arc<Self>, method: &Method, envelope: &Envelope) -> Result<Answer, Failure> {
-        let (begun, mut registration) = (Instant::now(), None);
+        let begun = Instant::now();
+        let mut registration = None;
         let mut read = pin!(async {
             let (view, snapshot) = (self.view.wait().await, self.driver.readable_snapshot().await?);
             Some(match method.shape {
@@ -118,8 +121,8 @@ impl<G: GrainState> Reads<G> {
             })
         });
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
-        let (ended, gone) =
-            (pin!(self.driver.reads_ended()), pin!(abandoned(deadline, || envelope.reply.is_cancelled())));
+        let ended = pin!(self.driver.reads_ended());
+        let gone = pin!(abandoned(deadline, || envelope.reply.is_cancelled()));
         let mut has_failure = select(ended, gone);
         poll_fn(|cx| {
             let now = Instant::now();
@@ -150,10 +153,14 @@ impl<G: GrainState> Reads<G> {
     /// Runs the method until it has returned its stream. The future that owns what the stream borrows then moves to a
     /// task of the activation.
     async fn open_stream(self: &Arc<Self>, snapshot: Snapshot, method: &Method, envelope: &Envelope) -> Answer {
-        let (state, outlet) = (Arc::clone(&Current::<G>::of(Some(&snapshot))?.state), Outlet::new(&self.context)?);
-        let (opening, this, id) = (outlet.opening(), Arc::clone(self), method.id);
+        let state = Arc::clone(&Current::<G>::of(Some(&snapshot))?.state);
+        let outlet = Outlet::new(&self.context)?;
+        let opening = outlet.opening();
+        let this = Arc::clone(self);
+        let id = method.id;
         // A copy, which does not keep the buffer of the connection alive.
-        let (message, data) = (envelope.message.clone(), Bytes::copy_from_slice(&envelope.data).into());
+        let message = envelope.message.clone();
+        let data = Bytes::copy_from_slice(&envelope.data).into();
         let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
         let mut serve = Box::pin(async move {
             let view = this.view.get().ok_or(StorageError::StaleWriter)?;
@@ -177,7 +184,8 @@ impl<G: GrainState> Reads<G> {
     ) -> Answer {
         let begun = self.context.begin_call(since);
         method.check_caller(|| envelope.origin.metadata.is_own())?;
-        let (GrainContext { cluster, identity, .. }, name) = (&self.context, &*envelope.message);
+        let GrainContext { cluster, identity, .. } = &self.context;
+        let name = &*envelope.message;
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
         let origin = envelope.origin.clone();
         let mut running =

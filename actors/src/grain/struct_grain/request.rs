@@ -175,7 +175,8 @@ impl<T: Value, E: Refusal> Future for Request<T, E> {
         let Self { message, grain, progress, .. } = self.get_mut();
         let reply = ready!(progress.poll(grain, message, context)).map_err(CallError::from_wire)?;
         Poll::Ready(json::decode(&reply.data).map_err(|error| {
-            let (expected, problem) = (format!("the result of {}", message.method), json::describe(&error));
+            let expected = format!("the result of {}", message.method);
+            let problem = json::describe(&error);
             CallError::Failed(RequestError::UnexpectedReply { expected, problem })
         }))
     }
@@ -193,7 +194,8 @@ impl Progress {
                 Self::Sent(reply) => return reply.as_mut().poll(context),
                 Self::Invalid(problem) => return Poll::Ready(Err(message.invalid(problem.clone()))),
                 Self::Unsent => {
-                    let (grain, message) = (Arc::clone(grain), message.clone());
+                    let grain = Arc::clone(grain);
+                    let message = message.clone();
                     *self = Self::Sent(Box::pin(async move { grain.call(&message, message.is_read).await }));
                 }
             }
@@ -276,7 +278,8 @@ impl Outgoing for JsonCall {
 
 impl<T, E> fmt::Debug for Request<T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (grain, method) = (self.grain.identity(), &self.message.method);
+        let grain = self.grain.identity();
+        let method = &self.message.method;
         f.debug_struct("Request").field("grain", grain).field("method", method).finish_non_exhaustive()
     }
 }

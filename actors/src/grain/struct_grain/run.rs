@@ -85,7 +85,8 @@ pub(super) struct Waiting<'a, G>(&'a Run<G>, Wait);
 
 impl<G> Run<G> {
     pub(super) fn new(id: JobId, me: Runner, position: Position) -> (Self, mpsc::UnboundedReceiver<Queued<G>>) {
-        let ((requests, queue), state) = (mpsc::unbounded_channel(), RunState { position, ..RunState::default() });
+        let (requests, queue) = mpsc::unbounded_channel();
+        let state = RunState { position, ..RunState::default() };
         let (update, updated, probe, halted) = Default::default();
         (Self { id, me, state: Mutex::new(state), requests, update, updated, probe, halted }, queue)
     }
@@ -154,7 +155,8 @@ impl<G> Run<G> {
 
     /// Runs the work of a step.
     pub(super) async fn work<F: Future>(&self, work: F) -> F::Output {
-        let (mut work, mut probed) = (pin!(work), pin!(self.probe.notified()));
+        let mut work = pin!(work);
+        let mut probed = pin!(self.probe.notified());
         poll_fn(|cx| {
             while probed.as_mut().poll(cx).is_ready() {
                 probed.set(self.probe.notified());

@@ -101,7 +101,8 @@ async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &
             }
         }
     }
-    let (message, data) = (call.method.as_str().into(), call.message.clone().into());
+    let message = call.method.as_str().into();
+    let data = call.message.clone().into();
     let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
     let Some(method) = Method::find::<G>(&envelope).filter(|method| method.shape == Shape::Job) else {
         let member = context.cluster.address().as_str();
@@ -128,7 +129,8 @@ async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &
 async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue: UnboundedReceiver<Queued<G>>) {
     let grain = own_grain(&reads.context);
     while let Some((request, update, done)) = queue.recv().await {
-        let (is_update, is_step) = (update.is_some(), matches!(request, Request::Record(_) | Request::Update(_)));
+        let is_update = update.is_some();
+        let is_step = matches!(request, Request::Record(_) | Request::Update(_));
         *lock(&run.update) =
             if let Request::Update(step) = &request { update.map(|it| (step.clone(), it)) } else { None };
         let has_run = || is_update && lock(&run.update).is_none();
@@ -160,7 +162,8 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
                 let failure = if error.is_final() { Request::Rejected } else { Request::Failed };
                 break run.halt(Some(failure(error.to_string())));
             }
-            let (node, identity) = (reads.context.cluster.instance(), &reads.context.identity);
+            let node = reads.context.cluster.instance();
+            let identity = &reads.context.identity;
             warn_throttled!(node, %identity, %error, "a job cannot reach its grain; retrying");
             sleep(RETRY_DELAY).await;
         }

@@ -84,7 +84,8 @@ impl<G: GrainState> Current<G> {
         let (state, stored) = Self::load_state(scope).await?;
         let mut jobs = None;
         if const { Method::has_jobs::<G>() } {
-            let (grain, (range, limit)) = (scope.driver.grain(), Jobs::rows(scope.driver.grain()));
+            let grain = scope.driver.grain();
+            let (range, limit) = Jobs::rows(scope.driver.grain());
             let rows = scope.driver.storage().first_rows(range, limit).await.map_err(changed_nothing)?;
             jobs = Some(Arc::new(Jobs::load(grain, rows).map_err(GrainError::internal)?));
         }

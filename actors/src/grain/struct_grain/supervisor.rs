@@ -50,8 +50,8 @@ struct Supervisor<G: GrainState> {
 impl<G: GrainState> JobHost<G> {
     pub(super) fn new(reads: Arc<Reads<G>>) -> Arc<Self> {
         let me = Runner::new(reads.context.cluster.instance().me.id, reads.context.activation.get());
-        let (runners, (runs, has_claims, is_supervised)) =
-            (Mutex::new(Runners::new(me, wall_clock())), Default::default());
+        let runners = Mutex::new(Runners::new(me, wall_clock()));
+        let (runs, has_claims, is_supervised) = Default::default();
         Arc::new(Self { reads, me, runners, runs, has_claims, is_supervised })
     }
 
@@ -63,7 +63,9 @@ impl<G: GrainState> JobHost<G> {
         }
         let context = &self.reads.context;
         let counted = context.cluster.instance().jobs.running.enter(context.identity.kind.clone(), usize::MAX);
-        let (host, tasks, handles) = (Arc::clone(self), JoinSet::new(), BTreeMap::new());
+        let host = Arc::clone(self);
+        let tasks = JoinSet::new();
+        let handles = BTreeMap::new();
         context.cluster.instance().runtime.spawn(async move {
             let mut supervisor = Supervisor { host: Arc::clone(&host), tasks, handles };
             let run = async {
@@ -115,11 +117,13 @@ impl<G: GrainState> Supervisor<G> {
     /// Returns when the activation is ending.
     async fn supervise(&mut self) {
         let host = Arc::clone(&self.host);
-        let (Reads { context, driver, .. }, grain) = (&*host.reads, own_grain(&host.reads.context));
+        let Reads { context, driver, .. } = &*host.reads;
+        let grain = own_grain(&host.reads.context);
         // An attempt is forgotten only before this wait, so the snapshot has its end.
         while let Some(snapshot) = driver.readable_snapshot().await {
             let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(Some(&snapshot)) else { return };
-            let (running, now) = (self.handles.keys().cloned().collect(), wall_clock());
+            let running = self.handles.keys().cloned().collect();
+            let now = wall_clock();
             let plan = lock(&host.runners).plan(jobs, &running, now, &|member| context.cluster.is_alive(member));
             self.abort(&plan.abort);
             plan.start.into_iter().for_each(|job| self.start(job, jobs));
@@ -145,11 +149,14 @@ impl<G: GrainState> Supervisor<G> {
         }
         let grain = own_grain(&host.reads.context);
         let heartbeat = async |running: Vec<JobId>| {
-            let (is_last, request) = (running.is_empty(), Some(Request::Heartbeat(Heartbeat { running })));
+            let is_last = running.is_empty();
+            let request = Some(Request::Heartbeat(Heartbeat { running }));
             (is_last, send(&grain, &Message { runner: host.me, request, ..Message::default() }).await)
         };
         // A heartbeat that is lost, or waits behind a slow change, must not delay the next.
-        let (mut heartbeats, mut next, mut reached) = (FuturesUnordered::new(), Instant::now(), Instant::now());
+        let mut heartbeats = FuturesUnordered::new();
+        let mut next = Instant::now();
+        let mut reached = Instant::now();
         while is_needed || !self.handles.is_empty() {
             tokio::select! {
                 Some(ended) = self.tasks.join_next_with_id() => {

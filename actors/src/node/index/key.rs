@@ -199,7 +199,8 @@ mod tests {
         assert_order_and_round_trip(
             texts.map(|text| [0, u8::MAX].map(|number| (text.to_owned(), number))).as_flattened(),
         );
-        let (zero, moment) = (SystemTime::UNIX_EPOCH, Duration::from_nanos(100));
+        let zero = SystemTime::UNIX_EPOCH;
+        let moment = Duration::from_nanos(100);
         assert_order_and_round_trip(&[zero - moment, zero, zero + moment, SystemTime::now()]);
     }
 

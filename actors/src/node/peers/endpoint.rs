@@ -168,7 +168,8 @@ impl Endpoint {
     /// Creates the endpoint of a member. It connects when the first message is sent.
     pub(super) fn member(peer: MemberId, address: &Address, dialer: &Arc<Dialer>) -> Arc<Self> {
         let dialing = Dialing { dialer: Arc::clone(dialer), lanes: Default::default() };
-        let (address, dialing) = (Some(address.clone()), Mutex::new(Some(dialing)));
+        let address = Some(address.clone());
+        let dialing = Mutex::new(Some(dialing));
         Arc::new(Self { peer, address, connections: Default::default(), dialing })
     }
 
@@ -262,7 +263,8 @@ impl Endpoint {
         if let Some(connection) = self.connected(lane) {
             return drop(waiter.send(Ok(connection)));
         }
-        let (attempts, now) = (pick(lanes.each_mut(), lane), Instant::now());
+        let attempts = pick(lanes.each_mut(), lane);
+        let now = Instant::now();
         if let Some(failed) = attempts.failed.as_ref().filter(|failed| failed.until > now) {
             return drop(waiter.send(Err(failed.error.aged(now - failed.at))));
         }
@@ -270,7 +272,9 @@ impl Endpoint {
         if attempts.waiters.len() > 1 {
             return;
         }
-        let (endpoint, peer, address) = (Arc::downgrade(self), self.peer, address.clone());
+        let endpoint = Arc::downgrade(self);
+        let peer = self.peer;
+        let address = address.clone();
         let dialer = Arc::clone(dialer);
         dialer.runtime_of(lane).clone().spawn(async move {
             let dial = AssertUnwindSafe(dialer.dial(&address, lane, Some(peer))).catch_unwind();
@@ -303,7 +307,8 @@ impl Endpoint {
                 Ok(Arc::new(connection))
             }
             Err(error) => {
-                let (at, backoff) = (Instant::now(), backoff_limit(attempts.failures).mul_f64(rand::random()));
+                let at = Instant::now();
+                let backoff = backoff_limit(attempts.failures).mul_f64(rand::random());
                 attempts.failures = attempts.failures.saturating_add(1);
                 attempts.failed = Some(DialFailure { error: error.clone(), at, until: at + backoff });
                 Err(error)

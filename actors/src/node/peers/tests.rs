@@ -127,7 +127,8 @@ impl Network for HangingHost {
 // proves MG-3.2, FT-8
 #[tokio::test]
 async fn evicted_member_is_notified_in_the_handshake() {
-    let (network, cut) = (MemoryNetwork::new(), Arc::new(AtomicBool::new(false)));
+    let network = MemoryNetwork::new();
+    let cut = Arc::new(AtomicBool::new(false));
     // Long enough for a slow machine.
     let mut timing = Timing::test();
     timing.membership.quarantine_ttl = 2 * TIMEOUT;

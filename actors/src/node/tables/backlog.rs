@@ -114,7 +114,9 @@ impl Backlog {
         let mut queues = lock(&self.queues);
         let Queues { by_grain, messages: count, bytes } = &mut *queues;
         let Some(queue) = by_grain.get_mut(grain) else { return 0 };
-        let (returned, refused, lost) = (take(&mut queue.returned), take(&mut queue.refused), take(&mut queue.lost));
+        let returned = take(&mut queue.returned);
+        let refused = take(&mut queue.refused);
+        let lost = take(&mut queue.lost);
         for (_, message) in returned.iter().chain(&refused) {
             *count -= 1;
             *bytes -= message.data.len();
@@ -137,7 +139,8 @@ mod tests {
     use crate::call::Origin;
 
     fn message(name: &str, bytes: usize) -> Envelope {
-        let (data, origin) = (Payload::from(vec![0; bytes]), Origin::default());
+        let data = Payload::from(vec![0; bytes]);
+        let origin = Origin::default();
         Envelope { message: name.into(), data, origin, reply: ReplyTo::default() }
     }
 
@@ -147,7 +150,8 @@ mod tests {
 
     #[test]
     fn returned_messages_precede_refused_ones() {
-        let (backlog, grain) = (Backlog::default(), Arc::new(ClusterIdentity::new("account", "alice")));
+        let backlog = Backlog::default();
+        let grain = Arc::new(ClusterIdentity::new("account", "alice"));
         backlog.add(&grain, message("c", 1));
         backlog.give_back(&grain, [message("a", 1), message("b", 1)]);
         assert!(backlog.has(&grain) && backlog.claim_delivery(&grain) && !backlog.claim_delivery(&grain));
@@ -170,7 +174,8 @@ mod tests {
     #[test]
     fn message_count_and_size_are_bounded() {
         for (bytes, fit) in [(0, Backlog::MESSAGES), (Backlog::BYTES / 4, 4)] {
-            let (backlog, grain) = (Backlog::default(), Arc::new(ClusterIdentity::new("account", "alice")));
+            let backlog = Backlog::default();
+            let grain = Arc::new(ClusterIdentity::new("account", "alice"));
             let mut taken = VecDeque::new();
             for _ in 0..2 {
                 (0..fit + 3).for_each(|_| backlog.add(&grain, message("a", bytes)));

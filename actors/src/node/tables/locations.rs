@@ -147,7 +147,8 @@ impl Drop for Entry {
 
 impl PidCache {
     pub(crate) fn new(capacity: usize) -> Self {
-        let (len, next_sequence) = (AtomicUsize::new(0), AtomicU64::new(0));
+        let len = AtomicUsize::new(0);
+        let next_sequence = AtomicU64::new(0);
         Self { entries: DashMap::default(), seed: rand::random(), len, capacity, next_sequence }
     }
 
@@ -309,8 +310,11 @@ mod tests {
 
     #[tokio::test]
     async fn message_sent_during_a_flush_needs_another() {
-        let (node, grain) = (test_node::alone(), Arc::new(ClusterIdentity::new("account", "alice")));
-        let (pids, hash, [old, new]) = (&node.pids, grain.stable_hash(), [2, 3].map(|member| pid(&node, member)));
+        let node = test_node::alone();
+        let grain = Arc::new(ClusterIdentity::new("account", "alice"));
+        let pids = &node.pids;
+        let hash = grain.stable_hash();
+        let [old, new] = [2, 3].map(|member| pid(&node, member));
         pids.add_recipient(hash, &grain, &old);
         for is_sent_meanwhile in [true, false] {
             let former = pids.begin_flush(hash, &grain, &new, Instant::now);
@@ -330,8 +334,10 @@ mod tests {
 
     #[tokio::test]
     async fn recipient_outlives_its_pid_by_one_sweep() {
-        let (node, grain) = (test_node::alone(), Arc::new(ClusterIdentity::new("account", "alice")));
-        let (pids, old) = (&node.pids, pid(&node, 2));
+        let node = test_node::alone();
+        let grain = Arc::new(ClusterIdentity::new("account", "alice"));
+        let pids = &node.pids;
+        let old = pid(&node, 2);
         pids.insert(Arc::clone(&grain), old.clone());
         pids.add_recipient(grain.stable_hash(), &grain, &old);
         (0..3).for_each(|_| pids.sweep());

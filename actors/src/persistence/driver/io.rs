@@ -138,7 +138,8 @@ impl Driver {
     /// Fails unless this member still holds its lease, or soon regains it. Otherwise the commit may have been applied
     /// after the grain's next owner loaded the state, which would answer without a write that was acknowledged here.
     async fn confirm_membership(&self) -> Result<(), StorageError> {
-        let (node, began) = (self.cluster.instance(), Instant::now());
+        let node = self.cluster.instance();
+        let began = Instant::now();
         let mut now = began;
         while node.lease.may_be_evicted(now) {
             if node.fenced().is_some() || now - began >= LEASE_TIMEOUT {

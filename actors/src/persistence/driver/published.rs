@@ -46,7 +46,8 @@ impl Driver {
         // Each subscriber begins a trace of its own. As in a durable call, the handler has no deadline.
         (turn.id, turn.trace_link) = (call.id.first_chunk().copied().map(u128::from_be_bytes), Some(trace));
         let origin = Origin { metadata: Values::stored(call.metadata), ..Origin::default() };
-        let (message, data) = (SmolStr::new(call.method), Payload::from(call.message));
+        let message = SmolStr::new(call.method);
+        let data = Payload::from(call.message);
         Ok(Envelope { message, data, origin, reply: ReplyTo::default() })
     }
 }

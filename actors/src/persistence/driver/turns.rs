@@ -109,7 +109,8 @@ impl Driver {
         origin.metadata = Values::stored(call.metadata);
         let turn = OpenTurn { id, due: call.due, trace_link, trace_depth, ..OpenTurn::default() };
         self.lock().turn = Some(Box::new(turn));
-        let (message, data) = (SmolStr::new(&call.method), Payload::from(call.message));
+        let message = SmolStr::new(&call.method);
+        let data = Payload::from(call.message);
         Some(Envelope { message, data, origin, reply: ReplyTo::default() })
     }
 

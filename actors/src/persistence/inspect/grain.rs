@@ -113,7 +113,8 @@ impl GrainQuery {
             count(Table::Answers.of_grain(grain)),
             count(subscription_rows(grain)),
         )?;
-        let (record, limit) = (record.filter(has_state), if self.rows > 0 { MAX_PAGE_BYTES } else { 0 });
+        let record = record.filter(has_state);
+        let limit = if self.rows > 0 { MAX_PAGE_BYTES } else { 0 };
         let has_more_collections = collections.len() > MAX_COLLECTIONS;
         collections.truncate(MAX_COLLECTIONS);
         Ok(GrainData {
@@ -133,7 +134,8 @@ impl GrainQuery {
     }
 
     async fn collections(&self, storage: &Store) -> Result<Vec<CollectionData>, StorageError> {
-        let (mut all, mut bytes) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut bytes = 0;
         if let Some(name) = &self.collection {
             return Ok(vec![self.page(storage, name.clone(), &mut bytes).await?]);
         }
@@ -152,7 +154,8 @@ impl GrainQuery {
 
     /// `bytes` is the size of the response so far. Beyond the limit, a page has only one row.
     async fn page(&self, storage: &Store, name: String, bytes: &mut usize) -> Result<CollectionData, StorageError> {
-        let (all, limit) = (keys::prefixed(keys::collection(&self.grain, &name)), self.rows as usize);
+        let all = keys::prefixed(keys::collection(&self.grain, &name));
+        let limit = self.rows as usize;
         let start = self.after.as_ref().map_or(all.start.clone(), |key| keys::after(&[&all.start[..], key].concat()));
         let (count, found) = tokio::try_join!(
             storage.count_rows(&all.start..&all.end),

@@ -83,7 +83,8 @@ pub(super) struct Match {
 impl CallQuery {
     pub(super) async fn answer(self, storage: &Store) -> Result<CallPage, InspectError> {
         let (matches, mut next) = search(storage, &self.filter, self.after, self.limit as usize).await?;
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         for mut found in matches {
             if bytes > MAX_PAGE_BYTES {
                 next = Some(found.cursor());
@@ -124,8 +125,11 @@ pub(super) async fn search(
     let invalid = || InspectError::Invalid("`after` is not the `next` of a page with this filter".into());
     let from = Cursor::decode(after).map_err(|_| invalid())?;
     let mut ranges = VecDeque::from(filter.ranges(&from.key).ok_or_else(invalid)?);
-    let (limit, deadline) = (limit.max(1), Instant::now() + MAX_TIME);
-    let (mut matches, mut rows_read, mut is_long) = (Vec::<Match>::new(), 0, false);
+    let limit = limit.max(1);
+    let deadline = Instant::now() + MAX_TIME;
+    let mut matches = Vec::<Match>::new();
+    let mut rows_read = 0;
+    let mut is_long = false;
     while !ranges.is_empty() {
         // A filter by kind has a range for each slot, and most of them may be empty.
         let (width, page) = if is_long { (1, PAGE) } else { (CONCURRENT_READS, (limit + 1).min(PAGE)) };

@@ -109,7 +109,8 @@ impl QueryRequest {
     }
 
     async fn query_index(&self, storage: &Store, prefix: &[u8]) -> Result<QueryResponse, StorageError> {
-        let (mut start, mut end) = (self.start.clone(), self.end.clone());
+        let mut start = self.start.clone();
+        let mut end = self.end.clone();
         let Some(limit) = self.page() else {
             return storage.count_rows(&start..&end).await.map(QueryResponse::counted);
         };

@@ -121,7 +121,8 @@ impl Operator {
     /// Returns the error with which the drain would fail.
     #[doc(alias = "dry run")]
     pub async fn plan_drain(&self, member: MemberId) -> Result<DrainPlan, OperatorError> {
-        let (topology, member) = (self.cluster.topology(), self.member(member)?);
+        let topology = self.cluster.topology();
+        let member = self.member(member)?;
         may_drain(&topology, &member).map_err(refused)?;
         let grains = self.cluster.report_of(member.id, Wanted::default()).await?.grains.values().sum();
         let takes_over =
@@ -191,7 +192,9 @@ impl Operator {
     }
 
     async fn send(&self, member: MemberId, action: CommandAction) -> Result<(), OperatorError> {
-        let (user, reason, grace) = (self.user.clone(), self.reason.clone(), milliseconds(self.grace));
+        let user = self.user.clone();
+        let reason = self.reason.clone();
+        let grace = milliseconds(self.grace);
         let command =
             AdminRequest::new(AdminRequestBody::Command(OperatorCommand { user, reason, grace, action: Some(action) }));
         ask(self.cluster.node(), member, command).await?.refusal.map_or(Ok(()), |why| Err(refused(why)))

@@ -71,7 +71,8 @@ impl ClusterContext {
     /// # Errors
     /// See [`ReportError`].
     pub async fn grain_report(&self, grain: impl Into<ClusterIdentity>) -> Result<GrainReport, ReportError> {
-        let (node, grain) = (self.node(), grain.into());
+        let node = self.node();
+        let grain = grain.into();
         let owner = request::owner(node, &grain)?;
         Ok(ask(node, owner, AdminRequest::new(AdminRequestBody::Grain(grain))).await?.grain.unwrap_or_default())
     }

@@ -151,7 +151,8 @@ async fn ask_peer(
 ) -> Result<AdminResponse, ReportError> {
     let unanswered = |error: ContactError| ReportError::Unanswered(error.to_string());
     // The control lane avoids queueing behind the calls to an overloaded member.
-    let (lane, deadline) = (Lane::Control, deadline_in(node.config.request_timeout));
+    let lane = Lane::Control;
+    let deadline = deadline_in(node.config.request_timeout);
     if peer.connection(lane, deadline).await.map_err(unanswered)?.peer().version < MIN_PROTOCOL {
         return Err(ReportError::OlderVersion);
     }

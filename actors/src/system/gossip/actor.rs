@@ -119,7 +119,8 @@ impl Actor for GossipActor {
 impl GossipState {
     /// Counts the grains in a task.
     fn send_heartbeat(&self, myself: &ActorRef<GossipMessage>) {
-        let (node, myself) = (Arc::clone(&self.node), myself.clone());
+        let node = Arc::clone(&self.node);
+        let myself = myself.clone();
         tokio::spawn(async move {
             let Some(parts) = node.parts() else { return };
             let Some(counts) = parts.placement.ask(PlacementMessage::Count).await else { return };
@@ -202,7 +203,8 @@ impl GossipState {
         for effect in out.drain_effects() {
             self.perform(myself, effect);
         }
-        let (mut refused, mut changed) = (None, false);
+        let mut refused = None;
+        let mut changed = false;
         for event in out.drain_events() {
             logging::trace!(?event, "gossip");
             self.watchers.notify(&event);
@@ -244,7 +246,8 @@ impl GossipState {
     fn perform(&mut self, myself: &ActorRef<GossipMessage>, effect: Effect) {
         match effect {
             Effect::Send { to, delta } => {
-                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                let node = Arc::clone(&self.node);
+                let myself = myself.clone();
                 tokio::spawn(async move {
                     let id = delta.id;
                     let input = match send(&node, to, delta).await {

@@ -166,7 +166,8 @@ impl MemberListState {
     /// answer is a topology without members.
     fn answer_topology(&self, request: PeerRequest) {
         let Ok(TopologyRequest { known_hash }) = request.decode() else { return refuse_unknown(&self.node, request) };
-        let (node, mut view) = (Arc::clone(&self.node), self.node.view_applied.subscribe());
+        let node = Arc::clone(&self.node);
+        let mut view = self.node.view_applied.subscribe();
         tokio::spawn(async move {
             let is_known = || node.view.load().topology().content_hash().get() == known_hash;
             let changed = async { while is_known() && view.changed().await.is_ok() {} };
@@ -251,7 +252,8 @@ impl MemberListState {
 
     /// Copies the membership statistics into the metrics. Members are counted by status only if that may have changed.
     fn update_metrics(&self, changed: bool) {
-        let (stats, metrics) = (self.membership.stats(), &self.node.telemetry.metrics);
+        let stats = self.membership.stats();
+        let metrics = &self.node.telemetry.metrics;
         metrics.probes.set(stats.probes);
         metrics.failed_probes.set(stats.failed);
         metrics.accusations.set(stats.accusations);
@@ -282,7 +284,8 @@ impl MemberListState {
             Effect::Join { address, .. } if self.pending_joins.contains(&address) => {}
             Effect::Join { address, joiner } => {
                 self.pending_joins.insert(address.clone());
-                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                let node = Arc::clone(&self.node);
+                let myself = myself.clone();
                 let timing = &node.config.timing.membership;
                 let joins = node.view.load().topology().members().is_empty();
                 // While this node is joining, each request has a longer timeout than the last, because a seed that many
@@ -314,7 +317,8 @@ impl MemberListState {
                 }
             }
             Effect::Send { to, address, message } => {
-                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                let node = Arc::clone(&self.node);
+                let myself = myself.clone();
                 tokio::spawn(async move {
                     if let Err(error) = send(&node, to, &address, &message).await {
                         node.telemetry.metrics.failed_sends.add_one();
@@ -442,7 +446,8 @@ fn log(event: &ClusterEvent) {
 /// Forgets a member that has left, after giving it time to close its own connections. Its last replies may arrive after
 /// the notice of its departure, which travels on another lane.
 fn forget_later(node: &Arc<Node>, member: MemberId) {
-    let (after, node) = (node.config.timing.membership.leave_linger, Arc::downgrade(node));
+    let after = node.config.timing.membership.leave_linger;
+    let node = Arc::downgrade(node);
     tokio::spawn(async move {
         tokio::time::sleep(after).await;
         if let Some(node) = node.upgrade() {

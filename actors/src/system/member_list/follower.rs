@@ -110,7 +110,8 @@ impl Actor for FollowerActor {
 impl FollowerState {
     fn ask(&mut self, myself: &ActorRef<MemberListMessage>) {
         self.asked_at = Instant::now();
-        let (node, myself) = (Arc::clone(&self.node), myself.clone());
+        let node = Arc::clone(&self.node);
+        let myself = myself.clone();
         let topology = Arc::clone(node.view.load().topology());
         // After a failure, try one of the provider's addresses first, in case all known members are gone.
         let by_address = self.failures % 2 == 1 && (!self.addresses.is_empty() || self.witness.is_some());
@@ -168,7 +169,8 @@ impl FollowerState {
             Ok((_, None)) => {}
             Ok((_, Some(topology))) => {
                 self.invalid = None;
-                let (members, blocked) = (topology.members().to_vec(), topology.blocked().to_vec());
+                let members = topology.members().to_vec();
+                let blocked = topology.blocked().to_vec();
                 let updated = self.node.view.load().topology().updated(members, vec![], blocked, self.node.clock.now());
                 is_new = updated.is_some();
                 if let Some(updated) = updated {
@@ -179,14 +181,16 @@ impl FollowerState {
                 }
             }
             Err(error) => {
-                let (reason, refused) = (error.to_string(), matches!(error, TopologyRequestError::Refused(_)));
+                let reason = error.to_string();
+                let refused = matches!(error, TopologyRequestError::Refused(_));
                 self.followed = None;
                 self.failures = self.failures.wrapping_add(1);
                 if let TopologyRequestError::Invalid { stated, reason } = error
                     // Reported once per hash, no matter how often or from whom it is received.
                     && self.invalid.replace(stated) != Some(stated)
                 {
-                    let (hash, part) = (stated, TopologyPart::View);
+                    let hash = stated;
+                    let part = TopologyPart::View;
                     self.node.telemetry.event(ClusterEvent::TopologyApplyFailed { hash, part, reason });
                 }
                 self.node.telemetry.metrics.failed_sends.add_one();

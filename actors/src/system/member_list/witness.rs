@@ -65,7 +65,8 @@ impl RosterStore {
 
     /// The addresses of the members, for a client.
     pub(super) async fn addresses(&self) -> Result<Vec<Address>, String> {
-        let (deadline, mut operation) = (Instant::now() + self.timeout, Operation::Load);
+        let deadline = Instant::now() + self.timeout;
+        let mut operation = Operation::Load;
         while Instant::now() < deadline {
             let (version, roster) = match self.perform(std::mem::replace(&mut operation, Operation::Load)).await {
                 Outcome::Stored { version, roster } => (version, roster),

@@ -42,7 +42,8 @@ impl Actor for PlacementActor {
         (node, directory): (Arc<Node>, Arc<Directory>),
     ) -> Result<PlacementState, ActorProcessingErr> {
         myself.send_interval(node.config.timing.sweep, || PlacementMessage::Sweep);
-        let (timer, next_expiry) = (Timer::default(), Timer::default());
+        let timer = Timer::default();
+        let next_expiry = Timer::default();
         Ok(PlacementState { node, directory, timer, expiries: BTreeSet::new(), next_expiry })
     }
 
@@ -139,7 +140,8 @@ impl PlacementState {
 
 /// Deactivates idle grains. There may be millions, so this runs on a blocking thread.
 fn sweep(node: &Arc<Node>, directory: &Arc<Directory>) {
-    let (node, directory) = (Arc::clone(node), Arc::clone(directory));
+    let node = Arc::clone(node);
+    let directory = Arc::clone(directory);
     tokio::task::spawn_blocking(move || {
         // Copy the keys first: iterating locks shards of the table, which would block deactivations.
         let activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();

@@ -100,8 +100,10 @@ impl Directory {
 
     /// Answers a member's confirmation request once this node has the same topology.
     pub(super) fn confirm_for(&self, node: &Arc<Node>, peer: PeerRequest, query: &TopologyConfirmationRequest) {
-        let (request, member) = (node.request_id(), peer.from);
-        let (topology, clock) = (TopologyHash::new(query.hash), ActivationEpoch::new(query.clock));
+        let request = node.request_id();
+        let member = peer.from;
+        let topology = TopologyHash::new(query.hash);
+        let clock = ActivationEpoch::new(query.clock);
         self.with(node, |inner| {
             inner.peers.insert(request, peer);
             inner.step(node, Input::ConfirmationRequested(request, member, topology, clock))
@@ -162,7 +164,9 @@ impl Directory {
         if drains.is_empty() {
             return;
         }
-        let (runtime, node, mut drains) = (&node.runtime, Arc::clone(node), drains.into_iter());
+        let runtime = &node.runtime;
+        let node = Arc::clone(node);
+        let mut drains = drains.into_iter();
         let mut drain_some = move || {
             for (activation, reason) in drains.by_ref().take(DRAIN_BATCH) {
                 node.activation_handle(activation).into_iter().for_each(|handle| handle.drain(reason));
@@ -361,7 +365,9 @@ impl DirectoryState {
         else {
             return;
         };
-        let (node, member, topology) = (Arc::clone(node), member.clone(), self.activations.topology());
+        let node = Arc::clone(node);
+        let member = member.clone();
+        let topology = self.activations.topology();
         if self.asked.0 != topology {
             self.asked = (topology, HashMap::default());
         }
@@ -376,7 +382,8 @@ impl DirectoryState {
         node.runtime.clone().spawn(async move {
             let _in_flight = in_flight;
             let deadline = deadline_in(CONFIRMATION_TIMEOUT);
-            let (lane, actor) = (Lane::Control, SystemActor::Placement);
+            let lane = Lane::Control;
+            let actor = SystemActor::Placement;
             let asked = node.peers.ask(&member, lane, actor, &query, deadline).await;
             let confirmation = asked.ok().and_then(|answer: TopologyConfirmation| answer.try_into().ok());
             if let (Some(confirmation), Some(parts)) = (confirmation, node.parts()) {

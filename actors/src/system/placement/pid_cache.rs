@@ -147,7 +147,8 @@ impl PidCacheState {
     fn perform(&mut self, myself: &ActorRef<PidCacheMessage>, effect: Effect) {
         match effect {
             Effect::Resolve(lookup, identity, owner) => {
-                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                let node = Arc::clone(&self.node);
+                let myself = myself.clone();
                 tokio::spawn(async move {
                     let result = match node.parts() {
                         // This node became the owner after the request checked the topology.

@@ -79,8 +79,10 @@ impl NameResolver {
     pub(super) async fn look_up(&self, listed: &[Address]) -> ResolvedAddresses {
         let own =
             if self.me.as_str().is_empty() { Vec::new() } else { self.resolve(&self.me).await.unwrap_or_default() };
-        let (mut addresses, mut unknown) = (Vec::new(), Vec::new());
-        let (mut is_known, mut is_shared) = (listed.is_empty(), false);
+        let mut addresses = Vec::new();
+        let mut unknown = Vec::new();
+        let mut is_known = listed.is_empty();
+        let mut is_shared = false;
         for (name, resolved) in listed.iter().zip(join_all(listed.iter().map(|name| self.resolve(name))).await) {
             match resolved {
                 _ if *name == self.me => addresses.push(name.clone()),

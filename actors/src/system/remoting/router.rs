@@ -203,7 +203,8 @@ fn notify_deactivated(node: &Arc<Node>, sender: MemberId, activation: Activation
     let node = Arc::clone(node);
     node.runtime.clone().spawn(async move {
         let location = Location { member: node.me.id, activation, epoch: ActivationEpoch::default() };
-        let (reason, clock) = (DeactivationReason::Unspecified, ActivationEpoch::default());
+        let reason = DeactivationReason::Unspecified;
+        let clock = ActivationEpoch::default();
         let message = wire::to_terminated(location, &grain, reason, &node.me.address, clock);
         let deadline = deadline_in(node.config.timing.gossip.request_timeout);
         let sent = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;

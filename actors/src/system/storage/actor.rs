@@ -88,7 +88,8 @@ impl Actor for StorageActor {
         let StorageState { node, storage, tasks, hosting_tasks } = state;
         match message {
             StorageMessage::StartHosting => {
-                let (cluster, report) = (ClusterContext::new(Arc::clone(node)), StorageMessage::Panicked);
+                let cluster = ClusterContext::new(Arc::clone(node));
+                let report = StorageMessage::Panicked;
                 let comparison = compare_storages(cluster.clone(), node.control_store(storage));
                 hosting_tasks.spawn("storage comparison", comparison, &myself, report);
                 hosting_tasks.spawn(

@@ -36,7 +36,8 @@ pub(super) async fn compare(
     storage: &ControlStore,
     topology: &Topology,
 ) -> Option<BackendComparison> {
-    let (me, members) = (node.me.id, topology.members());
+    let me = node.me.id;
+    let members = topology.members();
     let own = &members.iter().find(|member| member.id == me)?.kinds;
     let shares_kinds = |other: &&Member| {
         let mut shared = own.intersection(&other.kinds).map(KindName::as_str);

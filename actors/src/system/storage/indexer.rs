@@ -57,7 +57,8 @@ impl Indexer {
 
     /// Marks the indexes that another member lacks as outdated. Members of older versions do not do this themselves.
     async fn outdate(&self) {
-        let (mut changes, mut outdated) = (self.node.view_applied.subscribe(), BTreeSet::new());
+        let mut changes = self.node.view_applied.subscribe();
+        let mut outdated = BTreeSet::new();
         loop {
             let own = self.node.config.indexes.iter().map(|index| &index.id);
             outdated.extend(own.filter(|index| !self.is_everywhere(index)));
@@ -71,7 +72,8 @@ impl Indexer {
     }
 
     async fn update(&self) {
-        let (mut changes, mut failed) = (self.node.view_applied.subscribe(), false);
+        let mut changes = self.node.view_applied.subscribe();
+        let mut failed = false;
         loop {
             let updated = self.update_once().await;
             match &updated {
@@ -145,7 +147,8 @@ impl Indexer {
     /// Otherwise the build skips the states that do not decode.
     async fn check_state_type(&self, index: &AnyIndex) -> Result<(), StorageError> {
         let AnyIndex { id, state, .. } = index;
-        let (mut last, mut has_states) = (None, false);
+        let mut last = None;
+        let mut has_states = false;
         loop {
             let mut names = self.storage.names(&id.kind, last.as_deref(), Order::Ascending, BUILD_BATCH).await?;
             if names.is_empty() {
@@ -202,7 +205,8 @@ impl Indexer {
             }
             Ok::<_, StorageError>(entries)
         };
-        let (mut written, mut exist) = (read().await?, true);
+        let mut written = read().await?;
+        let mut exist = true;
         status
             .set_checkpoint(&Checkpoint { last, unverified: written.iter().map(|(entry, _)| entry.clone()).collect() })
             .await?;

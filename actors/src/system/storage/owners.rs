@@ -124,7 +124,8 @@ pub(super) async fn report_replacement(node: &Node, storage: &ControlStore) -> R
 
 /// None where there is no `/proc`.
 pub(super) fn this_process() -> Option<Process> {
-    let (boot, namespace) = (read_to_string("/proc/sys/kernel/random/boot_id"), read_link("/proc/self/ns/pid"));
+    let boot = read_to_string("/proc/sys/kernel/random/boot_id");
+    let namespace = read_link("/proc/self/ns/pid");
     let namespace = format!("{} {}", boot.ok()?.trim(), namespace.ok()?.display());
     Some(Process { namespace, pid: std::process::id() })
 }

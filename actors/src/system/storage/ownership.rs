@@ -53,7 +53,8 @@ impl OwnershipDriver {
             poll_interval: poll_interval(&node),
             allows_split_brain: node.config.downing == Downing::Off,
         };
-        let (machine, now) = (Ownership::new(config, node.clock.now(), rand::random()), Instant::now());
+        let machine = Ownership::new(config, node.clock.now(), rand::random());
+        let now = Instant::now();
         Self {
             node,
             storage,
@@ -99,7 +100,9 @@ impl OwnershipDriver {
                 Input::Tick
             }
         };
-        let (node, now, mut out) = (&self.node, Instant::now(), Outbox::new());
+        let node = &self.node;
+        let now = Instant::now();
+        let mut out = Outbox::new();
         let topology = Arc::clone(node.view.load().topology());
         let environment = Environment {
             now: node.clock.at(now),
@@ -126,7 +129,8 @@ impl OwnershipDriver {
     }
 
     fn perform(&mut self, effect: Effect) {
-        let (node, storage) = (Arc::clone(&self.node), self.storage.clone());
+        let node = Arc::clone(&self.node);
+        let storage = self.storage.clone();
         match effect {
             Effect::Read => {
                 self.operation = read(node, storage, self.machine.is_starting().then_some(self.compare_until)).boxed();

@@ -87,7 +87,8 @@ impl Actor for ReminderActor {
         (node, storage): Self::Arguments,
     ) -> Result<ReminderState, ActorProcessingErr> {
         myself.cast(ReminderMessage::Poll)?;
-        let (cluster, calls) = (ClusterContext::new(node), JoinSet::new());
+        let cluster = ClusterContext::new(node);
+        let calls = JoinSet::new();
         Ok(ReminderState { cluster, storage, calls, unknown: Arc::default(), is_failing: false, is_graceful: false })
     }
 
@@ -122,7 +123,8 @@ impl Actor for ReminderActor {
                     delay = BUSY_POLL_INTERVAL;
                 }
                 for (grain, reminder) in due {
-                    let (cluster, storage) = (state.cluster.clone(), state.storage.clone());
+                    let cluster = state.cluster.clone();
+                    let storage = state.storage.clone();
                     state.calls.spawn(deliver(cluster, storage, Arc::clone(&state.unknown), grain, reminder));
                 }
             }
@@ -179,7 +181,8 @@ async fn deliver(
     if lock(&unknown).has(&reminder, topology) {
         return;
     }
-    let (node, next) = (Arc::clone(cluster.node()), next_occurrence(&reminder));
+    let node = Arc::clone(cluster.node());
+    let next = next_occurrence(&reminder);
     let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(LEASE_DURATION).idempotent();
     let mut delivered = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await;
     if matches!(&delivered, Err(RequestError::Rejected(error)) if error.is_denial()) {

@@ -33,9 +33,11 @@ type MachineHandler<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEven
 
 /// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
-    let (runner, metrics) = (|| SlotRunner::new(&cluster, &storage), &cluster.instance().telemetry.metrics);
+    let runner = || SlotRunner::new(&cluster, &storage);
+    let metrics = &cluster.instance().telemetry.metrics;
     let upkeep = |job, slot| Upkeep::new(job, slot, rand::random());
-    let (oldest_counted, counted) = (watch::Sender::new(None), &cluster.instance().telemetry.durable_calls);
+    let oldest_counted = watch::Sender::new(None);
+    let counted = &cluster.instance().telemetry.durable_calls;
     let wakes = runner().run(
         |slot| [Sweeper::new(slot)],
         Sweeper::handle,
@@ -125,7 +127,8 @@ impl<'a> SlotRunner<'a> {
 
     /// Returns `None` if the storage backend does not support transactions.
     async fn tick<M>(&mut self, machine: &mut M, handle: MachineHandler<M>) -> Option<()> {
-        let (mut responses, mut out) = (VecDeque::from([Response::Tick(self.storage.append_horizon())]), Outbox::new());
+        let mut responses = VecDeque::from([Response::Tick(self.storage.append_horizon())]);
+        let mut out = Outbox::new();
         while let Some(response) = responses.pop_front() {
             handle(machine, wall_clock(), response, &mut out);
             out.drain_events().for_each(|event| report(self.cluster.instance(), event));

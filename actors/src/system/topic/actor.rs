@@ -189,7 +189,8 @@ impl Actor for TopicActor {
 /// Finds the members that have streams of this topic, possibly from an earlier activation. A member that does not
 /// respond renews its subscription later.
 async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
-    let (cluster, topic) = (context.cluster(), &context.identity().identity);
+    let cluster = context.cluster();
+    let topic = &context.identity().identity;
     let view = cluster.topology();
     let ask = async |member: &Member| {
         let subscriber = Subscriber::Member(member.id);
@@ -201,7 +202,9 @@ async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
 
 /// Keeps trying to read the stored subscribers. The topic serves its streams meanwhile, which need no storage.
 fn load_later(context: &GrainContext, myself: &ActorRef<TopicMessage>, error: &GrainError) {
-    let (cluster, topic, myself) = (context.cluster().clone(), context.identity().identity.clone(), myself.clone());
+    let cluster = context.cluster().clone();
+    let topic = context.identity().identity.clone();
+    let myself = myself.clone();
     let node = cluster.instance();
     warn_throttled!(node, topic, %error, "grains miss the messages of a topic until it can read its subscribers");
     context.spawn(async move {
@@ -232,7 +235,8 @@ impl TopicRequest {
         } else if call.is::<UnsubscribeRequest>() {
             subscriber(call.decode::<UnsubscribeRequest>()?.subscriber).map(Self::Unsubscribe)
         } else if call.is::<Publications>() {
-            let (Publications { batch }, mut checked) = (call.decode()?, PubSubBatchTransport::default());
+            let Publications { batch } = call.decode()?;
+            let mut checked = PubSubBatchTransport::default();
             let malformed = batch.iter().find_map(|one| {
                 checked.clear();
                 checked.merge(one.clone()).err()
@@ -292,7 +296,8 @@ impl TopicState {
             TopicRequest::Publish(batch) => (vec![batch], Input::Publish { publication: request }),
             TopicRequest::PublishMany(batch) => (batch, Input::Publish { publication: request }),
         };
-        let (bytes, publications) = (self.bytes + size(&batch), self.publications + batch.len());
+        let bytes = self.bytes + size(&batch);
+        let publications = self.publications + batch.len();
         if self.bytes > 0 && bytes > MAX_BYTES || publications > CONFIG.max_publications {
             return answer.refuse(NotDeliveredReason::Overloaded);
         }
@@ -336,7 +341,9 @@ impl TopicState {
             Effect::Deliver { publication, subscriber } => {
                 let Some(batch) = self.open.get(&publication).map(|open| Arc::clone(&open.batch)) else { return };
                 let open = || {
-                    let (myself, reporter, of) = (myself.clone(), self.reporter.clone(), subscriber.clone());
+                    let myself = myself.clone();
+                    let reporter = self.reporter.clone();
+                    let of = subscriber.clone();
                     SubscriberQueue::open(&self.context, &subscriber, move |outcomes| {
                         let is_running = reporter.send((of.clone(), outcomes)).is_ok();
                         drop(myself.cast(TopicMessage::Delivered));

@@ -12,7 +12,9 @@ use crate::node::Published;
 
 /// Returns the bytes and the number of messages.
 pub(super) fn encode<M: Message + Name>(messages: impl IntoIterator<Item = M>) -> (Vec<u8>, usize) {
-    let (mut messages, name, mut count) = (messages.into_iter().peekable(), full_name::<M>(), 0);
+    let mut messages = messages.into_iter().peekable();
+    let name = full_name::<M>();
+    let mut count = 0;
     let mut out = Vec::with_capacity(name.len() + messages.peek().map_or(0, M::encoded_len) + 16);
     begin_field(1, name.len(), &mut out);
     out.extend_from_slice(name.as_bytes());
@@ -54,8 +56,10 @@ pub(super) struct DecodedPublications {
 impl DecodedPublications {
     /// An index out of range gives an empty name, which matches no type.
     pub(super) fn new(publications: Vec<Bytes>) -> Result<Self, DecodeError> {
-        let (mut messages, mut lengths) = (Vec::with_capacity(publications.len()), Vec::new());
-        let (mut batch, mut name) = (PubSubBatchTransport::default(), Arc::<str>::default());
+        let mut messages = Vec::with_capacity(publications.len());
+        let mut lengths = Vec::new();
+        let mut batch = PubSubBatchTransport::default();
+        let mut name = Arc::<str>::default();
         for publication in publications {
             batch.clear();
             batch.merge(publication)?;
@@ -89,7 +93,8 @@ mod tests {
         let texts = [1, 125, 20_000].map(|length| "x".repeat(length));
         let envelope =
             |text: &String| PubSubEnvelope { message_data: text.encode_to_vec().into(), ..Default::default() };
-        let (type_names, envelopes) = (vec![String::full_name()], texts.iter().map(envelope).collect());
+        let type_names = vec![String::full_name()];
+        let envelopes = texts.iter().map(envelope).collect();
         let one = PubSubBatchTransport { type_names, envelopes }.encode_to_vec();
         assert_eq!(encode(texts), (one.clone(), 3));
         assert_eq!(join([&*one; 2].into_iter()), Publications { batch: vec![one.into(); 2] }.encode_to_vec());

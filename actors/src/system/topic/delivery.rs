@@ -163,13 +163,15 @@ impl DeliveryState {
             return;
         }
         self.leaving.insert(topic.clone(), Vec::new());
-        let (myself, left) = (myself.clone(), topic.clone());
+        let myself = myself.clone();
+        let left = topic.clone();
         self.update_subscription(&topic, false, move || drop(myself.cast(DeliveryMessage::Unsubscribed(left))));
     }
 
     /// Subscribes or unsubscribes this node, in a task. After a failure, a renewal retries or the lease expires.
     fn update_subscription(&self, topic: &str, subscribes: bool, done: impl FnOnce() + Send + 'static) {
-        let (cluster, topic) = (ClusterContext::new(Arc::clone(&self.node)), topic.to_owned());
+        let cluster = ClusterContext::new(Arc::clone(&self.node));
+        let topic = topic.to_owned();
         tokio::spawn(async move {
             if let Err(error) = cluster.set_subscribed(&topic, stream_subscriber(cluster.id()), subscribes).await {
                 logging::debug!(%topic, subscribes, %error, "failed to reach a topic");
@@ -259,7 +261,8 @@ async fn deliver_to_grain(
     let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else { return (0, DeliveryStatus::OtherError) };
     // A message has no metadata, so an interceptor would deny it. The grain's own calls are not intercepted.
     let is_intercepted = cluster.node().config.intercepted.iter().any(|kind| kind.as_str() == grain.kind);
-    let (grain, mut taken) = (if is_intercepted { cluster.grain(&*grain).own() } else { cluster.grain(&*grain) }, 0);
+    let grain = if is_intercepted { cluster.grain(&*grain).own() } else { cluster.grain(&*grain) };
+    let mut taken = 0;
     let all = async {
         for &messages in publications {
             for message in messages {

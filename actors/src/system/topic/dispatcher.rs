@@ -55,13 +55,16 @@ pub(super) struct Dispatcher {
 
 impl Dispatcher {
     pub(super) fn new(context: &GrainContext, shared: Arc<(Mutex<Exchange>, Notify)>) -> Self {
-        let (cluster, topic) = (context.cluster().clone(), Arc::clone(&context.identity));
+        let cluster = context.cluster().clone();
+        let topic = Arc::clone(&context.identity);
         Self { cluster, topic, activation: context.activation(), shared }
     }
 
     /// Returns when the topic is idle or its activation is ending.
     pub(super) async fn run(self) {
-        let ((exchange, changed), mut tasks, mut next) = (&*self.shared, JoinSet::new(), None::<u64>);
+        let (exchange, changed) = &*self.shared;
+        let mut tasks = JoinSet::new();
+        let mut next = None::<u64>;
         loop {
             let delay = Duration::from_millis(next.unwrap_or_default().saturating_sub(wall_clock())).min(MAX_SLEEP);
             let first = tokio::select! {
@@ -87,7 +90,8 @@ impl Dispatcher {
             }
             next = step.next;
             for delivery in step.deliveries {
-                let (cluster, topic) = (self.cluster.clone(), Arc::clone(&self.topic));
+                let cluster = self.cluster.clone();
+                let topic = Arc::clone(&self.topic);
                 tasks.spawn(async move { Some(deliver(&cluster, &topic, &delivery).await) });
             }
             if !step.broadcast.is_empty() {
@@ -100,14 +104,16 @@ impl Dispatcher {
     /// stored.
     async fn step(&self) -> Option<()> {
         let (caller, answer) = oneshot::channel();
-        let (message, reply) = (SmolStr::new_static(STEP), ReplyTo::local(caller));
+        let message = SmolStr::new_static(STEP);
+        let reply = ReplyTo::local(caller);
         let call = Envelope { message, data: Payload::default(), origin: Origin::default(), reply };
         self.cluster.activation_handle(self.activation)?.deliver_late(call).ok()?;
         answer.await.ok()?.ok().map(drop)
     }
 
     fn report(&self, event: Event) {
-        let (node, topic) = (self.cluster.instance(), &self.topic.identity);
+        let node = self.cluster.instance();
+        let topic = &self.topic.identity;
         match event {
             Event::Retried { grain, error, backoff, backlog } => {
                 node.telemetry.metrics.failed_stored_calls.add_one();

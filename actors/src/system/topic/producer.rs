@@ -126,7 +126,8 @@ impl<M: Value> Producer<M> {
     pub fn send(&self, message: &M) -> impl Future<Output = Result<PendingMessage, ProducerError>> + Send + use<'_, M> {
         let message = encode(message);
         async move {
-            let ((sender, result), is_taken) = (oneshot::channel(), Arc::default());
+            let (sender, result) = oneshot::channel();
+            let is_taken = Arc::default();
             let queued = Queued { message: message?, result: sender, is_taken: Arc::clone(&is_taken) };
             self.queue.send(queued).await.map_err(|_| ProducerError::Stopped)?;
             Ok(PendingMessage { result, is_taken })
@@ -151,7 +152,8 @@ impl<M> fmt::Debug for Producer<M> {
 
 impl Default for ProducerConfig {
     fn default() -> Self {
-        let (linger, on_failure) = (Duration::from_millis(5), OnFailure::default());
+        let linger = Duration::from_millis(5);
+        let on_failure = OnFailure::default();
         Self { max_messages: MAX_MESSAGES, max_bytes: MAX_BYTES, linger, capacity: 4_096, on_failure }
     }
 }
@@ -208,7 +210,9 @@ async fn run<M>(
     mut queue: mpsc::Receiver<Queued>,
 ) -> Result<(), ProducerError> {
     while let Some(first) = queue.recv().await {
-        let (end, mut bytes, mut batch) = (deadline_in(config.linger), first.message.len(), vec![first]);
+        let end = deadline_in(config.linger);
+        let mut bytes = first.message.len();
+        let mut batch = vec![first];
         while batch.len() < config.max_messages
             && bytes < config.max_bytes
             && let Ok(Some(next)) = timeout_at(end, tokio::task::unconstrained(queue.recv())).await
@@ -239,7 +243,8 @@ async fn publish<M>(
     batch: &[Queued],
     policy: OnFailure,
 ) -> Result<(), RequestError> {
-    let (key, mut backoff) = (rand::random(), FIRST_BACKOFF);
+    let key = rand::random();
+    let mut backoff = FIRST_BACKOFF;
     loop {
         let messages = batch.iter().map(|queued| queued.message.clone()).collect();
         let Err(error) = topic.send(cluster, messages, key).await else { return Ok(()) };

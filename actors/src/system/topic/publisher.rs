@@ -41,7 +41,8 @@ pub(super) async fn publish(
         // It inherits the deadline of the grain, and waits for its commits.
         return Box::pin(async move { publish_one(&cluster.grain((TOPIC_KIND, topic)), batch).await }).await;
     }
-    let (node, (publisher, receipt)) = (cluster.node(), oneshot::channel());
+    let node = cluster.node();
+    let (publisher, receipt) = oneshot::channel();
     let queue = match node.publications.entry(topic) {
         dashmap::Entry::Occupied(queue) => queue.into_ref(),
         dashmap::Entry::Vacant(place) => {
@@ -61,7 +62,8 @@ pub(super) async fn publish(
 /// Returns when nothing is queued or in flight. The queue is bounded by the number of waiting publishers.
 async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedReceiver<Publication>) {
     let topic = ClusterContext::new(Arc::clone(&node)).grain((TOPIC_KIND, &*name));
-    let (mut waiting, mut in_flight) = (Vec::new(), FuturesUnordered::new());
+    let mut waiting = Vec::new();
+    let mut in_flight = FuturesUnordered::new();
     while !in_flight.is_empty() || node.publications.remove_if(&name, |_, _| queue.is_empty()).is_none() {
         tokio::select! {
             biased;
@@ -86,7 +88,8 @@ fn supports_batches(node: &Node, topic: &GrainRef) -> bool {
 
 /// Takes the first publication, and as many following ones as fit within the size limit.
 fn next_call(waiting: &mut Peekable<impl Iterator<Item = Publication>>, max_bytes: usize) -> Vec<Publication> {
-    let (mut call, mut bytes) = (Vec::new(), 0);
+    let mut call = Vec::new();
+    let mut bytes = 0;
     while let Some(next) = waiting.next_if(|next| call.is_empty() || bytes + next.batch.len() < max_bytes) {
         bytes += next.batch.len();
         call.push(next);
@@ -126,7 +129,8 @@ fn answer_each(all: Vec<Publication>, answer: Result<PublicationsResponse, Reque
     let answer = answer.and_then(|answer| Ok((receipt(answer.last.unwrap_or_default())?, answer.taken)));
     for (Publication { publisher, .. }, place) in all.into_iter().zip(0..) {
         let own = answer.as_ref().map(|(last, taken)| {
-            let (mut own, mut taken) = (last.clone(), taken.iter());
+            let mut own = last.clone();
+            let mut taken = taken.iter();
             own.failed.retain(|_| taken.next().is_none_or(|taken| *taken <= place));
             own.delivered += u32::try_from(last.failed.len() - own.failed.len()).unwrap_or_default();
             own

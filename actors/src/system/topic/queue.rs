@@ -40,7 +40,8 @@ impl SubscriberQueue {
         delivered: impl Fn(Vec<DeliveryOutcome>) -> bool + Send + 'static,
     ) -> Self {
         let (sender, mut publications) = mpsc::unbounded_channel::<QueuedPublication>();
-        let (cluster, topic) = (context.cluster().clone(), context.identity().identity.clone());
+        let cluster = context.cluster().clone();
+        let topic = context.identity().identity.clone();
         let subscriber = subscriber.clone();
         tokio::spawn(async move {
             let mut queue = Vec::new();
@@ -51,7 +52,8 @@ impl SubscriberQueue {
                 if queue.is_empty() {
                     continue;
                 }
-                let (mut bytes, mut count) = (0, 0);
+                let mut bytes = 0;
+                let mut count = 0;
                 let fits = queue.iter().take_while(|(.., data)| {
                     bytes += data.iter().map(Bytes::len).sum::<usize>();
                     count += data.len();

@@ -51,7 +51,8 @@ struct StoredTopic {
 
 impl Grain for StoredTopic {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        let (driver, topic) = (context.driver().ok_or(StorageError::NoStorage)?, context.identity());
+        let driver = context.driver().ok_or(StorageError::NoStorage)?;
+        let topic = context.identity();
         // A backend without transactions may know only the application's kinds, so its error does not count.
         let record = driver.load().await.map_err(read_error);
         let subscribers = match driver.read_rows(log::subscriber_rows(topic), Order::Ascending, MAX_SUBSCRIBERS).await {
@@ -74,7 +75,8 @@ impl Grain for StoredTopic {
             let subscribers = log.subscribers().cloned().map(grain_subscriber).collect();
             return Ok(Reply::encoded("", Subscribers { subscribers }.encode_to_vec().into()));
         }
-        let (metadata, trace) = (Running::metadata().entries(), Running::trace());
+        let metadata = Running::metadata().entries();
+        let trace = Running::trace();
         let exchange = self.dispatcher.as_deref().map(|(exchange, _)| exchange);
         let entry = Entry { metadata, trace, ..Entry::default() };
         driver.begin_turn();
@@ -100,7 +102,8 @@ impl Grain for StoredTopic {
     /// Lets the next owner continue at once, instead of at the next [`RESUME`].
     async fn on_deactivate(&mut self, _: DeactivationReason, context: &GrainContext) {
         if self.log.as_ref().is_some_and(Log::has_backlog) {
-            let (cluster, topic) = (context.cluster().clone(), context.identity().clone());
+            let cluster = context.cluster().clone();
+            let topic = context.identity().clone();
             context.cluster().node().runtime.spawn(async move { wake(cluster, topic, &Due::default()).await });
         }
     }
@@ -132,8 +135,8 @@ fn enqueue(
     publisher: Entry,
     turn: &mut Transaction<Sql>,
 ) -> Result<Option<Next>, GrainError> {
-    let (call, traceparent) =
-        (StoredCall::new(topic, PUBLISH, call.data(), rand::random()), w3c::split(&publisher.trace).0);
+    let call = StoredCall::new(topic, PUBLISH, call.data(), rand::random());
+    let traceparent = w3c::split(&publisher.trace).0;
     let call = StoredCall { sent: wall_clock(), traceparent: traceparent.into(), metadata: publisher.metadata, ..call };
     turn.push(Outgoing::Send(call)).map(|_| Some(Next::Nothing)).map_err(GrainError::internal)
 }

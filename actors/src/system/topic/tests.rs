@@ -50,7 +50,8 @@ async fn new_subscription_waits_for_the_pending_unsubscribe() {
         ClusterActor::start_member(config.build().unwrap()).await.unwrap()
     };
     let nodes = [start("a", &[]).await, start("b", &["a:1"]).await];
-    let ([_, (_, there)], (_, here)) = (&nodes, &nodes[0]);
+    let [_, (_, there)] = &nodes;
+    let (_, here) = &nodes[0];
     let met = async {
         while here.topology().members().len() < 2 {
             tokio::task::yield_now().await;

@@ -106,7 +106,9 @@ impl<M: Value> Topic<M> {
         cluster: &ClusterContext,
         message: &M,
     ) -> impl Future<Output = Result<(), RequestError>> + Send + use<M> {
-        let (topic, cluster, message) = (self.clone(), cluster.clone(), encode(message));
+        let topic = self.clone();
+        let cluster = cluster.clone();
+        let message = encode(message);
         async move { topic.send(&cluster, vec![message?], rand::random()).await }
     }
 
@@ -203,7 +205,9 @@ impl<G: GrainState> Turn<G> {
     where
         G: Handles<M>,
     {
-        let (grain, method, argument) = (self.identity().clone(), G::METHOD.into(), G::ARGUMENT.into());
+        let grain = self.identity().clone();
+        let method = G::METHOD.into();
+        let argument = G::ARGUMENT.into();
         self.set_subscribed(topic, true, log::Subscription { grain, method, argument, start: 0 });
     }
 

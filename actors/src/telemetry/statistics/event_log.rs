@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn log_is_bounded_and_throttles_recurring_events() {
-        let (log, note) = (EventLog::default(), |text| Note::new(Subject::Members, Level::Info, text, ""));
+        let log = EventLog::default();
+        let note = |text| Note::new(Subject::Members, Level::Info, text, "");
         (0..1_500).for_each(|_| log.add(note("has joined")));
         (0..1_500).for_each(|_| log.add_throttled(note("refuses connections")));
         assert!(log.after(0).iter().map(|note| note.number).eq(502..=1_501));

@@ -62,7 +62,8 @@ impl Failures {
         if is_reserved(&grain.kind) || grain.validate().is_err() {
             return;
         }
-        let (at, text) = (time_of_day(), truncated(error));
+        let at = time_of_day();
+        let text = truncated(error);
         if outcome.is_failure() {
             self.extend_streak(&grain.kind, at);
         }
@@ -75,7 +76,9 @@ impl Failures {
             (known.times, known.at, known.text) = (known.times + 1, at, text);
             return;
         }
-        let (grain, method, outcome) = (grain.clone(), truncated(method), outcome.into());
+        let grain = grain.clone();
+        let method = truncated(method);
+        let outcome = outcome.into();
         push_bounded(&mut list, MAX_ENTRIES, Failure { grain, method, outcome, text, times: 1, since: at, at });
     }
 
@@ -128,7 +131,8 @@ mod tests {
 
     #[test]
     fn streak_keeps_its_start_until_a_pause() {
-        let (failures, now) = (Failures::default(), time_of_day());
+        let failures = Failures::default();
+        let now = time_of_day();
         (0..10).rev().for_each(|ago| failures.extend_streak("steady", now - ago * DUPLICATE_WINDOW / 2));
         [3, 0].into_iter().for_each(|ago| failures.extend_streak("paused", now - ago * DUPLICATE_WINDOW));
         failures.extend_streak("ended", now - DUPLICATE_WINDOW);

@@ -69,7 +69,8 @@ impl AtomicCounts {
     }
 
     pub(super) fn sum<'a>(all: impl IntoIterator<Item = &'a Self>) -> CallCounts {
-        let (outcomes, buckets) = (vec![0; Outcome::ALL.len()], vec![0; BOUNDS.len() + 1]);
+        let outcomes = vec![0; Outcome::ALL.len()];
+        let buckets = vec![0; BOUNDS.len() + 1];
         let mut sum = CallCounts { outcomes, buckets, microseconds: 0 };
         for Self { outcomes, microseconds, buckets } in all {
             let pairs = sum.outcomes.iter_mut().zip(outcomes).chain(sum.buckets.iter_mut().zip(buckets));
@@ -133,9 +134,11 @@ impl CallCounts {
     /// its bucket and capped at 10 s.
     #[must_use]
     pub fn quantile(&self, share: f64) -> Option<Duration> {
-        let (mut rank, mut lower) = (self.buckets.iter().sum::<u64>() as f64 * share.clamp(0.0, 1.0), Duration::ZERO);
+        let mut rank = self.buckets.iter().sum::<u64>() as f64 * share.clamp(0.0, 1.0);
+        let mut lower = Duration::ZERO;
         for (upper, calls) in self.buckets() {
-            let (upper, calls) = (upper.unwrap_or(lower), calls as f64);
+            let upper = upper.unwrap_or(lower);
+            let calls = calls as f64;
             if calls > 0.0 && rank <= calls {
                 return Some(lower + (upper - lower).mul_f64(rank / calls));
             }

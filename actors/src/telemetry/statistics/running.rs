@@ -65,7 +65,8 @@ pub(crate) enum RunningWork<'a> {
 impl RunningCall {
     pub(crate) fn new(grain: &ClusterIdentity, method: &str, work: RunningWork<'_>, since: Instant) -> Self {
         let step = if let RunningWork::Step(name) = work { Some(super::truncated(name)) } else { None };
-        let (method, is_read) = (super::truncated(method), matches!(work, RunningWork::Read));
+        let method = super::truncated(method);
+        let is_read = matches!(work, RunningWork::Read);
         Self { grain: grain.clone(), method, step, milliseconds: milliseconds(since.elapsed()), is_read }
     }
 }
@@ -79,8 +80,8 @@ impl LongRunning {
         since: Instant,
     ) -> Registration {
         let table = if matches!(work, RunningWork::Step(_)) { &self.steps } else { &self.calls };
-        let (key, call) =
-            ((since, self.next_id.fetch_add(1, Ordering::Relaxed)), RunningCall::new(grain, method, work, since));
+        let key = (since, self.next_id.fetch_add(1, Ordering::Relaxed));
+        let call = RunningCall::new(grain, method, work, since);
         lock(table).insert(key, call);
         Registration(Arc::clone(table), key)
     }

@@ -110,7 +110,8 @@ impl KindSlot {
 impl Served {
     pub(crate) fn slot(&self, kind: &str) -> KindSlot {
         let new = || {
-            let (methods, (other, grains)) = ([const { OnceLock::new() }; METHODS], Default::default());
+            let methods = [const { OnceLock::new() }; METHODS];
+            let (other, grains) = Default::default();
             Box::new(KindCounters { kind: kind.into(), methods, other, grains })
         };
         let index = self.kinds.iter().position(|slot| *slot.get_or_init(new).kind == *kind);
@@ -260,7 +261,8 @@ mod tests {
 
     #[test]
     fn unknown_and_excess_methods_share_one_counter() {
-        let (served, alice) = (Served::default(), account("alice"));
+        let served = Served::default();
+        let alice = account("alice");
         let unknown = GrainError::new(ErrorCode::Unimplemented, "");
         (0..500).for_each(|number| call(&served, &alice, &format!("guess {number}"), Some(&unknown)));
         (0..200).for_each(|number| call(&served, &alice, &format!("method {}", number % 100), None));
@@ -274,11 +276,13 @@ mod tests {
     #[test]
     fn sample_finds_the_hot_grain_among_periodic_callers() {
         for period in [2, 16, 32] {
-            let (served, hot) = (Served::default(), account("hot"));
+            let served = Served::default();
+            let hot = account("hot");
             for number in 0..160_000 {
                 call(&served, &if number % period == 1 { account(number) } else { Arc::clone(&hot) }, "pay", None);
             }
-            let (hottest, expected) = (served.hottest().remove(0), 160_000 - 160_000 / period);
+            let hottest = served.hottest().remove(0);
+            let expected = 160_000 - 160_000 / period;
             assert!(hottest.grain == *hot && hottest.calls.abs_diff(expected) < 2_000, "{period}: {hottest:?}");
             let calls = served.recent().remove(0).calls;
             let timed: u64 = calls.buckets().map(|(_, calls)| calls).sum();
@@ -288,7 +292,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_call_of_a_busy_method_is_never_missed() {
-        let (served, alice) = (Served::default(), account("alice"));
+        let served = Served::default();
+        let alice = account("alice");
         (0..1_000).for_each(|_| call(&served, &alice, "pay", None));
         for seconds in 1..=8 {
             let begun = served.begin(Instant::now());

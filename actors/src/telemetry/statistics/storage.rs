@@ -146,8 +146,9 @@ impl StorageMonitor {
     }
 
     pub(crate) fn report(&self, connections: Option<(usize, usize)>) -> StorageReport {
-        let ((in_use, limit), reads, writes) =
-            (connections.unwrap_or_default(), self.reads.report(), self.writes.report());
+        let (in_use, limit) = connections.unwrap_or_default();
+        let reads = self.reads.report();
+        let writes = self.writes.report();
         StorageReport { reads, writes, connections_in_use: in_use as u64, connection_limit: limit as u64 }
     }
 }
@@ -165,7 +166,8 @@ impl Operations {
 
     fn tick(&self, now: Instant) {
         let (mut condition, counts) = (lock(&self.condition), &self.counts);
-        let (succeeded, failed) = (counts.of(Outcome::Ok), counts.of(Outcome::Failed));
+        let succeeded = counts.of(Outcome::Ok);
+        let failed = counts.of(Outcome::Failed);
         let before = std::mem::replace(&mut condition.seen, (succeeded, failed));
         let ticks = if failed > before.1 { FAILURE_TICKS } else { (self.in_flight.load(Relaxed) > 0).into() };
         condition.trouble = match condition.trouble {
@@ -258,7 +260,8 @@ mod tests {
     #[test]
     fn hanging_writes_are_an_outage_although_reads_work() {
         let monitor = StorageMonitor::default();
-        let (hanging, read) = (monitor.writes.begin(), || monitor.reads.begin().end(None));
+        let hanging = monitor.writes.begin();
+        let read = || monitor.reads.begin().end(None);
         assert_eq!(after_ticks(&monitor, OUTAGE_TICKS - 1, read), [false, false]);
         assert_eq!(after_ticks(&monitor, 1, read), [false, true]);
         drop(hanging);
@@ -268,7 +271,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slowness_follows_the_median_and_keeps_its_start() {
-        let (monitor, start) = (StorageMonitor::default(), Instant::now());
+        let monitor = StorageMonitor::default();
+        let start = Instant::now();
         let window = async |latencies: &[u64]| {
             let start = Instant::now();
             for latency in latencies {

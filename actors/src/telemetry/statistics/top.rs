@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn memory_is_fixed_and_even_load_has_no_hot_grain() {
-        let (mut top, now) = (TopGrains::default(), Instant::now());
+        let mut top = TopGrains::default();
+        let now = Instant::now();
         for number in 0..100_000 {
             let grain = Arc::new(ClusterIdentity::new("account", (number % 50_000).to_string()));
             top.add(&grain, "pay", SLOW * (number % 50_000), 1, now);

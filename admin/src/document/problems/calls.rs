@@ -42,8 +42,10 @@ fn by_kind(summary: &Summary, status: Status) -> impl Iterator<Item = Vec<&Group
 }
 
 fn of_kind(level: Level, condition: &'static str, groups: &[&Group], noun: &str) -> Option<Problem> {
-    let (first, total) = (groups.first()?, groups.iter().map(|group| group.count).sum());
-    let (status, calls) = (status_name(first.status()), count(total, noun));
+    let first = groups.first()?;
+    let total = groups.iter().map(|group| group.count).sum();
+    let status = status_name(first.status());
+    let calls = count(total, noun);
     let problem = match &*first.grain.kind {
         "" => Problem::new(level, condition, About::Storage, format!("has {calls} of other kinds and methods"))
             .filter(json!({ "status": status })),
@@ -98,7 +100,8 @@ fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) 
         Some(it) => format!(" The grain has been running {} for {}.", it.call.method, duration(it.call.milliseconds)),
         None => cause(facts, &grain.kind).into(),
     };
-    let (text, age) = (count(backlog.count, "durable call"), duration(facts.view.at.saturating_sub(*since)));
+    let text = count(backlog.count, "durable call");
+    let age = duration(facts.view.at.saturating_sub(*since));
     Problem::new(Level::Warning, "backlog", About::Grain(grain), format!("has a backlog of {text}"))
         .since(*since)
         .effect(format!("The oldest has waited for {age}. {trend}{cause}"))
@@ -113,7 +116,8 @@ fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<P
     if !(has_backlog || oldest.waited >= LONG_WAIT && is_unnamed(&oldest.grain)) {
         return None;
     }
-    let (age, cause) = (duration(facts.view.at.saturating_sub(oldest.since)), cause(facts, &oldest.grain.kind));
+    let age = duration(facts.view.at.saturating_sub(oldest.since));
+    let cause = cause(facts, &oldest.grain.kind);
     let effect = format!("The oldest has waited for {age}. No call is lost.{cause}");
     Some(of_kind(Level::Warning, "delayed_calls", groups, "waiting durable call")?.effect(effect))
 }

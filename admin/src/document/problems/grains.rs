@@ -30,7 +30,8 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
 fn failing_version(facts: &Facts<'_>, version: &Version<'_>) -> Option<Problem> {
     let share = Some(&version.served.calls).filter(|calls| is_failing(calls)).map(error_rate)?;
     let is_better = |it: &&Version<'_>| it.served.calls.total() > 0 && 10.0 * error_rate(&it.served.calls) < share;
-    let (other, (worst, worst_share)) = (facts.versions.iter().find(is_better)?, *version.members.first()?);
+    let other = facts.versions.iter().find(is_better)?;
+    let (worst, worst_share) = *version.members.first()?;
     let is_own = |member: &str| version.members.iter().any(|(name, _)| *name == member);
     let failures = facts.kinds.iter().flat_map(|kind| &kind.failures);
     let failures = Vec::from_iter(failures.filter(|(member, it)| is_own(member) && is_recent(facts.view, member, it)));
@@ -49,7 +50,8 @@ fn failing_version(facts: &Facts<'_>, version: &Version<'_>) -> Option<Problem> 
 }
 
 fn failing_kind(facts: &Facts<'_>, kind: &Kind<'_>) -> Option<Problem> {
-    let (view, about) = (facts.view, About::Kind(kind.name));
+    let view = facts.view;
+    let about = About::Kind(kind.name);
     let recent = Vec::from_iter(kind.failures.iter().filter(|(node, it)| is_recent(view, node, it)));
     let (problem, before) = match error_rate(&kind.calls) {
         share if share >= ERROR_RATE_THRESHOLD => {
@@ -71,7 +73,8 @@ fn failing_kind(facts: &Facts<'_>, kind: &Kind<'_>) -> Option<Problem> {
 }
 
 fn stuck(facts: &Facts<'_>, Running { call, member, since }: &Running<'_>) -> Option<Problem> {
-    let (method, time) = (&call.method, duration(call.milliseconds));
+    let method = &call.method;
+    let time = duration(call.milliseconds);
     let (text, effect) = match &call.step {
         None if call.milliseconds >= STUCK_CALL => (
             format!("has been running {method} for {time}"),

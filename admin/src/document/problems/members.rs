@@ -65,7 +65,8 @@ fn survivors<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a Member> + Clone 
 
 /// Says why the members that respond will not take over from those that do not, if that is so.
 fn cluster_stops(facts: &Facts<'_>) -> Option<&'static str> {
-    let (all, mut survivors) = (facts.view.topology.members(), survivors(facts));
+    let all = facts.view.topology.members();
+    let mut survivors = survivors(facts);
     let left = survivors.clone().count();
     if left == 0 {
         return Some(

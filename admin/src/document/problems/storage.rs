@@ -25,7 +25,8 @@ pub(super) fn problem(facts: &Facts<'_>) -> Option<Problem> {
             "Grains cannot activate or save, and durable calls wait. Nothing that was committed is lost.".into(),
         ),
         StorageState::Failing => {
-            let (reads, writes) = (error_rate(&reads.calls) * 100.0, error_rate(&writes.calls) * 100.0);
+            let reads = error_rate(&reads.calls) * 100.0;
+            let writes = error_rate(&writes.calls) * 100.0;
             let effect = format!("{reads:.0} % of reads and {writes:.0} % of writes fail.");
             (Level::Error, "storage_failing", "has errors", effect)
         }

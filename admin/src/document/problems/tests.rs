@@ -79,7 +79,9 @@ impl Cluster {
     }
 
     fn run(&mut self, milliseconds: u64, step: Option<&str>, is_read: bool) {
-        let (grain, method, step) = (account("alice"), "pay".into(), step.map(String::from));
+        let grain = account("alice");
+        let method = "pay".into();
+        let step = step.map(String::from);
         self.diagnostics().running.push(RunningCall { grain, method, step, milliseconds, is_read });
     }
 
@@ -118,7 +120,8 @@ fn account(name: &str) -> ClusterIdentity {
 }
 
 fn counts(succeeded: u64, failed: u64) -> CallCounts {
-    let (mut outcomes, mut bytes) = ([0; Outcome::ALL.len()], Vec::new());
+    let mut outcomes = [0; Outcome::ALL.len()];
+    let mut bytes = Vec::new();
     (outcomes[Outcome::Ok as usize], outcomes[Outcome::Failed as usize]) = (succeeded, failed);
     uint64::encode_packed(1, &outcomes, &mut bytes);
     CallCounts::decode(&*bytes).unwrap()
@@ -270,7 +273,8 @@ fn each_documented_condition_is_reported_at_its_threshold() {
 
     let read =
         |path| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(path)).unwrap();
-    let (manual, alerts) = (read("admin.md"), read("operations/alerts.yml"));
+    let manual = read("admin.md");
+    let alerts = read("operations/alerts.yml");
     let rows = manual.lines().skip_while(|line| !line.starts_with("| condition |")).skip(2);
     let rows = rows.take_while(|line| !line.is_empty()).map(|line| Vec::from_iter(line.split(" | ")));
     let documented = rows.map(|row| {

@@ -15,7 +15,8 @@ pub(super) fn decode(data: &[u8]) -> Option<Value> {
 }
 
 fn message(mut data: &[u8], depth: usize) -> Option<Value> {
-    let (depth, mut fields) = (depth.checked_sub(1)?, BTreeMap::<u32, Vec<Value>>::new());
+    let depth = depth.checked_sub(1)?;
+    let mut fields = BTreeMap::<u32, Vec<Value>>::new();
     while !data.is_empty() {
         let (number, wire_type) = decode_key(&mut data).ok()?;
         let value = match wire_type {

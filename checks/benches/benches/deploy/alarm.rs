@@ -27,7 +27,8 @@ pub(crate) fn kind(directory: &Path) -> Kind {
 pub(crate) async fn set(context: ClusterContext, directory: PathBuf, client: u64, stopped: Arc<AtomicBool>) -> Report {
     let mut report = Report::default();
     while !stopped.load(Ordering::Relaxed) {
-        let (began, name) = (now(), format!("ring-{client}-{}", report.reminders));
+        let began = now();
+        let name = format!("ring-{client}-{}", report.reminders);
         let file = directory.join(FOLDER).join(&name);
         std::fs::write(&file, "").unwrap();
         let alarm = context.grain(("alarm", (report.reminders % ALARMS).to_string()));

@@ -83,7 +83,8 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn fail(&mut self, what: impl Display, began: u64, error: &RequestError) {
-        let (at, protocol) = (now(), version::PROTOCOL);
+        let at = now();
+        let protocol = version::PROTOCOL;
         let what = format!("client of protocol {protocol}, {what}, after {} us: {error}", at - began);
         match error {
             RequestError::UnknownOutcome { detail } if detail.contains("the connection is gone") => {
@@ -123,16 +124,19 @@ impl Report {
 /// Calls these grains round-robin until it is stopped, and then each once more.
 async fn call(grains: Vec<(usize, GrainRef)>, pause: Duration, stopped: Arc<AtomicBool>) -> Report {
     // For each grain: its last reply, and the number of calls since then with an unknown outcome.
-    let (mut report, mut calls) = (Report::default(), vec![(0_u64, 0_u64); GRAINS]);
+    let mut report = Report::default();
+    let mut calls = vec![(0_u64, 0_u64); GRAINS];
     loop {
         let is_last = stopped.load(Ordering::Relaxed);
         for (grain, reference) in &grains {
-            let (began, (known, unknown)) = (now(), &mut calls[*grain]);
+            let began = now();
+            let (known, unknown) = &mut calls[*grain];
             let answer: Result<Counted, _> = reference.request(()).await;
             let at = now();
             match answer {
                 Ok(counted) => {
-                    let (least, most) = (*known + 1, *known + 1 + *unknown);
+                    let least = *known + 1;
+                    let most = *known + 1 + *unknown;
                     report.miscounted += counted.calls.abs_diff(counted.calls.clamp(least, most));
                     (*known, *unknown) = (counted.calls, 0);
                     let drained = match counted.drained[..] {
@@ -140,7 +144,8 @@ async fn call(grains: Vec<(usize, GrainRef)>, pause: Duration, stopped: Arc<Atom
                         _ => 0,
                     };
                     let [took, beyond_drain] = [at - began, at - began - drained].map(|time| time as f64 / 1e3);
-                    let (grain, activation) = (*grain as u64, counted.activation);
+                    let grain = *grain as u64;
+                    let activation = counted.activation;
                     report.note(Answer { grain, activation, at, took, beyond_drain });
                 }
                 Err(error) => {
@@ -176,10 +181,12 @@ impl prost::Name for News {
 
 /// Publishes until it is stopped, and then until this client has received a later message.
 async fn publish(context: ClusterContext, client: u64, heard: Arc<AtomicU64>, stopped: Arc<AtomicBool>) -> Report {
-    let (mut report, mut last) = (Report::default(), None);
+    let mut report = Report::default();
+    let mut last = None;
     while last.is_none_or(|(last, _)| heard.load(Ordering::Relaxed) <= last) {
         report.published += 1;
-        let (began, number) = (now(), report.published);
+        let began = now();
+        let number = report.published;
         match context.publish(TOPIC, News { client, number }).await {
             Ok(_) => {}
             Err(RequestError::UnknownOutcome { detail }) if detail.contains("the grain ended") => report.unsure += 1,
@@ -196,7 +203,8 @@ async fn publish(context: ClusterContext, client: u64, heard: Arc<AtomicU64>, st
 
 /// Receives messages until this client's publisher has seen enough of its own.
 async fn listen(mut news: Subscription<News>, client: u64, own: Arc<AtomicU64>) -> Report {
-    let (mut report, mut last) = (Report::default(), Vec::new());
+    let mut report = Report::default();
+    let mut last = Vec::new();
     while Arc::strong_count(&own) > 1 {
         let Ok(Some(message)) = tokio::time::timeout(Duration::from_millis(100), news.next()).await else { continue };
         let News { client: from, number } = message.unwrap();
@@ -216,7 +224,9 @@ pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers
     let pause = Duration::from_secs(callers as u64).checked_div(setting("RATE", 4_000) as u32).unwrap_or_default();
     let config = config(seeds).build().unwrap();
     let (node, context) = ClusterActor::start_client(config).await.unwrap();
-    let (stopped, own, number) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)), client as u64);
+    let stopped = Arc::new(AtomicBool::new(false));
+    let own = Arc::new(AtomicU64::new(0));
+    let number = client as u64;
     let news = context.subscribe(TOPIC).await.unwrap();
     let mut tasks = vec![
         tokio::spawn(listen(news, number, Arc::clone(&own))),

@@ -136,7 +136,9 @@ impl Members {
                 scope.spawn(|| member.end());
             }
         });
-        let (case, directory, url) = (case.to_owned(), self.directory.clone(), url.to_owned());
+        let case = case.to_owned();
+        let directory = self.directory.clone();
+        let url = url.to_owned();
         let builds = self.programs.len();
         run(async move {
             // This waits until no call is stored, and so until all jobs have ended.
@@ -171,7 +173,10 @@ fn calls_during<T>(
     if let Some(url) = url {
         std::fs::write(directory.join(DATABASE), url).unwrap();
     }
-    let (programs, processes, started, ended) = (programs(), VecDeque::new(), Vec::new(), Vec::new());
+    let programs = programs();
+    let processes = VecDeque::new();
+    let started = Vec::new();
+    let ended = Vec::new();
     let is_keyed = url.is_some() && programs.len() > 1 && programs.iter().all(|program| protocol(program) > OLD);
     if is_keyed {
         std::fs::write(directory.join(KEYED), "").unwrap();
@@ -251,7 +256,8 @@ fn rolling_restart(case: &str, stop_first: bool) {
     let port = |index| 10_000 + (std::process::id() as usize % 2_000) * 10 + index;
     let listen = |index| format!("127.0.0.1:{}", if stop_first { port(index) } else { 0 });
     let (report, replaced) = calls_during(case, CALLERS, url, listen, move |members| {
-        let (mut replaced, programs) = (0, members.programs.len());
+        let mut replaced = 0;
+        let programs = members.programs.len();
         let least = if programs > 1 { MEMBERS * programs } else { 0 };
         while now() < until || replaced < least {
             let old = members.processes.pop_front().unwrap();
@@ -302,9 +308,11 @@ fn join(case: &str) {
     );
     report.answers.sort_by_key(|answer| (answer.grain, answer.at));
     let second = SECOND.as_micros() as u64;
-    let (mut ratios, mut waits) = ([vec![], vec![]], vec![]);
+    let mut ratios = [vec![], vec![]];
+    let mut waits = vec![];
     for Range { start, end } in joined {
-        let (mut before, mut after) = (vec![], vec![]);
+        let mut before = vec![];
+        let mut after = vec![];
         for answers in report.answers.chunk_by(|one, next| one.grain == next.grain) {
             let near: Vec<_> = answers.iter().filter(|answer| (start - second..end).contains(&answer.at)).collect();
             match near.iter().find(|answer| answer.activation != near[0].activation) {

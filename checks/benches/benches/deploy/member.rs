@@ -77,7 +77,8 @@ impl Grain for Counter {
         let file = self.file(context);
         append(&file, BEGINS);
         // The last lines are enough, however long the file has become.
-        let (mut file, mut history) = (File::open(file).unwrap(), String::new());
+        let mut file = File::open(file).unwrap();
+        let mut history = String::new();
         let length = file.metadata().unwrap().len();
         file.seek(SeekFrom::Start(length.saturating_sub(1_024))).unwrap();
         file.read_to_string(&mut history).unwrap();

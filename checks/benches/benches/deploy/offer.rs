@@ -9,7 +9,8 @@ use crate::{CLUSTER, TIMEOUT};
 
 /// Returns the newest protocol of the member, and whether it continues with TLS.
 pub(crate) fn offer(address: &str) -> (u32, bool) {
-    let (cluster_name, member_id) = (CLUSTER.to_owned(), "1".repeat(32));
+    let cluster_name = CLUSTER.to_owned();
+    let member_id = "1".repeat(32);
     let request = Request { cluster_name, member_id, min_version: 4, max_version: u32::MAX, nonce: vec![1; 16] };
     let frame = Frame { request: Some(request), challenge: None }.encode_to_vec();
     let mut stream = TcpStream::connect(address).unwrap();

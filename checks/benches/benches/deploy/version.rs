@@ -77,9 +77,11 @@ pub(crate) async fn pay_with_keys(
     client: usize,
     stopped: Arc<AtomicBool>,
 ) -> Report {
-    let (mut report, mut answered) = (Report::default(), VecDeque::new());
+    let mut report = Report::default();
+    let mut answered = VecDeque::new();
     for count in (0..).take_while(|_| !stopped.load(Ordering::Relaxed)) {
-        let (payer, key) = (PayerClient::new(&context, (count % PAYERS).to_string()), format!("{client}-{count}"));
+        let payer = PayerClient::new(&context, (count % PAYERS).to_string());
+        let key = format!("{client}-{count}");
         match payer.once(&key).pay(key.clone()).await {
             Ok(number) => {
                 append(&directory.join(PAYMENTS), PAID);
@@ -120,7 +122,8 @@ async fn read_back(
 /// stopped.
 pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -> u64 {
     // Reads the backend directly, because a call would wake a grain that the sweeper has missed.
-    let (storage, began) = (PostgresStorage::connect(url).await.unwrap(), Instant::now());
+    let storage = PostgresStorage::connect(url).await.unwrap();
+    let began = Instant::now();
     let mut waiting = usize::MAX;
     while waiting > 0 && began.elapsed() < TIMEOUT {
         sleep(Duration::from_millis(100)).await;
@@ -130,7 +133,12 @@ pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -
     }
     let config = config(&[seed]).require_encryption().build().unwrap();
     let (node, context) = ClusterActor::start_client(config).await.unwrap();
-    let (mut sent, mut lost, mut doubled, mut wrong_rows, mut wrong_entries, mut payers) = (0, 0, 0, 0, 0, 0);
+    let mut sent = 0;
+    let mut lost = 0;
+    let mut doubled = 0;
+    let mut wrong_rows = 0;
+    let mut wrong_entries = 0;
+    let mut payers = 0;
     for name in (0..PAYERS).map(|payer| payer.to_string()) {
         let payer = PayerClient::new(&context, &*name);
         let Ledger { paid, settled } = payer.ledger().await.unwrap();
@@ -197,7 +205,8 @@ impl Payer for Sender {
 
     async fn pay(&mut self, reference: String, turn: &Turn) -> Result<u64, GrainError> {
         self.ledger.save(|ledger| ledger.paid += 1).await?;
-        let (number, this) = (self.ledger.paid, PayerClient::new(turn.cluster(), turn.name()));
+        let number = self.ledger.paid;
+        let this = PayerClient::new(turn.cluster(), turn.name());
         self.references.insert(turn, &number, &reference);
         turn.send(PayeeClient::new(turn.cluster(), turn.name()).deposit(number));
         turn.after(DELAY).send(PayeeClient::new(turn.cluster(), format!("later-{}", turn.name())).deposit(number));
@@ -220,7 +229,8 @@ impl Payer for Sender {
     }
 
     async fn count_rows(&mut self) -> Result<u64, GrainError> {
-        let (mut count, mut next) = (0, 0);
+        let mut count = 0;
+        let mut next = 0;
         loop {
             let page = self.references.ascending(next.., 1_000).await?;
             let Some((last, _)) = page.last() else { return Ok(count) };

@@ -9,7 +9,8 @@ use crate::load::{Pace, Workload};
 use crate::system::{Service, System};
 
 pub(crate) async fn run() {
-    let (mut times, mut memory) = (Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut memory = Vec::new();
     for _ in 0..repetitions() {
         let system = System::start(Database::start().await, Service::members(1)).await;
         let before = system.resident();

@@ -74,7 +74,8 @@ impl Connection {
     }
 
     pub(crate) async fn send(&mut self, request: &Request) -> Result<i64, String> {
-        let (Request { account, method, key, .. }, body) = (request, request.argument.to_string());
+        let Request { account, method, key, .. } = request;
+        let body = request.argument.to_string();
         let text = format!(
             "POST /{account}/{method} HTTP/1.1\r\nhost: localhost\r\nidempotency-key: {key}\r\n\
              content-length: {}\r\n\r\n{body}",

@@ -92,10 +92,12 @@ impl Load {
 
     /// Runs operations, one at a time on each connection.
     pub(crate) async fn run(&self, connections: &mut [Connection], workload: Workload, pace: Pace) {
-        let (began, started) = (Instant::now(), Cell::new(0));
+        let began = Instant::now();
+        let started = Cell::new(0);
         let caller = async |connection: &mut Connection| {
             loop {
-                let (number, now) = (started.replace(started.get() + 1), Instant::now());
+                let number = started.replace(started.get() + 1);
+                let now = Instant::now();
                 let start = match pace {
                     Pace::Count(count) if number < count => now,
                     Pace::Closed(time) if now < began + time => now,
@@ -125,7 +127,8 @@ impl Load {
     }
 
     async fn operate(&self, connection: &mut Connection, workload: Workload, number: u32) {
-        let (any, accounts) = (random_range(0..*ACCOUNTS), *ACCOUNTS);
+        let any = random_range(0..*ACCOUNTS);
+        let accounts = *ACCOUNTS;
         let transfer = || (any, "transfer", (any + random_range(1..accounts)) % accounts);
         let (account, method, argument) = match workload {
             Workload::Fill => (i64::from(number) % accounts, "add", 1),

@@ -41,7 +41,8 @@ impl Statements {
         let prepare = async |text: &str| client.prepare(text).await.unwrap();
         let update =
             |by| format!("WITH own AS (UPDATE accounts SET cents = cents + {by} WHERE id = $2 RETURNING cents)");
-        let (reply, accounts) = ("INSERT INTO replies SELECT $1, cents FROM own RETURNING cents", *ACCOUNTS);
+        let reply = "INSERT INTO replies SELECT $1, cents FROM own RETURNING cents";
+        let accounts = *ACCOUNTS;
         let transfer = format!(
             "WITH pair AS (
                 UPDATE accounts SET cents = cents + CASE id WHEN $2 THEN -1 ELSE 1 END WHERE id IN ($2, $3)
@@ -90,7 +91,8 @@ pub(crate) async fn serve(url: &str, arrivals: u16, connections: usize) {
         let statements = Statements::prepare(&client).await;
         idle.push((client, statements));
     }
-    let (permits, arrivals) = (Semaphore::new(connections), Arrivals::connect(arrivals));
+    let permits = Semaphore::new(connections);
+    let arrivals = Arrivals::connect(arrivals);
     let service = Arc::new(Service { idle: Mutex::new(idle), permits, arrivals });
     let handle = move |request| {
         let service = Arc::clone(&service);

@@ -26,7 +26,8 @@ pub(crate) async fn run() {
     let mut results: [[Rounds; CASES.len()]; 2] = Default::default();
     for round in 0..repetitions() {
         for index in alternating(round, CASES.len()) {
-            let ((members, pooled), database) = (CASES[index], Database::start().await);
+            let (members, pooled) = CASES[index];
+            let database = Database::start().await;
             let database = if let Some(size) = pooled { database.behind_pooler(size).await } else { database };
             let system = System::start(database, Service::members(members)).await;
             for ((name, pace), results) in paces.iter().zip(&mut results) {

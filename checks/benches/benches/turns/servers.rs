@@ -61,10 +61,12 @@ async fn measure(name: &str, target: &Target, results: &mut Results) {
         let mut connections = system.load.connect(setting("CALLERS", 100).try_into().unwrap()).await;
         system.load.run(&mut connections, workload, Pace::Closed(loop_time() / 4)).await;
         system.drain().await;
-        let (before, mut period) = (usage().await, system.begin().await);
+        let before = usage().await;
+        let mut period = system.begin().await;
         system.load.run(&mut connections, workload, Pace::Closed(loop_time())).await;
         system.drain().await;
-        let (measurement, after) = (system.lap(&mut period).await, usage().await);
+        let measurement = system.lap(&mut period).await;
+        let after = usage().await;
         system.check().await;
         eprintln!("{case}: {name}: {:.0} op/s", measurement.per_second);
         add(case, "throughput".into(), "op/s", measurement.per_second);

@@ -35,10 +35,12 @@ const COLUMNS: [(&str, usize); 11] = [
 type Line = [f64; COLUMNS.len()];
 
 pub(crate) async fn run() {
-    let (time, rate) = (Duration::from_secs(setting("SOAK_S", 1_800)), setting("RATE", 1_000).try_into().unwrap());
+    let time = Duration::from_secs(setting("SOAK_S", 1_800));
+    let rate = setting("RATE", 1_000).try_into().unwrap();
     // Each account gets this many collection rows, and as many stored replies.
     let rows = (i64::try_from(setting("ROWS", 10_000_000)).unwrap() / 2 / *ACCOUNTS).max(1);
-    let (database, began) = (Database::start().await, Instant::now());
+    let database = Database::start().await;
+    let began = Instant::now();
     preload(&database, rows).await;
     println!("loaded {} rows in {:.0?}", 2 * rows * *ACCOUNTS, began.elapsed());
     let retention_seconds = setting("RETENTION_S", 60);
@@ -57,8 +59,8 @@ pub(crate) async fn run() {
 
     system.drain().await;
     system.check().await;
-    let (loaded, collections) =
-        (rows * *ACCOUNTS, "SELECT count(*) FROM gristmill_rows WHERE key >= 'C' AND key < 'D'");
+    let loaded = rows * *ACCOUNTS;
+    let collections = "SELECT count(*) FROM gristmill_rows WHERE key >= 'C' AND key < 'D'";
     assert_eq!(system.database.server.number(collections).await, loaded, "the number of collection rows");
     let kept = system.stored_replies().await - loaded;
     let answered = system.load.expected.borrow().replies;
@@ -108,8 +110,10 @@ async fn observe(system: &System, time: Duration) -> Vec<Line> {
     let tables = "SELECT sum(pg_table_size(relid))::FLOAT8 / 1e6, sum(pg_indexes_size(relid))::FLOAT8 / 1e6,
         sum(n_live_tup)::FLOAT8, sum(n_dead_tup)::FLOAT8 FROM pg_stat_user_tables";
     println!("{:>12}{}", "seconds", COLUMNS.map(|(title, _)| format!(" {title:>11}")).concat());
-    let (began, count) = (Instant::now(), u32::try_from(time.as_secs() / 60).unwrap().max(3));
-    let (mut usage, mut lines) = (system.begin().await, Vec::new());
+    let began = Instant::now();
+    let count = u32::try_from(time.as_secs() / 60).unwrap().max(3);
+    let mut usage = system.begin().await;
+    let mut lines = Vec::new();
     for end in (1..=count).map(|number| time * number / count) {
         sleep_until(began + end).await;
         let period = system.lap(&mut usage).await;

@@ -118,7 +118,8 @@ impl System {
         let mut completed = self.load.completed.take();
         let now = self.usage().await;
         completed.latencies.sort_unstable();
-        let (count, seconds) = (completed.latencies.len(), (now.time - before.time).as_secs_f64());
+        let count = completed.latencies.len();
+        let seconds = (now.time - before.time).as_secs_f64();
         let percentile =
             |part: usize| completed.latencies.get(count * part / 100).map_or(f64::NAN, |time| time.as_secs_f64() * 1e3);
         let operations = count as f64;

@@ -35,7 +35,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn call() -> Result<(), Box<dyn std::error::Error>> {
     let config = ClusterConfig::builder("shop").seeds([env::var("SEEDS")?]).secret(env::var("SECRET")?).build()?;
     let (_client, context) = ClusterActor::start_client(config).await?;
-    let (mut members, mut answered) = (0, 0_u64);
+    let mut members = 0;
+    let mut answered = 0_u64;
     for account in (0..50).cycle() {
         let seen = context.topology().members().len();
         if seen != members {

@@ -77,7 +77,8 @@ impl Network for Service {
 
 /// Starts three members concurrently with `shop` as their only seed. Returns the size of each one's first topology.
 async fn start_behind_one_name(is_virtual: bool) -> [usize; 3] {
-    let (network, published) = (MemoryNetwork::new(), Arc::<Mutex<Vec<_>>>::default());
+    let network = MemoryNetwork::new();
+    let published = Arc::<Mutex<Vec<_>>>::default();
     let addresses = ["a:7", "b:7", "c:7"];
     let start = |address: &'static str| {
         let host = network.host(address.trim_end_matches(":7"));

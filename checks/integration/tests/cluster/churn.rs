@@ -47,7 +47,9 @@ impl Site {
             storage.before(one_way);
             storage.after(one_way);
         }
-        let (network, registry, probe) = (MemoryNetwork::new(), MemoryProvider::new(), Probe::new());
+        let network = MemoryNetwork::new();
+        let registry = MemoryProvider::new();
+        let probe = Probe::new();
         Self { network, registry, backend, storage, probe, timing, has_witness, incidents: Arc::default() }
     }
 
@@ -64,7 +66,9 @@ impl Site {
 
     /// Starts a member, which at once activates grains.
     async fn start_with(&self, host: usize, config: ClusterConfigBuilder) -> Option<Member> {
-        let (config, incidents, begin) = (config.build().unwrap(), Arc::clone(&self.incidents), Instant::now());
+        let config = config.build().unwrap();
+        let incidents = Arc::clone(&self.incidents);
+        let begin = Instant::now();
         let mut events = config.events();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {

@@ -18,7 +18,8 @@ fn open_connections(node: &TestNode, peers: &[MemberId]) -> usize {
 async fn a_drain_reports_the_connections_that_it_closes() {
     let cluster = TestCluster::builder().members(2).timing(slow_gossip()).kind(Probe::new().kind("test")).start().await;
     cluster.settled().await;
-    let (other, member) = (cluster.member(0), cluster.member(1));
+    let other = cluster.member(0);
+    let member = cluster.member(1);
     let old = member.id();
     other.context().operator("oncall").drain(old).await.unwrap();
     sleep(Duration::from_secs(60)).await;
@@ -30,7 +31,8 @@ async fn an_eviction_reports_the_connections_that_it_closes() {
     let cluster = TestCluster::builder().members(3).timing(slow_gossip());
     let cluster = cluster.configure(|builder| builder.on_eviction(OnEviction::Rejoin)).start().await;
     cluster.settled().await;
-    let (other, member) = (cluster.member(0), cluster.member(2));
+    let other = cluster.member(0);
+    let member = cluster.member(2);
     let old = member.id();
     cluster.partition([0, 1], [2]);
     cluster.eventually("it is fenced", |_| member.saw(|event| matches!(event, ClusterEvent::Fenced { .. }))).await;

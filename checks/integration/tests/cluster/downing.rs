@@ -190,7 +190,8 @@ async fn a_blocked_member_loses_keys_and_subscriptions() {
     let _: Said = kept.request(Say::new("")).await.unwrap();
     assert_eq!(context.publish(&topic, Say::new("before")).await.unwrap().delivered, 2);
     cluster.settled().await;
-    let (id, mut events) = (cluster.member(2).id(), context.events());
+    let id = cluster.member(2).id();
+    let mut events = context.events();
     cluster.partition([0, 1], [2]);
     let watcher = tokio::spawn(async move {
         let mut cleared = false;

@@ -64,7 +64,8 @@ async fn the_last_write_wins_on_every_member() {
 #[tokio::test(start_paused = true)]
 async fn a_subscriber_gets_every_change() {
     let mut cluster = TestCluster::builder().members(3).start().await;
-    let (a, c) = (cluster.member(0).id(), cluster.member(2).id());
+    let a = cluster.member(0).id();
+    let c = cluster.member(2).id();
     let gossip = |node: usize| cluster.member(node).context().gossip();
     gossip(2).set("build", &Say::new("1")).await.unwrap();
     all_read(&cluster, "build", &[(c, "1")]).await;
@@ -158,7 +159,8 @@ async fn every_member_knows_how_many_grains_the_others_run() {
     for identity in cluster.owned_by(1, "test").take(4) {
         let _: Said = context.request(identity, Say::new("")).await.unwrap();
     }
-    let (deadline, member) = (Instant::now() + WAIT_TIMEOUT, cluster.member(1).id());
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let member = cluster.member(1).id();
     let count_is = async |expected: Option<u64>| {
         loop {
             let counts = context.grain_counts().await.unwrap();

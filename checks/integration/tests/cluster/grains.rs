@@ -53,7 +53,8 @@ impl Visitor for Tourist {
 async fn call_cycle_fails_instead_of_deadlocking() {
     let cluster = TestCluster::builder().members(2).kind(Tourist::kind(|| Tourist)).start().await;
     let name = |owner| cluster.owned_by(owner, "visitor").next().unwrap().identity;
-    let (near, far) = (name(0), name(1));
+    let near = name(0);
+    let far = name(1);
     let visit = async |stops: &[&str]| {
         let began = Instant::now();
         let visited = VisitorClient::new(cluster.member(0).context(), &near).visit(route(stops)).await;
@@ -96,7 +97,8 @@ impl Drop for DropGuard {
 
 impl Work for Worker {
     async fn begin(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        let (log, ends) = (Arc::clone(&self.0), DropGuard(Arc::clone(&self.0)));
+        let log = Arc::clone(&self.0);
+        let ends = DropGuard(Arc::clone(&self.0));
         context.spawn(async move {
             log.lock().unwrap().push("it works");
             let _ends = ends;
@@ -152,7 +154,8 @@ async fn a_grain_is_tested_without_an_activation() {
 #[tokio::test(start_paused = true)]
 async fn a_restarted_member_has_its_old_address() {
     let mut cluster = TestCluster::builder().members(3).kind(Tourist::kind(|| Tourist)).start().await;
-    let (id, address) = (cluster.member(1).id(), cluster.member(1).context().address().clone());
+    let id = cluster.member(1).id();
+    let address = cluster.member(1).context().address().clone();
     cluster.restart(1).await;
     cluster.eventually("it is a member again", TestCluster::all_agree).await;
     assert_ne!(cluster.member(1).id(), id);
@@ -288,9 +291,11 @@ impl Actor for Hosted {
 
 #[tokio::test(start_paused = true)]
 async fn hosted_actor_cancels_its_work_when_it_stops() {
-    let (log, slot) = (ActionLog::default(), Arc::default());
+    let log = ActionLog::default();
+    let slot = Arc::default();
     let kind = |name, slot: Option<&Arc<_>>| {
-        let (log, slot) = (Arc::clone(&log), slot.cloned());
+        let log = Arc::clone(&log);
+        let slot = slot.cloned();
         Kind::actor(name, move || Hosted(Arc::clone(&log), slot.clone()))
     };
     let cluster = TestCluster::builder().kind(kind("fails", None)).kind(kind("starts", Some(&slot))).start().await;

@@ -69,7 +69,8 @@ async fn a_rolling_restart_loses_no_state() {
     let stop = Arc::new(AtomicBool::new(false));
     let callers: Vec<_> = (0..16_u64)
         .map(|caller| {
-            let (context, stop) = (cluster.member(client).context().clone(), Arc::clone(&stop));
+            let context = cluster.member(client).context().clone();
+            let stop = Arc::clone(&stop);
             tokio::spawn(async move {
                 let mut calls = 0_i64;
                 while !stop.load(Ordering::Relaxed) {
@@ -106,7 +107,8 @@ async fn a_rolling_restart_loses_no_state() {
 #[tokio::test(start_paused = true)]
 async fn new_member_owns_nothing_until_all_confirm() {
     let mut cluster = TestCluster::builder().members(3).kind(Probe::new().kind("test")).start().await;
-    let (network, context) = (cluster.network().clone(), cluster.member(0).context().clone());
+    let network = cluster.network().clone();
+    let context = cluster.member(0).context().clone();
     network.partition("host3", "host4");
     let calls = tokio::spawn(async move {
         for call in 0..1_000 {

@@ -93,7 +93,8 @@ async fn an_immediate_shutdown_activates_no_grain() {
         move || (0..GRAINS).take_while(|number| probe.activations(("test", number.to_string())) > 0).count()
     };
     let hangs = tokio::spawn({
-        let (grain, activated) = (context.grain(("test", "hangs")), activated.clone());
+        let grain = context.grain(("test", "hangs"));
+        let activated = activated.clone();
         async move { (grain.request::<_, Said>(Wait {}).await, activated()) }
     });
     eventually("it hangs", || probe.waiting(("test", "hangs")) == 1).await;
@@ -179,7 +180,8 @@ async fn immediate_shutdown_interrupts_a_graceful_one() {
 
 #[tokio::test(start_paused = true)]
 async fn moving_grain_gets_the_full_grace_period() {
-    let (probe, network) = (Probe::new(), MemoryNetwork::new());
+    let probe = Probe::new();
+    let network = MemoryNetwork::new();
     let (first, context) = start(config(&network, "a").kind(probe.kind("test"))).await;
     let (second, leaver) = start(config(&network, "b").seeds(["a:7"]).kind(probe.kind("test"))).await;
     let owned = |name: &String| leaver.owner(("test", name.as_str())).is_some_and(|owner| owner.id == leaver.id());
@@ -329,7 +331,8 @@ async fn start_and_shutdown_emit_one_event_each() {
     let newest = |cluster: &TestCluster| {
         cluster.all_agree()
             && cluster.running().all(|node| {
-                let (metrics, topology) = (node.context().metrics().unwrap(), node.context().topology());
+                let metrics = node.context().metrics().unwrap();
+                let topology = node.context().topology();
                 metrics.members == topology.members().len() as u64
                     && metrics.topology_version == topology.version().get()
             })
@@ -351,7 +354,8 @@ async fn start_and_shutdown_emit_one_event_each() {
 
 /// Returns a storage backend, and a reference that is alive for as long as a handle of the backend exists.
 fn tracked_storage(backend: MemoryStorage) -> (FaultyStorage, Weak<()>) {
-    let (storage, token) = (FaultyStorage::new(backend), Arc::new(()));
+    let storage = FaultyStorage::new(backend);
+    let token = Arc::new(());
     let held = Arc::downgrade(&token);
     storage.after(move |_| {
         let _token = &token;
@@ -365,7 +369,9 @@ async fn a_node_stopped_during_a_drain_leaves_nothing_behind() {
     let idle = tasks();
     let ways = ["kill", "stop", "immediate shutdown", "graceful shutdown"];
     for (way, milliseconds) in ways.into_iter().flat_map(|way| [1, 8, 20, 50, 500].map(|delay| (way, delay))) {
-        let (network, backend, probe) = (MemoryNetwork::new(), MemoryStorage::new(), Probe::new());
+        let network = MemoryNetwork::new();
+        let backend = MemoryStorage::new();
+        let probe = Probe::new();
         let (first, other) = start(config(&network, "a").storage(backend.clone()).kind(probe.kind("test"))).await;
         let (storage, held) = tracked_storage(backend);
         storage.before(async |_| {
@@ -377,7 +383,8 @@ async fn a_node_stopped_during_a_drain_leaves_nothing_behind() {
         for number in 0..8 {
             let _: Said = context.request(("test", number.to_string()), Say::new("")).await.unwrap();
         }
-        let (operator, id) = (other.operator("oncall"), context.id());
+        let operator = other.operator("oncall");
+        let id = context.id();
         let drain = tokio::spawn(async move { operator.drain(id).await });
         sleep(Duration::from_millis(milliseconds)).await;
         match way {
@@ -386,7 +393,8 @@ async fn a_node_stopped_during_a_drain_leaves_nothing_behind() {
             "immediate shutdown" => drop(second.shutdown(Shutdown::immediate()).await),
             _ => drop(second.shutdown(Shutdown::graceful(GRACE_PERIOD)).await),
         }
-        let (case, ended) = (format!("{way} after {milliseconds} ms"), second.ended().await);
+        let case = format!("{way} after {milliseconds} ms");
+        let ended = second.ended().await;
         assert!(
             !matches!(ended, Err(ShutdownError::Stuck { .. } | ShutdownError::PartFailed { .. })),
             "{case}: {ended:?}"
@@ -406,8 +414,10 @@ async fn a_node_stopped_during_a_drain_leaves_nothing_behind() {
 
 #[tokio::test(start_paused = true)]
 async fn a_start_abandoned_in_storage_leaves_nothing_behind() {
-    let (network, idle) = (MemoryNetwork::new(), tasks());
-    let ((storage, held), waiting) = (tracked_storage(MemoryStorage::new()), Arc::new(tokio::sync::Notify::new()));
+    let network = MemoryNetwork::new();
+    let idle = tasks();
+    let (storage, held) = tracked_storage(MemoryStorage::new());
+    let waiting = Arc::new(tokio::sync::Notify::new());
     let notify = Arc::clone(&waiting);
     storage.before(move |_| {
         notify.notify_one();
@@ -453,7 +463,8 @@ async fn a_hanging_backend_does_not_fail_a_shutdown() {
 async fn a_blocking_backend_does_not_fail_a_shutdown() {
     let storage = FaultyStorage::new(MemoryStorage::new());
     let (cluster, _context) = start(config(&MemoryNetwork::new(), "a").storage(storage.clone())).await;
-    let (blocked, is_released) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let blocked = Arc::new(AtomicUsize::new(0));
+    let is_released = Arc::new(AtomicBool::new(false));
     let shared = (Arc::clone(&blocked), Arc::clone(&is_released));
     storage.before(move |operation| {
         if matches!(operation, StorageOperation::Scan { .. }) {

@@ -52,7 +52,8 @@ async fn names_and_errors_are_logged_as_text() {
 #[test]
 fn each_form_of_a_field_is_escaped() {
     capture_log();
-    let (text, raw) = (TEXT, format_args!("{TEXT}"));
+    let text = TEXT;
+    let raw = format_args!("{TEXT}");
     logging::warn!(text, %text, ?raw, a = text, b = %text, c = ?raw, message = text, count = 1, "{text} {}", text);
     let fields = r#"T T text="T" text=T raw=T a="T" b=T c=T T count=1"#.replace('T', ESCAPED);
     let log = take_log();
@@ -83,7 +84,8 @@ async fn handover_of_an_activating_grain_is_no_warning() {
 fn libraries_log_only_through_the_escaping_macros() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let crates = ["transport", "storage", "actors", "admin", "grpc", "http", "opentelemetry", "testkit"];
-    let (mut pending, mut found) = (Vec::from(crates.map(|name| root.join(name).join("src"))), Vec::new());
+    let mut pending = Vec::from(crates.map(|name| root.join(name).join("src")));
+    let mut found = Vec::new();
     while let Some(path) = pending.pop() {
         if path.is_dir() {
             pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));

@@ -25,7 +25,9 @@ fn check_topologies(node: &TestNode) {
     let topologies = node.topologies();
     let mut then = BTreeSet::new();
     for updated in &topologies {
-        let (joined, left, dead) = (ids(&updated.joined), ids(&updated.left), ids(&updated.dead));
+        let joined = ids(&updated.joined);
+        let left = ids(&updated.left);
+        let dead = ids(&updated.dead);
         let gone = &left | &dead;
         assert!(left.is_disjoint(&dead) && joined.is_disjoint(&gone));
         then = &(&then | &joined) - &gone;

@@ -16,7 +16,8 @@ async fn any_member_observes_events_of_the_others() {
     let mut cluster = TestCluster::builder().members(2).kind(Probe::new().kind("echo")).start().await;
     let joined = cluster.add_member().await;
     cluster.settled().await;
-    let (host, observer) = (cluster.member(0).context(), cluster.member(1));
+    let host = cluster.member(0).context();
+    let observer = cluster.member(1);
 
     // Changes of the membership and deactivations are broadcast.
     let is_join = |event: &_| matches!(event, ClusterEvent::MemberStatusChanged { member, .. } if member.id == cluster.member(joined).id());
@@ -39,7 +40,8 @@ async fn chosen_events_are_broadcast_through_a_topic() {
     let observer = cluster.member(0).context();
     let mut activations = observer.subscribe::<String>("activations").await.unwrap();
     for node in cluster.running() {
-        let (context, mut events) = (node.context().clone(), node.context().events());
+        let context = node.context().clone();
+        let mut events = node.context().events();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
                 if let ClusterEvent::ActivationStarted { identity, .. } = event

@@ -41,7 +41,8 @@ async fn held(cluster: &TestCluster, probe: &Probe, from: usize, to: usize) -> (
 async fn client_reports_its_calls_through_a_member() {
     let (mut cluster, _probe) = start(1).await;
     let client = cluster.add_client().await;
-    let (member, client) = (context(&cluster, 0), context(&cluster, client));
+    let member = context(&cluster, 0);
+    let client = context(&cluster, client);
     say(&client, ("echo", "a")).await.unwrap();
     say(&client, ("no such kind", "a")).await.unwrap_err();
     client.notify(("echo", "a"), Say::new("")).await.unwrap();
@@ -81,7 +82,8 @@ async fn a_report_has_version_pauses_and_events() {
 #[tokio::test(start_paused = true)]
 async fn owner_reports_a_busy_grain() {
     let (mut cluster, probe) = start(3).await;
-    let (asker, name) = (context(&cluster, 0), cluster.owned_by(1, "echo").next().unwrap());
+    let asker = context(&cluster, 0);
+    let name = cluster.owned_by(1, "echo").next().unwrap();
     assert_eq!((asker.grain_report(&name).await.unwrap().activation, probe.activations(&name)), (None, 0));
     asker.request::<_, Said>(&name, Fail { text: "no paper".into() }).await.unwrap_err();
     let _call = held(&cluster, &probe, 0, 1).await;
@@ -136,7 +138,8 @@ async fn report_lists_stored_calls_after_deactivation() {
 async fn draining_and_hosting_fail_no_call() {
     let (mut cluster, probe) = start(5).await;
     cluster.add_client().await;
-    let (mut callers, done) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+    let mut callers = JoinSet::new();
+    let done = Arc::new(AtomicBool::new(false));
     for context in (0..6).map(|node| context(&cluster, node)) {
         let done = Arc::clone(&done);
         callers.spawn(async move {
@@ -150,10 +153,12 @@ async fn draining_and_hosting_fail_no_call() {
     }
     // Drained first by a client, then by the member itself. Member 0 is the seed.
     for (by, node) in [(5, 2), (0, 0)] {
-        let (operator, member) = (context(&cluster, by).operator("oncall").reason("disk"), context(&cluster, node));
+        let operator = context(&cluster, by).operator("oncall").reason("disk");
+        let member = context(&cluster, node);
         let grains = async || member.report(Wanted::default()).await.grains.values().sum::<u64>();
         sleep(Duration::from_secs(1)).await;
-        let (first, plan) = (member.id(), operator.plan_drain(member.id()).await.unwrap());
+        let first = member.id();
+        let plan = operator.plan_drain(member.id()).await.unwrap();
         assert_eq!((plan.grains, plan.takers.len()), (grains().await, 4));
         let drained = operator.drain(first).await.unwrap().id;
         sleep(Duration::from_secs(1)).await;
@@ -174,7 +179,8 @@ async fn draining_and_hosting_fail_no_call() {
 #[tokio::test(start_paused = true)]
 async fn a_long_call_outlasts_its_members_drain() {
     let (cluster, probe) = start(2).await;
-    let ((_, call), member) = (held(&cluster, &probe, 1, 0).await, context(&cluster, 1));
+    let (_, call) = held(&cluster, &probe, 1, 0).await;
+    let member = context(&cluster, 1);
     member.operator("oncall").drain(member.id()).await.unwrap();
     sleep(Duration::from_secs(100)).await;
     probe.release(1);
@@ -184,7 +190,8 @@ async fn a_long_call_outlasts_its_members_drain() {
 #[tokio::test(start_paused = true)]
 async fn last_host_is_not_drained_and_hosting_can_resume() {
     let (mut cluster, _probe) = start(2).await;
-    let (first, second) = (context(&cluster, 0), context(&cluster, 1));
+    let first = context(&cluster, 0);
+    let second = context(&cluster, 1);
     let drained = first.operator("oncall").drain(second.id()).await.unwrap().id;
     let refused = OperatorError::LastHost { kinds: vec!["echo".into()] };
     assert_eq!(first.operator("oncall").drain(first.id()).await, Err(refused));
@@ -196,8 +203,10 @@ async fn last_host_is_not_drained_and_hosting_can_resume() {
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_during_a_drain_stays_graceful() {
     let (mut cluster, probe) = start(2).await;
-    let ((name, call), member) = (held(&cluster, &probe, 0, 1).await, context(&cluster, 1));
-    let (operator, id) = (context(&cluster, 0).operator("oncall"), member.id());
+    let (name, call) = held(&cluster, &probe, 0, 1).await;
+    let member = context(&cluster, 1);
+    let operator = context(&cluster, 0).operator("oncall");
+    let id = member.id();
     let drain = tokio::spawn(async move { operator.drain(id).await });
     cluster.eventually("it drains", |_| member.health() == Err(Unhealthy::Returning)).await;
     let (ended, ()) = tokio::join!(cluster.shutdown(1), async {
@@ -213,7 +222,8 @@ async fn a_shutdown_during_a_drain_stays_graceful() {
 #[tokio::test(start_paused = true)]
 async fn a_leaving_member_awaits_its_own_calls() {
     let (mut cluster, probe) = start(2).await;
-    let ((name, call), member) = (held(&cluster, &probe, 1, 0).await, context(&cluster, 1));
+    let (name, call) = held(&cluster, &probe, 1, 0).await;
+    let member = context(&cluster, 1);
     let (ended, ()) = tokio::join!(cluster.shutdown(1), async {
         sleep(Duration::from_secs(3)).await;
         assert_eq!(say(&member, &name).await, Err(RequestError::NotRunning));
@@ -227,7 +237,8 @@ async fn a_partition_during_a_drain_runs_nothing_twice() {
     for members in [2, 3] {
         let (cluster, probe) = start(members).await;
         cluster.settled().await;
-        let ((name, _call), member) = (held(&cluster, &probe, 1, 0).await, context(&cluster, 0));
+        let (name, _call) = held(&cluster, &probe, 1, 0).await;
+        let member = context(&cluster, 0);
         let drain = tokio::spawn(async move { member.operator("oncall").drain(member.id()).await });
         sleep(Duration::from_secs(1)).await;
         cluster.partition([0], 1..members);

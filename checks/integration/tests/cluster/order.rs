@@ -264,7 +264,8 @@ async fn calls_to_a_stopped_activation_keep_order() {
 
 #[tokio::test(start_paused = true)]
 async fn burst_keeps_order_behind_pending_commits() {
-    let (shared, storage) = (Arc::new(Shared::default()), FaultyStorage::new(MemoryStorage::new()));
+    let shared = Arc::new(Shared::default());
+    let storage = FaultyStorage::new(MemoryStorage::new());
     storage.before(async |operation| {
         if let StorageOperation::Commit(_) = operation {
             sleep(Duration::from_millis(100)).await;
@@ -307,7 +308,8 @@ async fn queued_calls_expire_or_are_cancelled_unsent() {
     quiesce().await;
     let [first, second, third] = sends;
     drop((first, third));
-    let (begun, timeout) = (Instant::now(), Duration::from_millis(10));
+    let begun = Instant::now();
+    let timeout = Duration::from_millis(10);
     let expired = log.clone().deadline(timeout).call(9).await;
     assert!(matches!(expired, Err(RequestError::NotDelivered { .. })), "{expired:?}");
     assert_eq!(begun.elapsed(), timeout);
@@ -410,7 +412,8 @@ async fn unreachable_former_member_delays_calls_only_once() {
     log.tell(0).await.unwrap();
     shared.expect(&cluster, 1).await;
     cluster.partition([2], [0]);
-    let (begun, impatient) = (Instant::now(), log.clone().deadline(Duration::from_millis(100)));
+    let begun = Instant::now();
+    let impatient = log.clone().deadline(Duration::from_millis(100));
     while impatient.call(0).await.is_err() {
         assert!(begun.elapsed() < Duration::from_secs(3), "half of the request timeout has passed");
     }

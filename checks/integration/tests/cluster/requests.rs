@@ -323,7 +323,8 @@ async fn grains_call_each_other_across_members() {
     for caller in [0, 1, client] {
         let context = cluster.member(caller).context();
         for (first, second, member) in [(&near, &far, 1), (&far, &near, 0)] {
-            let (kind, identity) = (second.kind.clone(), second.identity.clone());
+            let kind = second.kind.clone();
+            let identity = second.identity.clone();
             let said: Said = context.request(first, Forward { kind, identity, text: "pass".into() }).await.unwrap();
             assert_eq!((said.text.as_str(), said.member), ("pass", cluster.member(member).id().to_string()));
         }

@@ -50,7 +50,8 @@ async fn listen(
     secret: &[u8],
 ) -> (Acceptor, Arc<Silent>) {
     let listener = network.host(host).listen(at).await.unwrap();
-    let (cluster, secret) = ("test".into(), Secret::new(secret));
+    let cluster = "test".into();
+    let secret = Secret::new(secret);
     let peer = LocalPeer { cluster, member: SUCCESSOR, address: Some(advertised), secret };
     let local = Local::new(peer, TransportConfig::lan()).unwrap();
     let handler = Arc::new(Silent::default());
@@ -61,7 +62,8 @@ async fn listen(
 #[tokio::test(start_paused = true)]
 async fn successor_is_detected_before_it_joins() {
     let mut cluster = builder().members(3).start().await;
-    let (old, host) = (cluster.member(2).id(), cluster.member(2).host().to_owned());
+    let old = cluster.member(2).id();
+    let host = cluster.member(2).host().to_owned();
     let address = cluster.member(2).context().address().clone();
     // Until the successor listens, a connection attempt would be refused.
     cluster.partition([0, 1], [2]);
@@ -115,7 +117,8 @@ async fn unrelated_process_supersedes_no_member() {
             let network = Arc::new(network.host("host"));
             cluster.add_member_with(|builder| builder.network(network).listen(host)).await;
         }
-        let (host, is_active) = (network.host("misled"), AtomicBool::new(false));
+        let host = network.host("misled");
+        let is_active = AtomicBool::new(false);
         let misled = Arc::new(RedirectingNetwork { host, from: VICTIM, to: "stranger:1", is_active });
         cluster.add_member_with(|builder| builder.network(Arc::clone(&misled) as _).listen("misled:7")).await;
         let host = Arc::new(network.host("victim"));

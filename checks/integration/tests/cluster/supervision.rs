@@ -57,7 +57,8 @@ impl Listener for PanickingListener {
 
 /// Starts a member, makes its network panic for an address, and returns the part that fails.
 async fn failed_part(address: &'static str) -> &'static str {
-    let (host, (trigger, triggered)) = (MemoryNetwork::new().host("a"), watch::channel(""));
+    let host = MemoryNetwork::new().host("a");
+    let (trigger, triggered) = watch::channel("");
     let config = ClusterConfig::builder("test")
         .network(Arc::new(PanickingNetwork(host.clone(), triggered)))
         .listen(CLUSTER_ADDRESS)
@@ -91,7 +92,8 @@ async fn panic_in_discovery_fails_the_provider() {
 
 #[tokio::test(start_paused = true)]
 async fn panic_in_the_listener_closes_inbound_connections() {
-    let (network, (trigger, triggered)) = (MemoryNetwork::new(), watch::channel(""));
+    let network = MemoryNetwork::new();
+    let (trigger, triggered) = watch::channel("");
     let builder = |address| ClusterConfig::builder("test").listen(address).timing(Timing::lan());
     let config = builder(CLUSTER_ADDRESS).network(Arc::new(PanickingNetwork(network.host("a"), triggered)));
     let (cluster, _context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();

@@ -267,7 +267,8 @@ async fn subscribed_grain_recovers_from_an_overload() {
     let cluster = TestCluster::builder().members(2).kind(probe.kind("test").mailbox(NonZeroUsize::MIN)).start().await;
     let context = cluster.member(0).context();
     for owner in [0, 1] {
-        let (identity, room) = (cluster.owned_by(owner, "test").next().unwrap(), format!("room {owner}"));
+        let identity = cluster.owned_by(owner, "test").next().unwrap();
+        let room = format!("room {owner}");
         context.subscribe_grain(&room, &identity).await.unwrap();
         let grain = context.grain(&identity).deadline(Duration::from_secs(60));
         let running = tokio::spawn(async move { grain.request::<_, Say>(Wait {}).await });
@@ -297,7 +298,8 @@ async fn messages_of_a_publisher_arrive_in_order() {
             rooms.push(cluster.member(node).context().subscribe::<Say>(&topic).await.unwrap());
         }
         let publisher = |node: usize| {
-            let (context, topic) = (cluster.member(node).context().clone(), topic.clone());
+            let context = cluster.member(node).context().clone();
+            let topic = topic.clone();
             tokio::spawn(async move {
                 for count in 0..MESSAGES {
                     assert_eq!(publish(&context, &topic, &format!("{node} {count}")).await, delivered(3));
@@ -362,7 +364,8 @@ async fn grain_stays_subscribed_when_its_topic_moves_or_dies() {
     let probe = Probe::new();
     let mut cluster = TestCluster::builder().members(4).kind(probe.kind("test")).start().await;
     let [stays, leaves] = [0, 1].map(|index| cluster.owned_by(0, "test").nth(index).unwrap());
-    let (context, mut turns) = (cluster.member(0).context().clone(), 0);
+    let context = cluster.member(0).context().clone();
+    let mut turns = 0;
     for owner in [1, 2, 3] {
         let topic = cluster.owned_by(owner, "topic").next().unwrap();
         context.subscribe_grain(&topic.identity, &stays).await.unwrap();
@@ -406,7 +409,8 @@ async fn topic_serves_streams_until_it_can_load_its_grains() {
 #[tokio::test(start_paused = true)]
 async fn one_member_with_storage_keeps_the_subscriptions() {
     capture_log();
-    let (network, probe) = (MemoryNetwork::new(), Probe::new());
+    let network = MemoryNetwork::new();
+    let probe = Probe::new();
     let config = |host: &str| {
         let config = ClusterConfig::builder("test").listen(format!("{host}:1")).timing(Timing::test());
         config.network(Arc::new(network.host(host))).kind(probe.kind("test"))
@@ -434,7 +438,8 @@ async fn interceptor_does_not_see_the_messages_of_a_topic() {
     let probe = Probe::new();
     let kind = probe.kind("test").intercept(|_| Err(GrainError::permission_denied("no")));
     let cluster = TestCluster::builder().members(2).kind(kind).start().await;
-    let (context, grain) = (cluster.member(0).context(), cluster.owned_by(1, "test").next().unwrap());
+    let context = cluster.member(0).context();
+    let grain = cluster.owned_by(1, "test").next().unwrap();
     context.subscribe_grain("room", &grain).await.unwrap();
     assert_eq!(publish(context, "room", "").await, delivered(1));
     cluster.eventually("it has the message", |_| probe.turns(&grain) == 1).await;

@@ -52,7 +52,8 @@ async fn only_an_unknown_method_is_reported_as_not_run() {
 #[tokio::test(start_paused = true)]
 async fn clock_jump_fires_a_due_reminder() {
     let cluster = start(1).await;
-    let (context, alarm) = (cluster.member(0).context(), AlarmClient::new(cluster.member(0).context(), "a"));
+    let context = cluster.member(0).context();
+    let alarm = AlarmClient::new(cluster.member(0).context(), "a");
     alarm.tomorrow(Bell::DAYS_AHEAD.into()).await.unwrap();
     assert_eq!(alarm.days_ahead().await, Ok(0));
     cluster.jump(DAY * 30);

@@ -89,9 +89,11 @@ async fn settings_mismatch_is_reported_while_it_lasts() {
     let config = config.network(std::sync::Arc::new(cluster.network().host("other")));
     let config = config.transport(TransportConfig { window: 7, ..TransportConfig::lan() });
     let config = config.seeds([cluster.member(0).context().address().clone()]).build().unwrap();
-    let (health, mut events) = (config.health(), config.events());
+    let health = config.health();
+    let mut events = config.events();
     let _other = gristmill::ClusterActor::start_member(config).await.unwrap();
-    let (member, differences) = (cluster.member(0).id(), "window is 16384 there and 7 here".to_owned());
+    let member = cluster.member(0).id();
+    let differences = "window is 16384 there and 7 here".to_owned();
     let warning = format!("{}: {differences}", cluster.member(0).context().address());
     cluster.eventually("the warning appears", |_| health.warnings() == [&*warning]).await;
     assert_eq!(health.ready(), Ok(()));

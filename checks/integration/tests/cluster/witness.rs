@@ -26,7 +26,8 @@ fn builder(members: usize, probe: &Probe, storage: &FaultyStorage) -> TestCluste
 }
 
 async fn start(members: usize) -> (TestCluster, Probe, FaultyStorage) {
-    let (probe, storage) = (Probe::new(), FaultyStorage::new(MemoryStorage::new()));
+    let probe = Probe::new();
+    let storage = FaultyStorage::new(MemoryStorage::new());
     (builder(members, &probe, &storage).start().await, probe, storage)
 }
 
@@ -82,8 +83,10 @@ async fn members_and_clients_need_no_seeds() {
 
 #[tokio::test(start_paused = true)]
 async fn the_younger_of_two_outlives_the_older() {
-    let (probe, database) = (Probe::new(), MemoryStorage::new());
-    let (of_older, of_younger) = (FaultyStorage::new(database.clone()), FaultyStorage::new(database));
+    let probe = Probe::new();
+    let database = MemoryStorage::new();
+    let of_older = FaultyStorage::new(database.clone());
+    let of_younger = FaultyStorage::new(database);
     let mut cluster = builder(1, &probe, &of_older).start().await;
     cluster.add_member_with(|builder| builder.storage(of_younger)).await;
     let grain = cluster.owned_by(0, "test").next().unwrap();
@@ -158,7 +161,8 @@ async fn an_outage_is_a_warning() {
 
 #[tokio::test(start_paused = true)]
 async fn an_evicted_member_rejoins_through_the_roster() {
-    let (probe, storage) = (Probe::new(), FaultyStorage::new(MemoryStorage::new()));
+    let probe = Probe::new();
+    let storage = FaultyStorage::new(MemoryStorage::new());
     let shared = storage.clone();
     let configure = move |builder| with_witness(builder, &shared).on_eviction(OnEviction::Rejoin);
     let cluster = builder(3, &probe, &storage).configure(configure).start().await;
@@ -202,7 +206,8 @@ async fn thirty_nodes_start_at_once_on_a_slow_database() {
 #[tokio::test(start_paused = true)]
 async fn a_copy_of_the_database_gets_its_own_cluster() {
     let (cluster, _, storage) = start(2).await;
-    let (before, copy) = (roster(&storage).await, copy(&storage).await);
+    let before = roster(&storage).await;
+    let copy = copy(&storage).await;
     let client = || ClusterActor::start_client(outsider(&cluster, "client", &copy).build().unwrap());
     let alone = client().await;
     assert!(matches!(&alone, Err(StartError::NoMember(why)) if why.contains("running on this database")), "{alone:?}");
@@ -277,7 +282,8 @@ async fn a_drained_member_stays_in_the_roster() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rolling_restart_turns_the_witness_on_and_off() {
-    let (probe, storage) = (Probe::new(), FaultyStorage::new(MemoryStorage::new()));
+    let probe = Probe::new();
+    let storage = FaultyStorage::new(MemoryStorage::new());
     let shared = storage.clone();
     let builder = builder(2, &probe, &storage).configure(move |builder| builder.storage(shared.clone()));
     let mut cluster = builder.start().await;

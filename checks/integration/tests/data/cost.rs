@@ -69,7 +69,8 @@ impl Measured {
         let server = Server::start_with(name, "shared_preload_libraries=pg_stat_statements").await?;
         server.configure("fsync", "off").await;
         server.configure("pg_stat_statements.track", "all").await;
-        let (admin, address) = (server.session("postgres").await, server.url("postgres"));
+        let admin = server.session("postgres").await;
+        let address = server.url("postgres");
         admin.batch_execute("CREATE EXTENSION pg_stat_statements").await.unwrap();
         let storage = PostgresStorage::connect(&address).await.unwrap();
         let database = Database { storage: Storage::Postgres(storage.clone()), address, _folder: None, _servers: None };
@@ -99,7 +100,8 @@ impl Measured {
 
     /// The pages of `gristmill_rows` for each of some sequential calls to the busy grain.
     async fn pages_per_call(&self) -> f64 {
-        let (done, calls) = (self.worker("busy").done().await.unwrap(), 200);
+        let done = self.worker("busy").done().await.unwrap();
+        let calls = 200;
         self.reset().await;
         for call in 1..=calls {
             self.worker("sender").send(1).await.unwrap();

@@ -222,7 +222,8 @@ impl<'a> Shop<'a> {
 
     /// Runs `meanwhile` while this grain is busy with a call.
     async fn while_held(&self, name: &str, meanwhile: impl Future<Output = ()>) {
-        let (customer, controls) = (self.customer(name), &self.controls);
+        let customer = self.customer(name);
+        let controls = &self.controls;
         let (held, ()) = tokio::join!(customer.hold(), async {
             controls.held.notified().await;
             meanwhile.await;

@@ -63,7 +63,8 @@ async fn seats(cluster: &TestCluster) -> Vec<i64> {
 #[tokio::test(start_paused = true)]
 async fn no_paused_time_passes_during_a_call() {
     let cluster = builder().start().await;
-    let (alice, began) = (passenger(&cluster, "alice"), Instant::now());
+    let alice = passenger(&cluster, "alice");
+    let began = Instant::now();
     for seat in 1..=20 {
         assert_eq!((alice.book(seat).await, alice.count().await), (Ok(seat as u64), Ok(seat as u64)));
     }
@@ -129,7 +130,8 @@ async fn injected_faults_reach_grains_but_not_queries() {
 #[tokio::test(start_paused = true)]
 async fn each_cluster_runs_the_scripts_on_its_own_database() {
     let builder = builder().tables("PRAGMA journal_mode = WAL; INSERT INTO seats VALUES (1, 'crew')");
-    let (one, other) = (builder.clone().start().await, builder.start().await);
+    let one = builder.clone().start().await;
+    let other = builder.start().await;
     passenger(&one, "alice").book(2).await.unwrap();
     assert_eq!((seats(&one).await, seats(&other).await), (vec![1, 2], vec![1]));
 }

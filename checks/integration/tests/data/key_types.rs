@@ -45,7 +45,8 @@ fn uuid_is_stored_as_its_bytes() {
 
 #[test]
 fn all_instants_are_stored_like_system_time() {
-    let (later, earlier) = (Duration::new(1_700_000_000, 123_456_789), Duration::from_nanos(100));
+    let later = Duration::new(1_700_000_000, 123_456_789);
+    let earlier = Duration::from_nanos(100);
     for (time, bytes) in [
         (UNIX_EPOCH + later, 0x8000_0000_0000_0000_1797_9cfe_3d85_cd15_u128),
         (UNIX_EPOCH - earlier, 0x7fff_ffff_ffff_ffff_ffff_ffff_ffff_ff9c),

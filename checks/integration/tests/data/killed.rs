@@ -155,7 +155,9 @@ async fn data_is_consistent_after_kills_and_schema_changes(database: &Database) 
         ClusterActor::start_client(config.request_timeout(TIMEOUT).build().unwrap()).await.unwrap();
     await_settled(database, &context, &seeds, &mut members).await;
 
-    let (tries, is_open, sold) = (Cell::new(0), Cell::new(true), RefCell::new(BTreeMap::new()));
+    let tries = Cell::new(0);
+    let is_open = Cell::new(true);
+    let sold = RefCell::new(BTreeMap::new());
     let buyers = (0..BUYERS).map(async |buyer| {
         while is_open.get() {
             // Two buyers compete for every third ticket.
@@ -204,7 +206,8 @@ async fn data_is_consistent_after_kills_and_schema_changes(database: &Database) 
     assert_eq!(context.find(BOUGHT).count().await, Ok(BUYERS));
     for buyer in 0..BUYERS {
         let own: Vec<i64> = sold.keys().copied().filter(|ticket| sold[ticket] == buyer).collect();
-        let (sum, name) = (own.iter().sum(), buyer.to_string());
+        let sum = own.iter().sum();
+        let name = buyer.to_string();
         assert_eq!(database.number(&format!("SELECT sum(ticket) FROM tickets WHERE buyer = '{name}'")).await, sum);
         let found = context.find(BOUGHT).equal(own.len() as u64).page(10).await.unwrap().grains;
         assert_eq!(found.iter().find(|found| found.grain_name() == name).unwrap().sum().await, Ok(sum));

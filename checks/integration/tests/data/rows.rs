@@ -39,7 +39,8 @@ impl Shelf for Board {
         self.model.insert(new, seed);
         self.model.remove(&old);
         let mut bound = |key| [Bound::Included(key), Bound::Excluded(key), Bound::Unbounded][random.random_range(0..3)];
-        let (keys, limit) = ((bound(from), bound(to)), random.random_range(0..6));
+        let keys = (bound(from), bound(to));
+        let limit = random.random_range(0..6);
         let expected = || self.model.clone().into_iter().filter(|(key, _)| keys.contains(key));
         match seed % 3 {
             0 => assert_eq!(self.numbers.ascending(keys, limit).await?, Vec::from_iter(expected().take(limit))),
@@ -79,7 +80,8 @@ async fn failed_and_stale_turns_leave_no_row(database: &Database) {
     assert_eq!(rejection(shelf.label("x".repeat(1_000)).await).code, ErrorCode::InvalidArgument);
     shelf.label("red".into()).await.unwrap();
     // Imitates the write of another activation.
-    let (storage, grain) = (database.storage(), shelf.grain().identity());
+    let storage = database.storage();
+    let grain = shelf.grain().identity();
     let record = storage.load(grain).await.unwrap().unwrap();
     storage.replace(grain, Some(record.version), Some(Record { version: 1, ..record })).await.unwrap();
     assert_eq!(rejection(shelf.label("stale".into()).await).code, ErrorCode::Aborted);

@@ -198,7 +198,8 @@ async fn values_of_each_column_type_round_trip(database: &Database) {
         )
         .await;
     let time = SystemTime::UNIX_EPOCH + Duration::from_micros(1_800_000_000_123_456);
-    let (text, id) = ("'; --ä\\", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11");
+    let text = "'; --ä\\";
+    let id = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
     let sql = Sql::new("INSERT INTO things VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)");
     let sql = sql.bind(true).bind(-3).bind(0.1).bind(text).bind(vec![0, 255]).bind(time).bind(time);
     commit(database, sql.bind(id).bind("[1]").bind("glad").bind("12.5").bind(None::<i32>)).await.unwrap();

@@ -67,7 +67,8 @@ async fn each_message_is_handled_once_across_crashes(database: &Database) {
 
     let is_open = Cell::new(true);
     let shops = (0..SHOPS).map(async |shop| {
-        let (grain, mut sold) = (ShopClient::new(&context, shop.to_string()), 0);
+        let grain = ShopClient::new(&context, shop.to_string());
+        let mut sold = 0;
         while is_open.get() {
             sold = grain.sell(shop).once(sold.to_string()).await.unwrap_or(sold);
         }

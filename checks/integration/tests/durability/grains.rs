@@ -126,8 +126,8 @@ impl Account for AccountGrain {
     }
 
     async fn credit(&mut self, credit: Credit, turn: &Turn) -> Result<(), GrainError> {
-        let (entry, rejection) =
-            (Entry::of_credit(Effect::Credited, &credit), GrainError::new(ErrorCode::FailedPrecondition, REJECTION));
+        let entry = Entry::of_credit(Effect::Credited, &credit);
+        let rejection = GrainError::new(ErrorCode::FailedPrecondition, REJECTION);
         match credit.reaction() {
             Reaction::FailAtFirst if is_failing(credit.sent) => {
                 Err(GrainError::internal("the workload fails this attempt"))

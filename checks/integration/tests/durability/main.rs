@@ -90,7 +90,8 @@ async fn guarantees_hold_under_process_and_network_faults() {
     let length = settings.duration / rounds;
     for round in 1..=rounds + MAX_EXTRA_ROUNDS {
         service::clear();
-        let (names, end) = (Names::of_round(round), Instant::now() + length);
+        let names = Names::of_round(round);
+        let end = Instant::now() + length;
         let is_over = || {
             let may_end = round < rounds || tally.missing_faults().is_empty();
             Instant::now() >= if may_end { end } else { end + MAX_EXTENSION }

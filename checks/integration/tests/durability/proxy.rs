@@ -159,7 +159,8 @@ async fn accept(listener: TcpListener, database: String, shared: Arc<Shared>) {
     loop {
         let (member, _) = listener.accept().await.unwrap();
         while connections.try_join_next().is_some() {}
-        let (database, shared) = (database.clone(), Arc::clone(&shared));
+        let database = database.clone();
+        let shared = Arc::clone(&shared);
         // An I/O error closes both sides, which the member sees as one more broken connection.
         connections.spawn(async move { shared.relay(member, TcpStream::connect(database).await?).await });
     }
@@ -169,8 +170,10 @@ impl Shared {
     async fn relay(&self, mut member: TcpStream, mut database: TcpStream) -> io::Result<()> {
         member.set_nodelay(true)?;
         database.set_nodelay(true)?;
-        let (mut request, mut answer) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
-        let (mut cut, mut delayed_until) = (self.cut.subscribe(), None);
+        let mut request = vec![0; 64 * 1024];
+        let mut answer = vec![0; 64 * 1024];
+        let mut cut = self.cut.subscribe();
+        let mut delayed_until = None;
         let mut commits = vec![COMMIT_FUNCTION.to_vec(), DISTRIBUTED_COMMIT.to_vec()];
         let mut blocked = self.blocked.subscribe();
         let mut startup = Vec::new();
@@ -260,7 +263,8 @@ impl Shared {
         passing: u32,
     ) -> io::Result<()> {
         let _held = self.held.read().await;
-        let (began, mut request) = (Instant::now(), request.to_vec());
+        let began = Instant::now();
+        let mut request = request.to_vec();
         // The statements of a transaction may follow. The member closes the connection when it gives up.
         let rest = async { while member.read_buf(&mut request).await.is_ok_and(|length| length > 0) {} };
         drop(timeout(COMMIT_TIMEOUT + MAX_OVERTIME, rest).await);
@@ -268,7 +272,8 @@ impl Shared {
         self.triggers.lock().unwrap().push(Trigger { grain: grain.into(), passing, release });
         let _waiting_request = timeout(MAX_OVERTIME, released).await;
 
-        let (held_for, mut answer) = (began.elapsed(), Vec::new());
+        let held_for = began.elapsed();
+        let mut answer = Vec::new();
         database.write_all(&request).await?;
         database.shutdown().await?;
         database.read_to_end(&mut answer).await?;
@@ -299,7 +304,8 @@ impl Shared {
 
 /// Forwards requests and discards answers until one side closes the connection.
 async fn discard_answers(mut member: TcpStream, mut database: TcpStream) {
-    let ((mut answers, mut requests), mut nowhere) = (database.split(), sink());
+    let (mut answers, mut requests) = database.split();
+    let mut nowhere = sink();
     tokio::select! {
         _ = copy(&mut member, &mut requests) => {}
         _ = copy(&mut answers, &mut nowhere) => {}

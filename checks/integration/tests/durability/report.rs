@@ -25,7 +25,8 @@ pub(crate) fn write(verdict: &Verdict, history: &History, snapshot: &Snapshot, f
     });
     write_file("stored.txt", stored.chain(snapshot.dead_letters.iter().map(|letter| format!("{letter:?}"))));
 
-    let (log, mut lines) = (members::log(), Vec::new());
+    let log = members::log();
+    let mut lines = Vec::new();
     for violations in verdict.violations.chunk_by(|one, other| one.check == other.check) {
         let first = &violations[0];
         lines.push(format!("{:?}: {} violations", first.check, violations.len()));

@@ -105,7 +105,9 @@ pub(crate) async fn count_shared_transactions(database: &Database, names: &Names
 }
 
 async fn drain(database: &Database, query: &'static str) -> Vec<String> {
-    let (began, mut changed, mut before) = (Instant::now(), Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut changed = Instant::now();
+    let mut before = Vec::new();
     // Shards are not read in one snapshot, so a single result may miss a call that moves between them.
     let quiet_time = if database.target.is_distributed { 5 * POLL_INTERVAL } else { Duration::ZERO };
     loop {

@@ -17,7 +17,8 @@ pub(crate) async fn crash(target: &Target, tally: &Tally, mut random: impl Rng, 
     if !target.may_crash_workers() {
         return;
     }
-    let (workers, coordinator) = (target.workers().await, target.session().await);
+    let workers = target.workers().await;
+    let coordinator = target.session().await;
     loop {
         sleep(Duration::from_millis(random.random_range(2_000..10_000))).await;
         if is_over() {

@@ -36,7 +36,9 @@ pub(crate) async fn run(
     random: impl Rng,
     is_over: impl Fn() -> bool,
 ) -> Vec<Operation> {
-    let (mut generator, mut scripts, mut operations) = (Generator::new(names, random), JoinSet::new(), Vec::new());
+    let mut generator = Generator::new(names, random);
+    let mut scripts = JoinSet::new();
+    let mut operations = Vec::new();
     for step in generator.subscriptions() {
         scripts.spawn(run_script(client.clone(), vec![step]));
     }
@@ -64,7 +66,8 @@ pub(crate) async fn read_all(client: &ClusterContext, names: &Names) -> Vec<Oper
 }
 
 async fn run_script(client: ClusterContext, steps: Vec<Step>) -> Vec<Operation> {
-    let (start, mut operations) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut operations = Vec::new();
     for step in steps {
         sleep_until(start + step.not_before).await;
         operations.push(run_step(&client, step).await);

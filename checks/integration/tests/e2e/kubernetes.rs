@@ -119,7 +119,8 @@ impl<'a> Platform<'a> {
     /// Runs one of the manifest's probes, as the kubelet does.
     fn probe(&self, pod: &Pod, probe: &str) -> bool {
         let probe = &self.manifest.container()[probe]["httpGet"];
-        let (path, port) = (probe["path"].as_str().unwrap(), probe["port"].as_i64().unwrap());
+        let path = probe["path"].as_str().unwrap();
+        let port = probe["port"].as_i64().unwrap();
         let ask = format!(
             r"exec 3<>/dev/tcp/{}/{port} && printf 'GET {path} HTTP/1.1\r\nhost: pod\r\n\r\n' >&3 && head -n 1 <&3",
             lab::address(pod.host)

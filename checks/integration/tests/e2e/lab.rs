@@ -31,7 +31,9 @@ impl Lab {
         ip(&["-n", &switch, "link", "add", "bridge", "type", "bridge", "stp_state", "0", "forward_delay", "0"])?;
         ip(&["-n", &switch, "link", "set", "bridge", "up"])?;
         for host in 1..=self.hosts {
-            let (port, host_name, address) = (port(host), self.host(host), format!("{}/24", address(host)));
+            let port = port(host);
+            let host_name = self.host(host);
+            let address = format!("{}/24", address(host));
             ip(&["netns", "add", &host_name])?;
             let pair = ["type", "veth", "peer", "name", "eth0", "netns", &host_name];
             ip(&[&["-n", &switch, "link", "add", &port][..], &pair].concat())?;

@@ -48,7 +48,8 @@ fn calls_during(caller: &Node, grains: &[String], during: impl FnOnce(&dyn Fn(us
             self.0.store(true, Ordering::Relaxed);
         }
     }
-    let (stopped, calls) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stopped = AtomicBool::new(false);
+    let calls = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let calling = scope.spawn(|| {
             let mut errors = Vec::new();
@@ -60,7 +61,8 @@ fn calls_during(caller: &Node, grains: &[String], during: impl FnOnce(&dyn Fn(us
         });
         let stop = Stop(&stopped);
         during(&|more| {
-            let (until, deadline) = (calls.load(Ordering::Relaxed) + more, Instant::now() + WAIT_TIMEOUT);
+            let until = calls.load(Ordering::Relaxed) + more;
+            let deadline = Instant::now() + WAIT_TIMEOUT;
             while calls.load(Ordering::Relaxed) < until {
                 assert!(Instant::now() < deadline, "the calls have stalled");
                 std::thread::sleep(Duration::from_millis(5));
@@ -118,7 +120,8 @@ fn health_checks_survive_file_descriptor_exhaustion() {
 #[test]
 fn only_grains_of_a_killed_member_move() {
     let [caller, stays, victim] = cluster(&[]);
-    let (lost, kept) = (grains_of(&victim, &caller, 10), grains_of(&stays, &caller, 10));
+    let lost = grains_of(&victim, &caller, 10);
+    let kept = grains_of(&stays, &caller, 10);
     let call = |grain: &String| caller.ask(&format!("call {grain} 20000")).unwrap();
     kept.iter().for_each(|grain| assert_eq!(call(grain), format!("{} 1", stays.address())));
     let errors = calls_during(&caller, &lost, |wait_for| {
@@ -136,7 +139,8 @@ fn only_grains_of_a_killed_member_move() {
 // proves MG-3.2, FT-5: fault 7, a restart on the same port before the crash is detected
 #[test]
 fn a_killed_member_restarts_on_its_port() {
-    let (seed, address) = (Node::spawn(&[]), free_address());
+    let seed = Node::spawn(&[]);
+    let address = free_address();
     let first = seed.address();
     let flags = ["--listen", &address, "--seed", &first];
     let old = Node::spawn(&flags);

@@ -66,7 +66,8 @@ fn losing_a_fifth_of_packets_kills_no_member() {
         if let Err(why) = lab.lose_a_fifth() {
             return skip(&why);
         }
-        let (end, mut answered) = (Instant::now() + Duration::from_secs(10), 0);
+        let end = Instant::now() + Duration::from_secs(10);
+        let mut answered = 0;
         while Instant::now() < end {
             // A connection and its calls fail when nothing arrives for 5 s.
             answered += usize::from(nodes[0].ask(&call).is_ok());

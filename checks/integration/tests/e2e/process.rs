@@ -64,7 +64,8 @@ impl Node {
     /// Sends a command and waits for the response.
     pub(crate) fn ask(&self, command: &str) -> Result<String, String> {
         let tag = self.tell(command);
-        let (ok, error) = (format!("{tag} ok "), format!("{tag} err "));
+        let ok = format!("{tag} ok ");
+        let error = format!("{tag} err ");
         self.line(command, |line| {
             let answer = line.strip_prefix(&ok).map(|answer| Ok(answer.to_owned()));
             answer.or_else(|| line.strip_prefix(&error).map(|error| Err(error.to_owned())))

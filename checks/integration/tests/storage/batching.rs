@@ -67,7 +67,8 @@ async fn batch_applies_every_kind_of_change() {
     // All combinations of a change of the record and of a row, of which some fail.
     for round in 0..3_u8 {
         let commit = |number: u8| {
-            let (version, value) = (u64::from(round) + 1, vec![round, number].into());
+            let version = u64::from(round) + 1;
+            let value = vec![round, number].into();
             let (old, new) = match (number + round) % 5 {
                 0 => (None, NewState::Nothing),
                 1 | 2 => (Some(version - 1).filter(|_| round > 0), NewState::Record(record(version, b"new"))),
@@ -99,7 +100,8 @@ async fn appended_row_is_first_only_in_an_empty_prefix() {
     let backends: [&dyn GrainStorage; 2] = [&storage, &MemoryStorage::new()];
     // A commit that updates a record takes another path in PostgreSQL.
     for (storage, prefix, has_state) in backends.into_iter().flat_map(|it| [(it, "a", true), (it, "b", false)]) {
-        let (grain, mut version) = (ClusterIdentity::new("account", prefix), 0);
+        let grain = ClusterIdentity::new("account", prefix);
+        let mut version = 0;
         storage.replace(&grain, None, Some(record(version, b""))).await.unwrap();
         let key = |number: u64| [prefix.as_bytes(), &number.to_be_bytes()].concat();
         let mut append = async |removed: Option<u64>| {
@@ -208,7 +210,8 @@ async fn inserts_do_not_have_the_short_lock_timeout() {
         CREATE TRIGGER note BEFORE INSERT ON gristmill_rows FOR EACH ROW EXECUTE FUNCTION note();
         CREATE TRIGGER note BEFORE INSERT ON gristmill_state FOR EACH ROW EXECUTE FUNCTION note()";
     session.batch_execute(trigger).await.unwrap();
-    let (mut small, mut large) = (create(0, []), create(1, []));
+    let mut small = create(0, []);
+    let mut large = create(1, []);
     small.state.iter_mut().for_each(|state| state.old = Some(1));
     small.rows = vec![("a".into(), RowChange::Add("x".into())), ("b".into(), RowChange::Append("x".into()))];
     large.rows.extend([("c".into(), RowChange::Set("x".into())), ("d".into(), RowChange::Append("x".into()))]);

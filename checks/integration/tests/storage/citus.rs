@@ -85,7 +85,8 @@ async fn commit_is_atomic_across_parts_and_tables() {
         let statements = [Sql::new("INSERT INTO near VALUES ($1)").bind(sender as u64), Sql::new(last)];
         storage.commit(&with_sql(Commit::new(create(&account(sender)), rows.collect()), statements)).await
     };
-    let (entry, insert) = (RowChange::Set("".into()), "INSERT INTO far VALUES (1, 1)");
+    let entry = RowChange::Set("".into());
+    let insert = "INSERT INTO far VALUES (1, 1)";
     assert_eq!(commit(0, insert, entry.clone()).await, Ok(()));
 
     let other = "INSERT INTO far VALUES (2, 1)";
@@ -106,12 +107,15 @@ async fn commit_is_atomic_across_parts_and_tables() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_wait_for_the_locks_of_a_commit() {
     let Some(target) = stand_in("citus_waits").await else { return };
-    let (storage, other) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let other = target.session().await;
     // Records the locks of its commit, so that another session can take them.
     let remember = "INSERT INTO held SELECT classid::int8::int, objid::int8::int FROM pg_locks
         WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND mode = 'ShareLock'";
     other.batch_execute("CREATE TABLE held (class INT, id INT)").await.unwrap();
-    let (sender, receiver, index) = (account(0), account(1), keys::prefixed("Iaccount\0size\0".into()));
+    let sender = account(0);
+    let receiver = account(1);
+    let index = keys::prefixed("Iaccount\0size\0".into());
     let rows = vec![send(&receiver, "call"), (index.start.clone(), RowChange::Set("entry".into()))];
     storage.commit(&with_sql(Commit::new(create(&sender), rows), [Sql::new(remember)])).await.unwrap();
     assert_eq!(other.query("SELECT pg_advisory_lock_shared(class, id) FROM held", &[]).await.unwrap().len(), 3);
@@ -147,7 +151,8 @@ async fn distributed_tables_work_behind_a_pooler() {
 async fn queries_wait_for_prepared_transactions() {
     let Some(server) = Server::start_with("citus-prepared", "max_prepared_transactions=1").await else { return };
     let target = Target::own(Arc::new(server), "prepared", true).await;
-    let (storage, other) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let other = target.session().await;
     storage.execute_batch("CREATE TABLE orders (id INT)").await.unwrap();
     other.batch_execute("BEGIN; INSERT INTO orders VALUES (1); PREPARE TRANSACTION 'citus_0_1'").await.unwrap();
     let (orders, names, all, kind) = tokio::join!(
@@ -167,7 +172,8 @@ async fn queries_wait_for_prepared_transactions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_answers_are_found_through_their_index() {
     let Some(target) = target("citus_answers").await else { return };
-    let (storage, now) = (target.connect().await, 1 << 40);
+    let storage = target.connect().await;
+    let now = 1 << 40;
     let answer = |(name, answered)| {
         let value = StoredAnswer { answered, ..StoredAnswer::default() }.encode_to_vec();
         (Table::Answers.key(&account(0), &[name]), RowChange::Add(value.into()))
@@ -193,7 +199,8 @@ async fn data_moves_to_distributed_tables_and_back() {
     }
     single.replace_reminder(&account(100), "ring", None, Some(reminder("ring", 5))).await.unwrap();
 
-    let (distributed, back) = (target.connect().await, MemoryStorage::new());
+    let distributed = target.connect().await;
+    let back = MemoryStorage::new();
     assert_eq!(copy_storage(&single, &distributed).await, Ok(101));
     assert_eq!(copy_storage(&distributed, &back).await, Ok(101));
     let all = async |storage: &dyn GrainStorage| storage.scan(b""..b"\xff", Order::Ascending, 10_000).await.unwrap();
@@ -243,7 +250,8 @@ async fn wrong_setups_are_rejected_with_a_remedy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn risky_settings_of_citus_are_reported() {
     let Some(target) = stand_in("citus_settings").await else { return };
-    let (storage, admin) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let admin = target.session().await;
     let after = async |script: &str| {
         admin.batch_execute(script).await.unwrap();
         storage.check_configuration().await.map(|warnings| warnings.concat())
@@ -261,7 +269,8 @@ async fn risky_settings_of_citus_are_reported() {
 
     // This view hides the server's own.
     let Some(target) = stand_in("citus_recovery").await else { return };
-    let (admin, url) = (target.session().await, format!("{}&options=-csearch_path%3Dpublic,pg_catalog", target.url));
+    let admin = target.session().await;
+    let url = format!("{}&options=-csearch_path%3Dpublic,pg_catalog", target.url);
     drop(target.connect().await);
     let storage = PostgresStorage::connect(&url).await.unwrap().without_durability_warnings();
     let mut checks = Vec::new();

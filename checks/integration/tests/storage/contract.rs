@@ -88,8 +88,9 @@ async fn healed_faulty_storage_passes_the_suite() {
 
 #[tokio::test]
 async fn only_a_fault_after_the_write_leaves_it_stored() {
-    let (data, grain, lost) =
-        (MemoryStorage::new(), ("account", "alice").into(), || StorageError::Failed("lost".into()));
+    let data = MemoryStorage::new();
+    let grain = ("account", "alice").into();
+    let lost = || StorageError::Failed("lost".into());
     let storage = FaultyStorage::new(data.clone());
     storage.before(move |_| async move { Err(lost()) });
     assert_eq!(storage.replace(&grain, None, Some(record(1, b"a"))).await, Err(lost()));

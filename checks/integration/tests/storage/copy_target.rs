@@ -45,9 +45,11 @@ async fn assert_refused(from: &dyn GrainStorage, to: &dyn GrainStorage, reason: 
 
 #[tokio::test]
 async fn target_with_an_outdated_copy_is_refused() {
-    let (alice, call) = (account("alice"), Table::Inbox.key(&account("bob"), &[&1_u64.to_be_bytes()]));
+    let alice = account("alice");
+    let call = Table::Inbox.key(&account("bob"), &[&1_u64.to_be_bytes()]);
     for reason in ["durable call to account/bob", "a row", "state of account/alice", "reminder pay of account/alice"] {
-        let (from, to) = (source().await, MemoryStorage::new());
+        let from = source().await;
+        let to = MemoryStorage::new();
         change_row(&from, call.clone(), RowChange::Add("deposit".into())).await;
         from.replace_reminder(&alice, "pay", None, Some(reminder("pay", 5))).await.unwrap();
         assert_eq!(copy_storage(&from, &to).await, Ok(1));
@@ -65,7 +67,8 @@ async fn target_with_an_outdated_copy_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn target_that_a_cluster_has_used_is_refused() {
-    let (from, to) = (source().await, MemoryStorage::new());
+    let from = source().await;
+    let to = MemoryStorage::new();
     copy_storage(&from, &to).await.unwrap();
     cluster(&to).await.shutdown(0).await.unwrap();
     change_row(&to, "Crow", RowChange::Remove).await;
@@ -75,7 +78,8 @@ async fn target_that_a_cluster_has_used_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_target_is_refused_while_members_run() {
     for crashes in [false, true] {
-        let (from, to) = (source().await, MemoryStorage::new());
+        let from = source().await;
+        let to = MemoryStorage::new();
         let mut cluster = cluster(&to).await;
         assert_refused(&from, &to, "is in use by the cluster").await;
         assert_eq!(to.load(&account("alice")).await, Ok(None));
@@ -103,7 +107,8 @@ async fn a_storage_is_not_copied_onto_itself() {
 #[tokio::test]
 async fn index_status_is_copied_from_the_source() {
     for status in [None, Some(record(2, b"building"))] {
-        let (from, to) = (source().await, MemoryStorage::new());
+        let from = source().await;
+        let to = MemoryStorage::new();
         from.replace(&index(), None, status.clone()).await.unwrap();
         // An index is complete at once on an empty backend.
         to.replace(&index(), None, Some(record(1, b"complete"))).await.unwrap();
@@ -117,7 +122,8 @@ fn minimal_target<F>(hook: impl Fn(usize, MemoryStorage) -> F + Send + Sync + 's
 where
     F: Future<Output = Result<(), StorageError>> + Send + 'static,
 {
-    let (data, commits) = (MemoryStorage::new(), AtomicUsize::new(0));
+    let data = MemoryStorage::new();
+    let commits = AtomicUsize::new(0);
     let storage = FaultyStorage::new(data.clone());
     storage.before(move |operation| -> StorageFuture<'static, ()> {
         let outcome = match operation {

@@ -118,7 +118,8 @@ async fn locked_row_blocks_only_its_grain() {
     let other = server.session("locked").await;
     other.batch_execute("BEGIN; SELECT FROM gristmill_state WHERE identity = 'alice' FOR UPDATE").await.unwrap();
     // More failed saves than there are connections.
-    let (began, mut aborted) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut aborted = 0;
     while aborted < 4 {
         match account("alice").deadline(Duration::from_millis(500)).deposit(1).await {
             Err(RequestError::Rejected(error)) if error.code == ErrorCode::Aborted => aborted += 1,
@@ -236,7 +237,8 @@ async fn timed_out_statement_is_cancelled() {
 /// A TCP proxy. On a signal it blackholes its existing connections; new ones still work.
 async fn load_balancer(port: u16) -> (u16, watch::Sender<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (own, (silence, listens)) = (listener.local_addr().unwrap().port(), watch::channel(()));
+    let own = listener.local_addr().unwrap().port();
+    let (silence, listens) = watch::channel(());
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             let mut silence = listens.clone();
@@ -301,7 +303,8 @@ async fn saves_resume_after_a_partly_sent_statement() {
     const LAST: u8 = 0xfe;
     let Some(server) = Server::shared().await else { return };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (own, port) = (listener.local_addr().unwrap().port(), server.port);
+    let own = listener.local_addr().unwrap().port();
+    let port = server.port;
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             tokio::spawn(async move {

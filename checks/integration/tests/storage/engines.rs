@@ -60,7 +60,8 @@ async fn cached_sequence_prevents_the_start() {
     let error = start(&disguised(&server, "cached_elsewhere", YUGABYTE, cached).await).await.unwrap_err();
     assert!(error.contains("reorders durable calls") && error.contains("ysql_sequence_cache_minval=1"), "{error}");
 
-    let (url, admin) = (server.create("cached", "").await, server.session("cached").await);
+    let url = server.create("cached", "").await;
+    let admin = server.session("cached").await;
     admin.batch_execute(cached).await.unwrap();
     let error = start(&url).await.unwrap_err();
     admin.batch_execute(error.split_once("run ").unwrap().1).await.unwrap();

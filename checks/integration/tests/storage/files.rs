@@ -36,7 +36,8 @@ async fn check_backups(
     let owner = |path: &Path| path.metadata().map(|file| (file.uid(), file.gid())).unwrap();
     for mode in [0o600, 0o640, 0o660] {
         set_permissions(original, Permissions::from_mode(mode)).unwrap();
-        let (folder, is_done) = (original.with_extension(format!("{mode:o}")), AtomicBool::new(false));
+        let folder = original.with_extension(format!("{mode:o}"));
+        let is_done = AtomicBool::new(false);
         std::fs::create_dir(&folder).unwrap();
         let copy = folder.join("copy");
         let watch = async {

@@ -7,7 +7,8 @@ pub(crate) struct Folder(pub(crate) PathBuf);
 impl Folder {
     pub(crate) fn new(name: &str) -> Self {
         static CREATED: AtomicUsize = AtomicUsize::new(0);
-        let (process, number) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        let process = std::process::id();
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
         let folder = std::env::temp_dir().join(format!("gristmill-{name}-{process}-{number}"));
         drop(std::fs::remove_dir_all(&folder));
         std::fs::create_dir_all(&folder).unwrap();

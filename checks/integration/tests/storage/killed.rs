@@ -100,7 +100,8 @@ fn start_child(path: &Path, first: u64) -> Child {
 }
 
 fn kill_soon(child: &mut Child) {
-    let (began, pause) = (Instant::now(), Duration::from_micros(rand::random_range(0..5_000)));
+    let began = Instant::now();
+    let pause = Duration::from_micros(rand::random_range(0..5_000));
     while began.elapsed() < pause {}
     child.kill().unwrap();
 }
@@ -273,7 +274,8 @@ async fn torn_file_copy_is_refused() {
         let saves = grains.iter().zip(0..).map(|(grain, number)| storage.replace(grain, old, Some(new(number))));
         futures_util::future::try_join_all(saves).await.unwrap();
     };
-    let (mut version, mut refused) = (0, 0);
+    let mut version = 0;
+    let mut refused = 0;
     for number in 0..5 {
         let copy = folder.0.join(number.to_string());
         let mut parts = Vec::new();

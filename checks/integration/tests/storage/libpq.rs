@@ -46,8 +46,8 @@ struct Clients {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn addresses_reach_what_psql_reaches() {
-    let (a, b) =
-        (Server::start_with("libpq", "listen_addresses=127.0.0.1,::1"), Server::start_with("libpq", "ssl=off"));
+    let a = Server::start_with("libpq", "listen_addresses=127.0.0.1,::1");
+    let b = Server::start_with("libpq", "ssl=off");
     let (Some(a), Some(b)) = tokio::join!(a, b) else { return };
     let user = output(Command::new("id").arg("-un"));
     prepare(&a, &user).await;
@@ -76,7 +76,9 @@ async fn addresses_reach_what_psql_reaches() {
     let nowhere = format!("PGHOST={} PGPORT={closed_port} HOME=homes/empty", clients.folder.0.display());
     let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
 
-    let (mut failures, mut count, mut environment) = (Vec::new(), 0, "");
+    let mut failures = Vec::new();
+    let mut count = 0;
+    let mut environment = "";
     for section in table.split("\n[").skip(1) {
         let (header, lines) = section.split_once("]\n").unwrap();
         let certificate;
@@ -154,7 +156,8 @@ impl Clients {
     }
 
     fn check_all(&self, cases: &[Case]) -> Vec<String> {
-        let (queue, failures) = (Mutex::new(cases.iter()), Mutex::new(Vec::new()));
+        let queue = Mutex::new(cases.iter());
+        let failures = Mutex::new(Vec::new());
         let next = || queue.lock().unwrap().next();
         std::thread::scope(|scope| {
             for _ in 0..3 {

@@ -78,7 +78,8 @@ async fn data_is_copied_between_all_backends() {
         // A retry, as after a failure.
         assert_eq!(copy_storage(&*pair[0], &*pair[1]).await, Ok(GRAINS));
     }
-    let (old, new) = (&all[0], &all[1]);
+    let old = &all[0];
+    let new = &all[1];
     new.replace(&grain(1), Some(1), Some(record(9, b"y"))).await.unwrap();
     let error = copy_storage(&**old, &**new).await.unwrap_err().to_string();
     assert!(error.contains("account/1"), "{error}");

@@ -54,7 +54,8 @@ async fn member_works_without_them_until_the_owner_connects() {
 #[tokio::test]
 async fn warnings_name_the_statements_that_resolve_them() {
     let Some(server) = Server::shared().await else { return };
-    let (url, admin) = (server.create("large_table", "").await, server.session("large_table").await);
+    let url = server.create("large_table", "").await;
+    let admin = server.session("large_table").await;
     connect(&url).await.execute_batch(AS_IN_0_1_1).await.unwrap();
     let large = "ALTER TABLE gristmill_rows ALTER value SET STORAGE PLAIN;
         INSERT INTO gristmill_rows SELECT int4send(n), repeat('x', 5000)::bytea FROM generate_series(1, 4200) AS n;
@@ -110,7 +111,8 @@ async fn index_returns_the_answers_of_a_slot_by_time() {
 #[tokio::test]
 async fn horizon_stays_behind_an_uncommitted_row() {
     let Some(server) = Server::start("horizon").await else { return };
-    let (storage, backup) = (connect(&server.url("postgres")).await, server.session("postgres").await);
+    let storage = connect(&server.url("postgres")).await;
+    let backup = server.session("postgres").await;
     let append = async |rows| {
         let commit = Commit::new(None, vec![("Q".into(), RowChange::Append("x".into())); rows]);
         storage.commit_and_locate(&commit).await.unwrap().pop().unwrap().number

@@ -97,7 +97,8 @@ async fn both_sides_of_a_partition_accept_new_members() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_with_another_storage_does_not_start() {
-    let (network, registry) = (MemoryNetwork::new(), MemoryProvider::new());
+    let network = MemoryNetwork::new();
+    let registry = MemoryProvider::new();
     let start = async |host: &str, storage: MemoryStorage, kind: &'static str| {
         let config =
             ClusterConfig::builder("shop").storage(storage).timing(Timing::test()).kind(Probe::new().kind(kind));

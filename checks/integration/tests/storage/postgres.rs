@@ -198,7 +198,8 @@ impl Server {
     }
 
     pub(crate) async fn standby_in(&self, namespace: Option<String>) -> Self {
-        let (port, primary) = (free_port(), self.url("postgres"));
+        let port = free_port();
+        let primary = self.url("postgres");
         let folder = Folder::new(&format!("standby-{port}"));
         let mut backup = as_ordinary_user(&folder.0, programs().unwrap().join("pg_basebackup"));
         backup.args(["-d", &primary, "-D", "data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]);
@@ -222,7 +223,8 @@ impl Server {
         admin.batch_execute(&format!("ALTER SYSTEM SET {setting} = '{value}'")).await.unwrap();
         admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
         // The postmaster reloads, and signals its children, before it accepts the next connection.
-        let (deadline, is_set) = (Instant::now() + Duration::from_secs(60), "SELECT WHERE current_setting($1) = $2");
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let is_set = "SELECT WHERE current_setting($1) = $2";
         while self.session("postgres").await.query(is_set, &[&setting, &value]).await.unwrap().is_empty() {
             assert!(Instant::now() < deadline, "the server does not reload {setting}");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -277,7 +279,8 @@ impl Pooler {
             println!("skipped: pgbouncer is not installed (apt-get install pgbouncer)");
             return None;
         }
-        let (folder, port) = (Folder::new(&format!("pooler-{database}")), free_port());
+        let folder = Folder::new(&format!("pooler-{database}"));
+        let port = free_port();
         let settings = format!(
             "[databases]\n* = host=127.0.0.1 port={} user=test\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
              listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = {mode}\n\

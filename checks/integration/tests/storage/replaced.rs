@@ -65,7 +65,9 @@ async fn save_of_a_replaced_member_is_not_hidden() {
 
 #[test]
 fn save_that_was_in_flight_during_a_stall_is_not_hidden() {
-    let (stalled, other, database) = (runtime(), runtime(), MemoryStorage::new());
+    let stalled = runtime();
+    let other = runtime();
+    let database = MemoryStorage::new();
     let of_old = FaultyStorage::new(database.clone());
     let old = stalled.block_on(async {
         let old = start(of_old.clone(), Timing::lan()).await;
@@ -96,8 +98,11 @@ fn save_that_was_in_flight_during_a_stall_is_not_hidden() {
 
 #[test]
 fn member_with_slower_timing_starts_no_turn_once_replaced() {
-    let (stalled, other, database) = (runtime(), runtime(), MemoryStorage::new());
-    let (of_old, mut slow) = (FaultyStorage::new(database.clone()), Timing::lan());
+    let stalled = runtime();
+    let other = runtime();
+    let database = MemoryStorage::new();
+    let of_old = FaultyStorage::new(database.clone());
+    let mut slow = Timing::lan();
     slow.membership.probe_interval *= 5;
     slow.membership.isolated_after *= 5;
     slow.membership.quarantine_ttl *= 5;

@@ -107,7 +107,8 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
     let url = primary.url("postgres");
     PostgresStorage::connect(&format!("{url}?options=-csynchronous_commit%3Dlocal")).await.unwrap();
     let quiet = format!("{url}?options=-cclient_min_messages%3Derror");
-    let (storage, admin) = (PostgresStorage::connect(&quiet).await.unwrap(), primary.session("postgres").await);
+    let storage = PostgresStorage::connect(&quiet).await.unwrap();
+    let admin = primary.session("postgres").await;
     for sql in [vec![], vec![Sql::new("SELECT 1")]] {
         let mut commit = Commit::new(None, vec![("key".into(), RowChange::Append("x".into()))]);
         commit.sql = sql;
@@ -155,7 +156,8 @@ async fn write_expecting_failure(storage: &PostgresStorage, writer: usize) {
 async fn connection_limit_holds_while_the_standby_is_down() {
     const LIMIT: usize = 4;
     let Some(primary) = Server::start("away").await else { return };
-    let (own, pool) = (primary.create("own", "").await, primary.create("pool", "").await);
+    let own = primary.create("own", "").await;
+    let pool = primary.create("pool", "").await;
     primary.create("pooler", "").await;
     let pooler = Pooler::start(&primary, "pooler", LIMIT).await;
     let pool = Pool::builder(Manager::new(pool.parse().unwrap(), NoTls)).max_size(LIMIT).build().unwrap();
@@ -164,7 +166,8 @@ async fn connection_limit_holds_while_the_standby_is_down() {
     if let Some(pooler) = &pooler {
         storages.push(("pooler", connect(&pooler.url("pooler")).await));
     }
-    let (mut standby, admin) = (primary.standby().await, primary.session("postgres").await);
+    let mut standby = primary.standby().await;
+    let admin = primary.session("postgres").await;
     require_standby(&primary).await;
     for (_, storage) in &storages {
         save(storage, "before").await.unwrap();

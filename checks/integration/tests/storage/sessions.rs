@@ -32,7 +32,8 @@ async fn sql_leaves_the_session_unchanged(storage: &PostgresStorage, role: &str)
     let session = async || one_row(storage, SESSION).await.get::<String>("session").unwrap();
     storage.execute_batch(&format!("CREATE ROLE {role}; CREATE TABLE notes (text TEXT)")).await.unwrap();
     let before = session().await;
-    let (set_role, set_user) = (format!("SET ROLE {role}"), format!("SET SESSION AUTHORIZATION {role}"));
+    let set_role = format!("SET ROLE {role}");
+    let set_user = format!("SET SESSION AUTHORIZATION {role}");
     for (script, succeeds) in [
         ("SET search_path = ''", true),
         ("SELECT pg_catalog.set_config('search_path', '', false) -- without a line break", true),
@@ -145,7 +146,8 @@ async fn values_do_not_depend_on_the_settings_of_the_server() {
         .execute_batch("CREATE TABLE samples (real FLOAT8, text TEXT, time TIMESTAMPTZ, bytes BYTEA)")
         .await
         .unwrap();
-    let (real, time) = (0.1 + 0.2, SystemTime::UNIX_EPOCH + Duration::from_micros(1_000_000_000_000_001));
+    let real = 0.1 + 0.2;
+    let time = SystemTime::UNIX_EPOCH + Duration::from_micros(1_000_000_000_000_001);
     let insert = Sql::new("INSERT INTO samples VALUES ($1, $1::float8::text, $2, $3)");
     execute(&storage, insert.bind(real).bind(time).bind(&b"\\x\0"[..])).await.unwrap();
     let row = one_row(&storage, "SELECT * FROM samples").await;

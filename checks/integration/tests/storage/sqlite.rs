@@ -42,10 +42,12 @@ async fn sqlite_recovers_from_a_full_disk() {
 fn members_create_a_file_concurrently() {
     let folder = Folder::new("together");
     for number in 0..100 {
-        let (path, start) = (folder.0.join(number.to_string()), Arc::new(Barrier::new(5)));
+        let path = folder.0.join(number.to_string());
+        let start = Arc::new(Barrier::new(5));
         let members: Vec<_> = (0..5)
             .map(|_| {
-                let (path, start) = (path.clone(), Arc::clone(&start));
+                let path = path.clone();
+                let start = Arc::clone(&start);
                 thread::spawn(move || {
                     start.wait();
                     SqliteStorage::open(path).unwrap()
@@ -60,7 +62,8 @@ fn members_create_a_file_concurrently() {
 async fn a_save_waits_while_another_program_writes() {
     let folder = Folder::new("locked");
     let path = folder.0.join("state");
-    let (storage, grain) = (open(&path), ClusterIdentity::new("account", "alice"));
+    let storage = open(&path);
+    let grain = ClusterIdentity::new("account", "alice");
     let other = Connection::open(&path).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     let refused = storage.replace(&grain, None, Some(record(1, b"a"))).await;
@@ -78,7 +81,8 @@ async fn a_save_waits_while_another_program_writes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wal_is_checkpointed_when_idle_or_closed() {
     let folder = Folder::new("alone");
-    let (path, grain) = (folder.0.join("state"), ClusterIdentity::new("account", "alice"));
+    let path = folder.0.join("state");
+    let grain = ClusterIdentity::new("account", "alice");
     for (version, closes) in [(1, true), (2, false)] {
         let storage = open(&path);
         let old = Some(version - 1).filter(|old| *old > 0);

@@ -48,7 +48,8 @@ async fn answers_are_scanned_by_slot_and_time() {
         set(&storage, &[of_slot(0), of_slot(15), vec![("C\0".into(), answer(0, "", NOW).1)]].concat()).await;
         let bounds = || times.iter().copied().chain([0, 1, STEP, 1 << 42, u64::MAX]);
         for (slot, range) in bounds().flat_map(|time| [(0, 0..time), (15, time..u64::MAX), (0, NOW..time)]) {
-            let (rows, steps) = (of_slot(slot), range.start / STEP..range.end / STEP);
+            let rows = of_slot(slot);
+            let steps = range.start / STEP..range.end / STEP;
             let expected = rows.iter().zip(&times).filter(|(_, time)| steps.contains(&(*time / STEP)));
             let expected = cut(expected.map(|(row, _)| row));
             assert_eq!(scan(&storage, slot, range.clone(), usize::MAX).await, Some(expected), "{range:?}");
@@ -76,7 +77,8 @@ async fn answers_without_a_valid_time_count_as_oldest() {
 async fn answer_index_survives_changes_scripts_and_copies() {
     let folder = Folder::new("maintained");
     let open = |name| SqliteStorage::open(folder.0.join(name)).unwrap();
-    let (storage, kept) = (open("state"), [answer(0, "b", NOW), answer(0, "a", NOW + STEP)]);
+    let storage = open("state");
+    let kept = [answer(0, "b", NOW), answer(0, "a", NOW + STEP)];
     set(&storage, &[answer(0, "a", NOW), answer(0, "c", NOW)]).await;
     set(&storage, &kept).await;
     storage.commit(&Commit::new(None, vec![("A\0c".into(), RowChange::Clear)])).await.unwrap();
@@ -94,7 +96,8 @@ async fn answer_index_survives_changes_scripts_and_copies() {
 #[tokio::test]
 async fn a_large_file_is_indexed_only_while_not_in_use() {
     let folder = Folder::new("unindexed");
-    let (open, rows) = (|| SqliteStorage::open(folder.0.join("state")).unwrap(), [answer(0, "a", NOW)]);
+    let open = || SqliteStorage::open(folder.0.join("state")).unwrap();
+    let rows = [answer(0, "a", NOW)];
     let running = open();
     set(&running, &rows).await;
     running.execute_batch("DROP INDEX gristmill_answered").await.unwrap();

@@ -48,7 +48,8 @@ async fn appended_rows_are_located() {
 async fn a_rejected_commit_leaves_nothing_in_its_batch() {
     let folder = Folder::new("batch");
     let path = folder.0.join("state");
-    let (storage, other) = (SqliteStorage::open(&path).unwrap(), Connection::open(&path).unwrap());
+    let storage = SqliteStorage::open(&path).unwrap();
+    let other = Connection::open(&path).unwrap();
     let commits = [
         commit([(b"q", APPEND), (b"a", ADD)]),
         commit([(b"a", ADD)]),

@@ -49,7 +49,8 @@ async fn save(storage: &SqliteStorage, name: &str, size: u64) {
 async fn peak_under_queries(members: usize) -> (u64, Duration) {
     const SLOW: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10000)
         SELECT count(*) FROM n WHERE EXISTS (SELECT * FROM gristmill_numbers)";
-    let (folder, sql) = (Folder::new("overlap"), Sql::new(SLOW));
+    let folder = Folder::new("overlap");
+    let sql = Sql::new(SLOW);
     let members: Vec<_> = (0..members).map(|_| open(&folder)).collect();
     let longest_gap = &Cell::new(Duration::ZERO);
     let queries = members.iter().map(|member| {

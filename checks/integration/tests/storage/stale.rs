@@ -18,7 +18,8 @@ fn has_discarded(cluster: &TestCluster) -> bool {
 #[test]
 fn cluster_that_came_and_went_in_a_stall_is_noticed() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
-    let (stalled, storage) = (runtime(), MemoryStorage::new());
+    let stalled = runtime();
+    let storage = MemoryStorage::new();
     let old = stalled.block_on(start(1, storage.clone()));
     let account = AccountClient::new(old.member(0).context(), "alice");
     assert_eq!(stalled.block_on(account.deposit(1)), Ok(1));
@@ -36,7 +37,8 @@ fn cluster_that_came_and_went_in_a_stall_is_noticed() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_new_generation_discards_activations() {
-    let (probe, storage) = (Probe::new(), MemoryStorage::new());
+    let probe = Probe::new();
+    let storage = MemoryStorage::new();
     let shared = storage.clone();
     let builder = TestCluster::builder().kind(probe.kind("test"));
     let cluster = builder.configure(move |config| config.storage(shared.clone())).start().await;

@@ -195,7 +195,8 @@ async fn grain_recovers_from_storage_failures() {
     let cluster = start(1, storage.clone()).await;
     let alice = AccountClient::new(cluster.member(0).context(), "alice").deadline(Duration::from_secs(1));
     assert_eq!(alice.deposit(1).await, Ok(1));
-    let (failed, unavailable) = (StorageError::Failed("injected".into()), StorageError::Unavailable("injected".into()));
+    let failed = StorageError::Failed("injected".into());
+    let unavailable = StorageError::Unavailable("injected".into());
     for (fault, code) in [(failed.clone(), ErrorCode::Unknown), (unavailable, ErrorCode::Aborted)] {
         storage.before(on_write(Some(fault)));
         let Err(RequestError::Rejected(error)) = alice.deposit(1).await else { panic!("the save must fail") };

@@ -88,7 +88,8 @@ impl Gate {
         result: Result<(), StorageError>,
     ) -> impl Fn(StorageOperation) -> gristmill::storage::StorageFuture<'static, ()> {
         move |operation| {
-            let (gate, result) = (self.clone(), result.clone());
+            let gate = self.clone();
+            let result = result.clone();
             Box::pin(async move {
                 if !is_commit_of_alice(&operation) {
                     return Ok(());

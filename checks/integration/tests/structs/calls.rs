@@ -106,7 +106,9 @@ fn tags() -> HashMap<String, u32> {
 #[tokio::test(start_paused = true)]
 async fn uuids_and_times_are_names_keys_and_values() {
     let cluster = builder().kind(Kind::of::<Order>()).start().await;
-    let (context, id, at) = (cluster.member(0).context(), Uuid::from_u128(7), DateTime::from_timestamp_nanos(1));
+    let context = cluster.member(0).context();
+    let id = Uuid::from_u128(7);
+    let at = DateTime::from_timestamp_nanos(1);
     let order = OrderClient::new(context, id);
     assert_eq!((order.place(at).await, order.note().await), (Ok(Order::Placed(at)), Ok(Some(at))));
     assert_eq!(order.grain_name(), "00000000-0000-0000-0000-000000000007");

@@ -30,7 +30,8 @@ fn unit_test_calls_the_struct() {
 async fn unit_test_gets_a_turn_and_a_view() {
     let (cluster, hosted, _) = start().await;
     hosted.change_everything(Ending::Succeed).await.unwrap();
-    let (mut alice, turn) = (Account::default(), cluster.member(0).turn_for::<Account>("alice").await);
+    let mut alice = Account::default();
+    let turn = cluster.member(0).turn_for::<Account>("alice").await;
     alice.deposit(100).unwrap();
     assert_eq!(alice.pay(&turn, "carol".into(), 30), Ok(70));
     let carol = AccountClient::new(&turn, "carol");
@@ -278,7 +279,8 @@ async fn memory_grain_needs_no_storage_backend() {
 #[tokio::test(start_paused = true)]
 async fn memory_grain_sends_durable_calls_and_stores_no_state() {
     let cluster = builder().kind(Kind::of::<Limiter>()).kind(Kind::with::<Account>(Gate::new())).start().await;
-    let (context, alice) = (cluster.member(0).context(), account(&cluster, "alice"));
+    let context = cluster.member(0).context();
+    let alice = account(&cluster, "alice");
     LimiterClient::new(context, "a").reward().await.unwrap();
     becomes(|| alice.balance(), Ok(1)).await;
     assert_eq!(stored(&cluster, "limiter", "a").await, None);

@@ -249,7 +249,8 @@ fn log(line: &str) -> Action {
 
 /// Member 1 hosts the grain, and member 0 calls.
 async fn start(builder: TestClusterBuilder) -> (TestCluster, WorkerClient, Outside) {
-    let (mut cluster, outside) = (builder.start().await, Outside::default());
+    let mut cluster = builder.start().await;
+    let outside = Outside::default();
     deploy(&mut cluster, outside.kind()).await;
     let worker = WorkerClient::new(cluster.member(0).context(), "a");
     (cluster, worker, outside)

@@ -181,7 +181,8 @@ async fn a_retried_dead_letter_keeps_its_metadata() {
     let context = cluster.member(0).context();
     let refused = async || context.refused_calls().await.unwrap();
     becomes(async || refused().await.len(), 1).await;
-    let (first, time) = (refused().await.remove(0), refused().await[0].refused());
+    let first = refused().await.remove(0);
+    let time = refused().await[0].refused();
     sleep(SECOND).await;
     first.send_again().await.unwrap();
     becomes(async || refused().await.first().is_some_and(|again| again.refused() > time), true).await;
@@ -260,7 +261,8 @@ async fn interceptors_of_the_node_run_first_and_may_panic() {
         }
     };
     let mut cluster = builder().start().await;
-    let (kind, of_node) = (Kind::of::<Desk>().intercept(log("first")).intercept(log("second")), log("node"));
+    let kind = Kind::of::<Desk>().intercept(log("first")).intercept(log("second"));
+    let of_node = log("node");
     cluster.add_member_with(|config| config.kind(kind).intercept(of_node)).await;
     cluster.eventually("all agree", TestCluster::all_agree).await;
     let context = cluster.member(0).context();

@@ -190,8 +190,11 @@ async fn keep_paying(
     uses_json: bool,
     is_done: Arc<AtomicBool>,
 ) -> u64 {
-    let (name, to, cents) = (account.to_string(), ((account + 1) % ACCOUNTS).to_string(), amount(account));
-    let (old, new) = (OldClient::new(&context, &name), second::AccountClient::new(&context, &name));
+    let name = account.to_string();
+    let to = ((account + 1) % ACCOUNTS).to_string();
+    let cents = amount(account);
+    let old = OldClient::new(&context, &name);
+    let new = second::AccountClient::new(&context, &name);
     while !is_done.load(SeqCst) {
         paid += 1;
         // Nodes of the previous version keep calling with the old client.
@@ -220,7 +223,8 @@ async fn trait_grain_migrates_and_each_upgrade_can_be_undone() {
         account.plan_interest().await.unwrap();
     }
 
-    let (first, second) = (Kind::of::<first::Account>(), Kind::of::<second::Account>());
+    let first = Kind::of::<first::Account>();
+    let second = Kind::of::<second::Account>();
     let steps =
         [(&first, false), (&old_kind(), false), (&first, false), (&second, true), (&first, true), (&second, true)];
     let mut paid = [0; ACCOUNTS];
@@ -235,8 +239,8 @@ async fn trait_grain_migrates_and_each_upgrade_can_be_undone() {
     assert!(!stored(&cluster, "account", "idle").await.unwrap().starts_with('{'));
     cluster.jump(HOUR);
     for account in 0..ACCOUNTS {
-        let (client, payer) =
-            (second::AccountClient::new(&context, account.to_string()), (account + ACCOUNTS - 1) % ACCOUNTS);
+        let client = second::AccountClient::new(&context, account.to_string());
+        let payer = (account + ACCOUNTS - 1) % ACCOUNTS;
         let cents = START + 7 + paid[payer] * amount(payer) - paid[account] * amount(account);
         becomes(|| client.balance(), Ok(cents)).await;
         assert_eq!(client.log().await, Ok(vec![amount(account); paid[account] as usize]));

@@ -127,7 +127,9 @@ pub(crate) async fn preview(cluster: &TestCluster, filter: Filter) -> (Vec<Item>
 
 /// Runs all batches of a command, and returns the numbers of changed and of skipped calls.
 pub(crate) async fn command(cluster: &TestCluster, filter: Filter, discards: bool) -> (u64, u64) {
-    let (mut count, mut skipped, mut next) = (0, 0, Some(Bytes::new()));
+    let mut count = 0;
+    let mut skipped = 0;
+    let mut next = Some(Bytes::new());
     while let Some(after) = next {
         let command = CallCommand { filter: filter.clone(), after, discards };
         let changed = inspector(cluster).change_calls(command).await.unwrap();
@@ -208,7 +210,8 @@ async fn each_call_is_discarded_or_runs_once_despite_a_crash() {
     let change = |filter, discards| {
         let inspector = inspector(&cluster);
         tokio::spawn(async move {
-            let (mut count, mut next) = (0, Some(Bytes::new()));
+            let mut count = 0;
+            let mut next = Some(Bytes::new());
             while let Some(after) = next {
                 let command = CallCommand { filter: Filter::clone(&filter), after, discards };
                 let changed = inspector.change_calls(command).await.unwrap();
@@ -222,7 +225,8 @@ async fn each_call_is_discarded_or_runs_once_despite_a_crash() {
     sleep(Duration::from_millis(80)).await;
     let discard_waiting = change(status(Status::Waiting), true);
     cluster.crash(2).await;
-    let (retried, discarded) = (first.await.unwrap() + second.await.unwrap(), discard.await.unwrap());
+    let retried = first.await.unwrap() + second.await.unwrap();
+    let discarded = discard.await.unwrap();
     let dropped = discard_waiting.await.unwrap();
     becomes(async || rows(&cluster, b'Q').await.len() + rows(&cluster, b'R').await.len(), 0).await;
     let mut received = Vec::new();
@@ -243,7 +247,9 @@ async fn aborted_calls_are_no_longer_listed_as_running() {
     for name in ["deactivated", "timed out"] {
         desk(&cluster, name).hang().one_way().await.unwrap();
     }
-    let (dropped, _late, _erased) = (read("a", 900 * SECOND), read("b", 20 * SECOND), read("c", 30 * SECOND));
+    let dropped = read("a", 900 * SECOND);
+    let _late = read("b", 20 * SECOND);
+    let _erased = read("c", 30 * SECOND);
     becomes(running, 5).await;
     dropped.abort();
     cluster.member(0).context().grain(("desk", "deactivated")).deactivate().await.unwrap();

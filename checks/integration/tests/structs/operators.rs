@@ -120,7 +120,8 @@ async fn search_reads_a_bounded_number_of_rows_and_continues() {
 #[tokio::test(start_paused = true)]
 async fn running_changes_and_reads_are_named_until_they_end() {
     let (cluster, _) = start(1).await;
-    let (alice, bob) = (till(&cluster, "alice"), till(&cluster, "bob"));
+    let alice = till(&cluster, "alice");
+    let bob = till(&cluster, "bob");
     let running = async || {
         let running = diagnostics(&cluster).await.running.into_iter();
         let mut running =

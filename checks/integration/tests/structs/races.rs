@@ -166,7 +166,8 @@ impl Racer {
 
 /// Member 1 hosts the grain, and member 0 calls.
 async fn start(builder: TestClusterBuilder, kind: impl Fn(Kind) -> Kind) -> (TestCluster, RacerClient, Begun) {
-    let (mut cluster, begun) = (builder.start().await, Begun::default());
+    let mut cluster = builder.start().await;
+    let begun = Begun::default();
     deploy(&mut cluster, kind(begun.kind())).await;
     let racer = RacerClient::new(cluster.member(0).context(), "a");
     (cluster, racer, begun)

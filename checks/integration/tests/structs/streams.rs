@@ -84,7 +84,8 @@ impl Feed {
 
 /// Member 1 hosts the grain, and member 0 reads.
 async fn start(builder: TestClusterBuilder) -> (TestCluster, FeedClient, Produced) {
-    let (mut cluster, produced) = (builder.start().await, Produced::default());
+    let mut cluster = builder.start().await;
+    let produced = Produced::default();
     deploy(&mut cluster, Kind::with::<Feed>(Arc::clone(&produced)).idle_after(20 * SECOND)).await;
     let feed = FeedClient::new(cluster.member(0).context(), "a");
     feed.value().await.unwrap();
@@ -250,7 +251,8 @@ async fn a_stream_opens_and_runs_while_a_change_hangs() {
 #[tokio::test(start_paused = true)]
 async fn a_move_or_a_crash_interrupts_and_does_not_wait() {
     let (mut cluster, feed, produced) = start(builder()).await;
-    let (mut idle, mut stopped) = (feed.watch().await.unwrap(), feed.count(u64::MAX, 0).await.unwrap());
+    let mut idle = feed.watch().await.unwrap();
+    let mut stopped = feed.count(u64::MAX, 0).await.unwrap();
     idle.next().await.unwrap().unwrap();
     let begin = Instant::now();
     deploy(&mut cluster, Kind::with::<Feed>(Arc::clone(&produced))).await;

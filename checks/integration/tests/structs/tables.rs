@@ -25,7 +25,8 @@ async fn violated_constraint_undoes_the_change_without_a_reload() {
     let commits = Gate::before_commits(&cluster, Ok(()));
     let booking = spawn(alice.book(7));
     commits.holds(1).await;
-    let (read, queued) = (spawn(alice.balance()), spawn(alice.deposit(0)));
+    let read = spawn(alice.balance());
+    let queued = spawn(alice.deposit(0));
     sleep(SECOND / 10).await;
     cluster.storage().heal();
     commits.open_for(1);

@@ -57,13 +57,16 @@ async fn reads_are_not_stale_while_commits_fail_and_grains_move() {
         };
         if after { cluster.storage().after(hook) } else { cluster.storage().before(hook) }
     }
-    let (known, is_done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    let known = Arc::new(AtomicU64::new(0));
+    let is_done = Arc::new(AtomicBool::new(false));
     let tasks: Vec<_> = (0..12_u32)
         .map(|task| {
             let alice = AccountClient::new(cluster.member((owner + 1 + task as usize % 2) % 3).context(), "alice");
-            let (known, is_done) = (Arc::clone(&known), Arc::clone(&is_done));
+            let known = Arc::clone(&known);
+            let is_done = Arc::clone(&is_done);
             spawn(async move {
-                let (mut deposits, mut round) = (0, 0);
+                let mut deposits = 0;
+                let mut round = 0;
                 while !is_done.load(SeqCst) {
                     round += 1;
                     let least = known.load(SeqCst);

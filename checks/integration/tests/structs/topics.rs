@@ -173,7 +173,8 @@ async fn message_leaves_only_after_its_commit() {
     for is_durable in [true, false] {
         let (cluster, script) = start(2).await;
         let context = cluster.member(0).context();
-        let (author, reader) = (AuthorClient::new(context, "author"), follower(context, "reader", is_durable).await);
+        let author = AuthorClient::new(context, "author");
+        let reader = follower(context, "reader", is_durable).await;
         let mut stream = topic(is_durable).subscribe(context).await.unwrap();
         assert_eq!(author.regret(is_durable, 1).await, Err(CallError::Refused(Refused)));
         cluster.storage().before(async |operation| match operation {
@@ -199,7 +200,8 @@ async fn failing_message_delays_only_its_own_subscriber() {
     capture_log();
     let (cluster, script) = start(2).await;
     let context = cluster.member(0).context();
-    let (stuck, other) = (follower(context, "stuck", true).await, follower(context, "other", true).await);
+    let stuck = follower(context, "stuck", true).await;
+    let other = follower(context, "other", true).await;
     script.fail(Some(("stuck", 2)));
     AuthorClient::new(context, "author").write(true, (0..300).collect()).await.unwrap();
     has(&other, 0..300).await;
@@ -291,7 +293,8 @@ async fn handler_has_the_metadata_and_is_not_intercepted() {
     let reader = Kind::with::<Reader>(Arc::default()).intercept(only_reads);
     let cluster = builder().members(2).kind(Kind::of::<Author>()).kind(reader).start().await;
     let context = cluster.member(0).context();
-    let (author, reader) = (AuthorClient::new(context, "author"), ReaderClient::new(context, "reader"));
+    let author = AuthorClient::new(context, "author");
+    let reader = ReaderClient::new(context, "reader");
     reader.follow_texts("acme".into()).with(TENANT, "subscriber".into()).await.unwrap();
     author.write_text("another".into(), 1).await.unwrap();
     author.write_text("acme".into(), 2).with(TENANT, "publisher".into()).await.unwrap();
@@ -304,7 +307,8 @@ async fn only_a_message_over_the_limit_is_rejected() {
     const LONGEST: usize = 63 * 1024 - 2;
     let (cluster, _) = start(2).await;
     let context = cluster.member(0).context();
-    let (author, reader) = (AuthorClient::new(context, "author"), ReaderClient::new(context, "reader"));
+    let author = AuthorClient::new(context, "author");
+    let reader = ReaderClient::new(context, "reader");
     reader.follow_texts("key".into()).await.unwrap();
     let error = failure(author.write_text("key".into(), LONGEST + 1).await, ErrorCode::Internal);
     assert!(error.message.contains("the limit is 64512"), "{error}");

@@ -16,7 +16,8 @@ fn a_restarted_process_replaces_its_predecessor() {
     let mut world = World::start(3, 4);
     // A host that refuses connections is detected before the suspicion timeout; a silent one is not.
     for (host_dies, limit) in [(false, 3), (true, 30)] {
-        let (old, ended) = (world.id(3), world.now());
+        let old = world.id(3);
+        let ended = world.now();
         if host_dies {
             world.crash(3)
         } else {
@@ -77,7 +78,8 @@ fn killed_member_fails_only_its_own_calls() {
     world.call(false);
     world.advance(Duration::from_secs(1));
     let history = world.end(&[1, 2, 3, 5]);
-    let (mut grains, mut failed) = (BTreeSet::new(), Vec::new());
+    let mut grains = BTreeSet::new();
+    let mut failed = Vec::new();
     for entry in history.entries() {
         match &entry.seen {
             Seen::Answered { grain, activation, .. } if entry.at > known => {

@@ -172,7 +172,8 @@ impl History {
 
     /// FT-9: no activation answers two calls with the same turn, nor a caller's later call with an earlier turn.
     pub(crate) fn turns_answer_once(&self) -> Result<(), Violation> {
-        let (mut turns, mut last) = (BTreeSet::new(), BTreeMap::new());
+        let mut turns = BTreeSet::new();
+        let mut last = BTreeMap::new();
         for entry in &self.0 {
             if let Seen::Answered { activation, turn, .. } = &entry.seen {
                 let later = last.insert((&entry.by, activation), *turn).is_none_or(|last| last < *turn);
@@ -263,7 +264,8 @@ mod tests {
     }
 
     fn status(of: MemberId, from: impl Into<Option<MemberStatus>>, to: MemberStatus) -> ClusterEvent {
-        let (member, observed_at) = (Member::new(of, "b:1", []), Timestamp::ZERO);
+        let member = Member::new(of, "b:1", []);
+        let observed_at = Timestamp::ZERO;
         ClusterEvent::MemberStatusChanged { member, from: from.into(), to, observed_at }
     }
 
@@ -339,7 +341,8 @@ mod tests {
         let answers = |turns: &[(&str, u64)]| {
             let mut history = History::default();
             for (by, turn) in turns {
-                let (grain, activation) = ("g".into(), "x".into());
+                let grain = "g".into();
+                let activation = "x".into();
                 history.record(Duration::ZERO, by, Seen::Answered { grain, activation, turn: *turn });
             }
             history.turns_answer_once().is_ok()

@@ -56,9 +56,12 @@ impl World {
             .tcp_capacity(1 << 14);
         let (history, running, calling) = Default::default();
         let shared = Arc::new(Shared { history, running, calling, probe: Probe::new() });
-        let (network, mut simulation) = (TurmoilNetwork::default(), builder.build());
+        let network = TurmoilNetwork::default();
+        let mut simulation = builder.build();
         for number in 1..=nodes {
-            let (shared, network, starts) = (Arc::clone(&shared), network.clone(), Rc::default());
+            let shared = Arc::clone(&shared);
+            let network = network.clone();
+            let starts = Rc::default();
             simulation
                 .host(host(number), move || run(number, Rc::clone(&starts), Arc::clone(&shared), network.clone()));
         }

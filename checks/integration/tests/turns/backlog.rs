@@ -72,8 +72,8 @@ async fn concurrent_duplicates_share_one_lookup() {
     fixture.storage.delay_scans(|key| if key.starts_with(b"A") { SECOND / 20 } else { Duration::ZERO });
     let before = fixture.storage.reads().rows;
     let answers = join_all((0..200).map(|_| alice.append(7))).await;
-    let (failed, rows) =
-        (answers.iter().filter(|answer| **answer != Ok(1)).count(), fixture.storage.reads().rows - before);
+    let failed = answers.iter().filter(|answer| **answer != Ok(1)).count();
+    let rows = fixture.storage.reads().rows - before;
     assert!(failed == 0 && rows < 10, "{failed} calls have failed, and {rows} rows were read");
 }
 

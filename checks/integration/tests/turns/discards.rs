@@ -152,9 +152,12 @@ struct Fixture {
 
 impl Fixture {
     async fn start(members: usize) -> Self {
-        let (observer, backend) = (Observer::default(), MemoryStorage::new());
+        let observer = Observer::default();
+        let backend = MemoryStorage::new();
         let storage = FaultyStorage::new(backend.clone());
-        let (of_lists, of_actors, shared) = (observer.clone(), observer.clone(), storage.clone());
+        let of_lists = observer.clone();
+        let of_actors = observer.clone();
+        let shared = storage.clone();
         let list =
             move || StoredList { observer: of_lists.clone(), activation: String::new(), state: State::default() };
         let builder = TestCluster::builder().members(members).timing(Timing::lan()).kind(StoredList::kind(list));
@@ -398,7 +401,8 @@ async fn repeated_discards_lose_and_repeat_no_call() {
     test.storage.before(|_| sleep(Duration::from_millis(rand::random_range(0..30))).map(Ok));
     let caller = async |caller: u64| {
         let through = usize::try_from(caller % 3).unwrap();
-        let (source, target) = (test.list(through, &format!("source-{caller}")), test.list(through, "target"));
+        let source = test.list(through, &format!("source-{caller}"));
+        let target = test.list(through, "target");
         for number in (1..=60).map(|step| caller * 100 + step) {
             let result = match number % 3 {
                 0 => target.push(number).await,
@@ -424,7 +428,8 @@ async fn repeated_discards_lose_and_repeat_no_call() {
 #[tokio::test(start_paused = true)]
 async fn no_call_runs_between_a_stall_and_its_discard() {
     let test = Fixture::start(1).await;
-    let (list, actor) = (test.list(0, "target"), test.cluster.member(0).context().grain(("hosted", "a")));
+    let list = test.list(0, "target");
+    let actor = test.cluster.member(0).context().grain(("hosted", "a"));
     list.push(1).await.unwrap();
     actor.request::<_, Total>(Add { amount: 2 }).await.unwrap();
     let stale: Vec<_> = test.observer.turns.lock().unwrap().drain(..).map(|(activation, _)| activation).collect();

@@ -61,13 +61,16 @@ pub(crate) struct Chaos {
 
 impl Chaos {
     pub(crate) fn new(seed: u64, defect: Defect) -> Self {
-        let (random, is_healed) = (Arc::new(AtomicU64::new(seed << 32)), Arc::default());
+        let random = Arc::new(AtomicU64::new(seed << 32));
+        let is_healed = Arc::default();
         Self { storage: MemoryStorage::new(), random, is_healed, defect }
     }
 
     /// The members' storage backend. It is slow, fails, and sometimes applies a commit after reporting it as failed.
     pub(crate) fn faulty(&self) -> FaultyStorage {
-        let (storage, before, after) = (FaultyStorage::new(self.clone()), self.clone(), self.clone());
+        let storage = FaultyStorage::new(self.clone());
+        let before = self.clone();
+        let after = self.clone();
         storage.before(move |operation| before.clone().before(operation));
         storage.after(move |operation| {
             let is_lost = after.commit_at_risk(operation).is_some() && after.random().random_bool(0.03);
@@ -84,7 +87,8 @@ impl Chaos {
         if self.is_healed.load(Ordering::Relaxed) || matches!(operation, StorageOperation::Other { .. }) {
             return Ok(());
         }
-        let (latency, fails) = (self.random().random_range(0..20), self.random().random_bool(0.03));
+        let latency = self.random().random_range(0..20);
+        let fails = self.random().random_bool(0.03);
         sleep(Duration::from_millis(latency)).await;
         if fails && self.defect != Defect::Slow {
             return Err(StorageError::Unavailable("no connection".into()));
@@ -107,7 +111,8 @@ impl Chaos {
     }
 
     fn commit_later(&self, commit: Commit) {
-        let (storage, delay) = (self.storage.clone(), self.random().random_range(0..400));
+        let storage = self.storage.clone();
+        let delay = self.random().random_range(0..400);
         tokio::spawn(async move {
             sleep(Duration::from_millis(delay)).await;
             drop(storage.commit(&commit).await);
@@ -115,7 +120,8 @@ impl Chaos {
     }
 
     async fn damage(&self, commit: &Commit) -> Commit {
-        let (mut commit, happens) = (commit.clone(), self.random().random_bool(0.3));
+        let mut commit = commit.clone();
+        let happens = self.random().random_bool(0.3);
         let is_queue = |row: &Bytes| row.starts_with(b"Q");
         match self.defect {
             Defect::AnyVersion => {
@@ -189,7 +195,8 @@ async fn pay(cluster: gristmill::ClusterContext, from: usize, key: u64, payment:
 
 /// Runs one random history, and returns the violation in its final state, if any.
 async fn history(seed: u64, defect: Defect) -> Result<(), String> {
-    let (storage, mut random) = (Chaos::new(seed, defect), StdRng::seed_from_u64(seed));
+    let storage = Chaos::new(seed, defect);
+    let mut random = StdRng::seed_from_u64(seed);
     let used = storage.faulty();
     let configure = move |builder: ClusterConfigBuilder| {
         builder.storage(used.clone()).downing(Downing::Off).on_eviction(OnEviction::Rejoin)
@@ -209,11 +216,13 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
         }
         expected.insert(account.grain().identity().identity.clone(), opening);
     }
-    let (cut, crash) = (random.random_range(0..50), random.random_range(0..120));
+    let cut = random.random_range(0..50);
+    let crash = random.random_range(0..120);
     let mut payments = JoinSet::new();
     for key in 0..120 {
-        let (from, to, cents) =
-            (random.random_range(0..ACCOUNTS - 1), random.random_range(0..ACCOUNTS), random.random_range(1..400));
+        let from = random.random_range(0..ACCOUNTS - 1);
+        let to = random.random_range(0..ACCOUNTS);
+        let cents = random.random_range(1..400);
         let through = cluster.member(random.random_range(0..2)).context().clone();
         payments.spawn(async move { (from, to, cents, pay(through, from, key, Payment::new(&name(to), cents)).await) });
         if key == cut {

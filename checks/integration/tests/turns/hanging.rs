@@ -12,7 +12,8 @@ use crate::start_on;
 
 #[tokio::test(start_paused = true)]
 async fn calls_time_out_while_the_storage_hangs() {
-    let (storage, (hangs, observed)) = (FaultyStorage::new(MemoryStorage::new()), watch::channel(false));
+    let storage = FaultyStorage::new(MemoryStorage::new());
+    let (hangs, observed) = watch::channel(false);
     storage.before(move |operation| {
         let mut hangs = observed.clone();
         async move {

@@ -162,7 +162,8 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn start() -> Self {
-        let (storage, controls) = (Scripted::new(), Arc::<Mutex<Controls>>::default());
+        let storage = Scripted::new();
+        let controls = Arc::<Mutex<Controls>>::default();
         let shared = Arc::clone(&controls);
         let new = move || Notebook { name: String::new(), numbers: State::default(), controls: Arc::clone(&shared) };
         Self { cluster: storage.start(Notebook::kind(new)).await, storage, controls }

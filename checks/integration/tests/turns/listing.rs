@@ -72,7 +72,8 @@ async fn pages_have_each_call_once() {
 
     for (status, limit, count) in [(Scheduled, 1_050, 1_100), (Scheduled, 100, 1_100), (Waiting, 2, 5), (Failing, 1, 7)]
     {
-        let (mut calls, mut next) = (Vec::new(), Some(String::new()));
+        let mut calls = Vec::new();
+        let mut next = Some(String::new());
         while let Some(cursor) = next {
             let page = fixture.context().durable_calls(status).after(cursor).page(limit).await.unwrap();
             assert_eq!(page.calls.len(), limit.min(count - calls.len()), "{status:?} after {}", calls.len());

@@ -104,7 +104,8 @@ async fn call_with_an_idempotency_key_runs_once() {
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     assert_eq!(alice.deposit(100).await, Ok(100));
     let pay = || alice.once("order-17");
-    let (one, other) = (pay(), pay());
+    let one = pay();
+    let other = pay();
     let paid = tokio::join!(one.pay(Payment::new("bob", 30)), other.pay(Payment::new("bob", 30)));
     assert_eq!(paid, (Ok(70), Ok(70)));
     alice.grain().deactivate().await.unwrap();

@@ -213,7 +213,8 @@ async fn disturb(cluster: &mut TestCluster, random: &mut StdRng) {
 /// Returns the final contents of two logs, and how many numbers were sent.
 async fn history(seed: u64, is_flaky: bool, through: &str) -> (Vec<Vec<u64>>, u64) {
     let is_flaky = Arc::new(AtomicBool::new(is_flaky));
-    let (storage, mut random) = (Chaos::new(seed, Defect::None), StdRng::seed_from_u64(seed));
+    let storage = Chaos::new(seed, Defect::None);
+    let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = start(3, &storage, &is_flaky).await;
     let mut sent = JoinSet::new();
     for key in 0..100 {
@@ -283,7 +284,8 @@ async fn scheduled_calls_run_in_time_order() {
 #[tokio::test(start_paused = true)]
 async fn recurring_call_runs_once_per_period() {
     for seed in seeds(1) {
-        let (storage, mut random) = (Chaos::new(seed, Defect::None), StdRng::seed_from_u64(seed));
+        let storage = Chaos::new(seed, Defect::None);
+        let mut random = StdRng::seed_from_u64(seed);
         let mut cluster = start(3, &storage, &Arc::default()).await;
         let source = SourceClient::new(cluster.member(0).context(), "source");
         while source.once("begin").tick().await.is_err() {}
@@ -298,7 +300,8 @@ async fn recurring_call_runs_once_per_period() {
         let log = stored_log(&storage, "ticks").await;
         let mut sorted = log.clone();
         sorted.sort_unstable();
-        let (first, last) = (sorted[0], sorted[sorted.len() - 1]);
+        let first = sorted[0];
+        let last = sorted[sorted.len() - 1];
         assert_eq!(sorted, (first..=last).collect::<Vec<_>>(), "seed {seed}");
         assert!(last - first > 20, "seed {seed}: {first} to {last}");
         assert_eq!(sorted, log, "seed {seed}");

@@ -61,6 +61,7 @@ async fn joined_calls_with_keys_keep_order() {
 #[tokio::test(start_paused = true)]
 async fn plain_call_does_not_overtake_call_with_key() {
     let fixture = start_with_uneven_reads().await;
-    let (keyed, plain) = (fixture.journal("alice").once("key"), fixture.journal("alice"));
+    let keyed = fixture.journal("alice").once("key");
+    let plain = fixture.journal("alice");
     assert_eq!(join_all([keyed.append(0), plain.append(1)]).await, [Ok(1), Ok(2)]);
 }

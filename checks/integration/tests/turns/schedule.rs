@@ -20,7 +20,8 @@ async fn call_rescheduled_after_cancellation_runs() {
     let due = fixture.now() + 5 * SECOND;
     let counts = join_all((0..GRAINS).map(async |number| {
         let name = number.to_string();
-        let (journal, batch) = (fixture.journal(&name), Batch::new(&name, 0..1).at(due));
+        let journal = fixture.journal(&name);
+        let batch = Batch::new(&name, 0..1).at(due);
         journal.post(batch.clone()).await.unwrap();
         journal.grain().deactivate().await.unwrap();
         journal.cancel(batch.clone()).await.unwrap();

@@ -68,7 +68,9 @@ impl Scripted {
 
     /// Starts one member on this storage. Its timers tick rarely, so that an hour of virtual time is cheap.
     pub(crate) async fn start(&self, kind: Kind) -> TestCluster {
-        let (storage, before, after) = (FaultyStorage::new(self.backend.clone()), self.clone(), self.clone());
+        let storage = FaultyStorage::new(self.backend.clone());
+        let before = self.clone();
+        let after = self.clone();
         storage.before(move |operation| before.clone().before(operation));
         storage.after(move |operation| after.clone().after(operation));
         let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());

@@ -42,7 +42,8 @@ impl Blob for Data {
 }
 
 async fn start(storage: &MemoryStorage, limit: usize) -> (TestCluster, BlobClient) {
-    let (storage, builder) = (storage.clone(), TestCluster::builder().kind(Data::kind(Data::default)));
+    let storage = storage.clone();
+    let builder = TestCluster::builder().kind(Data::kind(Data::default));
     let cluster = builder.configure(move |config| config.storage(storage.clone()).max_state_size(limit)).start().await;
     let blob = BlobClient::new(cluster.member(0).context(), "blob");
     (cluster, blob)

@@ -140,7 +140,8 @@ impl prost::Message for Explosive {
 }
 
 async fn storage_with_one_item() -> Scripted {
-    let (storage, record) = (Scripted::new(), Record { version: 1, schema: 1, data: 7_u64.encode_to_vec().into() });
+    let storage = Scripted::new();
+    let record = Record { version: 1, schema: 1, data: 7_u64.encode_to_vec().into() };
     storage.backend.replace(&ClusterIdentity::new("item", "vase"), None, Some(record)).await.unwrap();
     storage
 }

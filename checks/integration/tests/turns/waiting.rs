@@ -39,7 +39,8 @@ impl Stuck for Mud {
 
 #[tokio::test(start_paused = true)]
 async fn grains_that_cannot_activate_delay_no_others() {
-    let (ledger, stuck) = (Ledger::kind(Ledger::default), Mud::kind(|| Mud));
+    let ledger = Ledger::kind(Ledger::default);
+    let stuck = Mud::kind(|| Mud);
     let cluster = TestCluster::builder().timing(Timing::lan()).kind(ledger).kind(stuck).start().await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     alice.deposit(100).await.unwrap();

@@ -38,7 +38,8 @@ fn the_younger_of_two_survives_the_older() {
 fn a_lone_member_is_replaced() {
     on_hosts(3, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
-        let (first, client) = (deployment.member(1), deployment.client(3));
+        let first = deployment.member(1);
+        let client = deployment.client(3);
         serve(&[&first], &client);
 
         step("the member is paused, and another starts");

@@ -55,7 +55,8 @@ pub(crate) fn name(operation: Operation, number: usize) -> String {
 
 /// Makes a call and prints it. Returns whether it succeeded.
 pub(crate) async fn call(context: &ClusterContext, operation: Operation, number: usize, deadline: Duration) -> bool {
-    let (grain, began) = (name(operation, number), now());
+    let grain = name(operation, number);
+    let began = now();
     let outcome: Result<u64, RequestError> = match operation {
         Operation::Write => JournalClient::new(context, &grain).deadline(deadline).append(began).await,
         Operation::Read => JournalClient::new(context, &grain).deadline(deadline).length().await,

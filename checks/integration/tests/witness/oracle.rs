@@ -30,7 +30,9 @@ pub(crate) fn check<'a>(history: &'a History, journals: &BTreeMap<String, Vec<u6
 fn overlaps(history: &History) -> Vec<Violation<'_>> {
     let mut turns: Vec<_> = history.turns.iter().collect();
     turns.sort_by_key(|turn| turn.began);
-    let (mut seen, mut newest, mut violations) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut newest = BTreeMap::new();
+    let mut violations = Vec::new();
     for turn in turns {
         if seen.insert((&turn.grain, &turn.activation)) {
             newest.insert(&turn.grain, turn);

@@ -138,8 +138,10 @@ impl Program {
 
     async fn load(&self) {
         loop {
-            let (operation, number) = (Operation::ALL[rand::random_range(0..3)], rand::random_range(0..GRAINS));
-            let (context, in_flight) = (self.context.clone(), Arc::clone(&self.in_flight).read_owned().await);
+            let operation = Operation::ALL[rand::random_range(0..3)];
+            let number = rand::random_range(0..GRAINS);
+            let context = self.context.clone();
+            let in_flight = Arc::clone(&self.in_flight).read_owned().await;
             tokio::spawn(async move {
                 grains::call(&context, operation, number, DEADLINE).await;
                 drop(in_flight);

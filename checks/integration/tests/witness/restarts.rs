@@ -7,7 +7,8 @@ use crate::scenario::{assert_none_failed, on_hosts, serve, step, verify};
 fn rolling_restarts_of_one_and_two_fail_no_call() {
     on_hosts(4, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
-        let (mut first, client) = (deployment.member(1), deployment.client(4));
+        let mut first = deployment.member(1);
+        let client = deployment.client(4);
         for host in [2, 3] {
             serve(&[&first], &client);
             step("the only member is replaced by one at a new address");

@@ -42,7 +42,8 @@ pub(crate) fn stops(member: &Replica) {
 
 /// Asserts that the oracle finds no violation.
 pub(crate) fn verify(deployment: &Deployment<'_>, database: &Database) {
-    let (history, journals) = (deployment.history(), database.journals());
+    let history = deployment.history();
+    let journals = database.journals();
     assert!(!history.turns.is_empty() && !history.calls.is_empty(), "the history is empty");
     let violations = oracle::check(&history, &journals);
     step(&format!("checked {} turns and {} calls", history.turns.len(), history.calls.len()));

@@ -85,7 +85,9 @@ fn messages_are_bounded_in_bytes() {
         node.handle(Input::Set { key: format!("{n}").as_str().into(), value });
     }
     node.set(TOPOLOGY, "1");
-    let (mut delta, mut messages, mut entries) = (Some(node.next()), 0, 0);
+    let mut delta = Some(node.next());
+    let mut messages = 0;
+    let mut entries = 0;
     while let Some(sent) = delta {
         let id = sent.id;
         entries += sent.entries.len();

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn suspecting_a_third_of_the_members_trips() {
-        let (config, mut breaker) = (Config::lan(), Breaker::default());
+        let config = Config::lan();
+        let mut breaker = Breaker::default();
         for second in 1..=4 {
             breaker.suspected(at(second), address(second));
             assert_eq!(breaker.review(at(second), &config, 10), second == 4, "at {second} s");
@@ -89,7 +90,8 @@ mod tests {
 
     #[test]
     fn suspicions_spread_over_time_do_not_trip() {
-        let (config, mut breaker) = (Config::lan(), Breaker::default());
+        let config = Config::lan();
+        let mut breaker = Breaker::default();
         for round in 0..20 {
             breaker.suspected(at(3 * round), address(round));
             assert!(!breaker.review(at(3 * round), &config, 10));
@@ -98,7 +100,8 @@ mod tests {
 
     #[test]
     fn crash_loop_at_one_address_does_not_trip() {
-        let (config, mut breaker) = (Config::lan(), Breaker::default());
+        let config = Config::lan();
+        let mut breaker = Breaker::default();
         for second in 0..20 {
             breaker.suspected(at(second), address(1));
             breaker.refuted(at(second));
@@ -108,7 +111,8 @@ mod tests {
 
     #[test]
     fn exceeding_gossip_capacity_trips() {
-        let (config, mut breaker) = (Config::lan(), Breaker::default());
+        let config = Config::lan();
+        let mut breaker = Breaker::default();
         // 17 messages of 32 updates per second, each update sent 16 times: 34 events per second.
         for member in 0..4 * 34 {
             breaker.suspected(at(1), address(member));

@@ -30,7 +30,9 @@ impl Admission<'_> {
             Phase::Idle | Phase::Joining => return Some(self.joining.not_ready()),
             Phase::Leaving | Phase::Stopped => return Some(JoinAnswer::ShuttingDown),
         }
-        let (id, table, config) = (joiner.id(), &self.cx.table, &self.cx.config);
+        let id = joiner.id();
+        let table = &self.cx.table;
+        let config = &self.cx.config;
         if id == self.cx.me() {
             return Some(JoinAnswer::NotReady);
         }

@@ -60,7 +60,8 @@ pub(super) fn answer(to: MemberId, theirs: &[TableDigest], cx: &mut Context) {
             bucket.push(Arc::clone(record));
         }
     }
-    let (mut records, mut complete) = (Vec::new(), 0_u64);
+    let mut records = Vec::new();
+    let mut complete = 0_u64;
     for (number, mut bucket) in held {
         if !records.is_empty() && records.len() + bucket.len() > max_records(cx) {
             cx.send_with(to, Body::Sync { complete }, core::mem::take(&mut records));

@@ -134,7 +134,8 @@ impl Membership {
         if self.cx.phase == Phase::Joining {
             return self.progress(self.joining.not_reached(&self.cx));
         }
-        let (me, from) = (self.cx.table.me().claimed(Verdict::Dead, by), self.me().status());
+        let me = self.cx.table.me().claimed(Verdict::Dead, by);
+        let from = self.me().status();
         self.cx.table.set_own_record(me);
         self.emit_status_change(self.cx.me(), Some(from));
         self.cx.out.event(Event::Evicted { by });

@@ -28,7 +28,8 @@ impl Membership {
             return false;
         }
         let Some(merged) = self.cx.table.merge(record) else { return false };
-        let (from, to) = (merged.from, merged.to);
+        let from = merged.from;
+        let to = merged.to;
         if let Some(reason) = merged.refused {
             self.cx.out.event(Event::TransitionRefused { member: id, from, to: record.status(), reason });
         }
@@ -117,7 +118,8 @@ impl Membership {
 
     /// Records the accusers. A few of the members that learn of a new suspicion also probe the suspect.
     fn record_accusers(&mut self, id: MemberId, own_finding: Option<Finding>, begins: bool) {
-        let (me, at) = (self.cx.me(), self.cx.now);
+        let me = self.cx.me();
+        let at = self.cx.now;
         let accusers = self.cx.table.get(id).map_or(Vec::new(), |record| record.accusers().to_vec());
         let evidence = |by| match own_finding {
             Some(Finding::Suspect(_, evidence)) if by == me => evidence,
@@ -185,7 +187,9 @@ impl Membership {
         let Some(record) = self.cx.table.get(id).cloned().filter(|record| from != Some(record.status())) else {
             return;
         };
-        let (member, to, observed_at) = (record.member().clone(), record.status(), self.cx.now);
+        let member = record.member().clone();
+        let to = record.status();
+        let observed_at = self.cx.now;
         self.cx.out.event(Event::StatusChanged { member: member.clone(), from, to, observed_at });
         if let Some(reason) = self.tombstones.reason(id) {
             let until = observed_at + self.cx.config.quarantine_ttl;

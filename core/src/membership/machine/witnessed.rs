@@ -306,7 +306,8 @@ impl Membership {
     /// Reports a lasting pause, and stops this node if the pause does not end.
     fn watch_lease(&mut self) {
         let Some(witnessed) = self.witnessed.as_mut().filter(|_| self.cx.may_run_grains()) else { return };
-        let (now, config) = (self.cx.now, &self.cx.config);
+        let now = self.cx.now;
+        let config = &self.cx.config;
         witnessed.paused_since = (now >= witnessed.witness.lease()).then_some(witnessed.paused_since.unwrap_or(now));
         let since = witnessed.paused_since.unwrap_or(now);
         let is_lasting = now.since(since) >= config.probe_interval;

@@ -134,7 +134,8 @@ impl From<&Message> for wire::MembershipMessage {
                     PingOutcome::Silent => Outcome::Silent,
                     PingOutcome::Refused => Outcome::Refused,
                 };
-                let (sequence, target) = (sequence.get(), id_bytes(*target));
+                let sequence = sequence.get();
+                let target = id_bytes(*target);
                 Some(WireBody::PingReport(wire::PingReport { sequence, target, outcome: outcome.into() }))
             }
             Body::Gossip => None,

@@ -183,7 +183,8 @@ impl Record {
         if other.id() != self.id() || other == self {
             return None;
         }
-        let (own, others) = (self.claim.as_ref(), other.claim.as_ref());
+        let own = self.claim.as_ref();
+        let others = other.claim.as_ref();
         let dead = |claim: &&Claim| claim.verdict == Verdict::Dead;
         let claim = Claim::join(own.filter(dead), others.filter(dead)).or_else(|| match self.version(other) {
             Ordering::Less => others.cloned(),

@@ -36,7 +36,8 @@ fn accepted(records: impl IntoIterator<Item = Record>) -> JoinAnswer {
 
 #[test]
 fn a_node_without_seeds_forms_a_cluster_at_once() {
-    let (joining, up) = (MemberStatus::Joining, MemberStatus::Up);
+    let joining = MemberStatus::Joining;
+    let up = MemberStatus::Up;
     let path = [changed(ME, None, joining, 0), changed(ME, Some(joining), up, 0), Event::Joined];
     assert_eq!(start(&[]).events, path);
 }
@@ -342,7 +343,8 @@ fn a_dead_id_is_refused_until_it_is_forgotten() {
         node.request(seconds * 1000, record(B, 9, Stage::Joining))
     };
     let blocked = |seconds, reason: &str| {
-        let (reason, retry_after) = (reason.into(), Duration::from_secs(seconds));
+        let reason = reason.into();
+        let retry_after = Duration::from_secs(seconds);
         JoinAnswer::Blocked { reason, retry_after }
     };
     assert_eq!(ask(10), blocked(50 + 30, &alloc::format!("{C} declared it dead; it advertises host:2")));
@@ -446,7 +448,8 @@ fn oldest_cut_off_member_forms_the_cluster() {
 #[test]
 fn cut_off_node_keeps_trying_to_rejoin() {
     let mut node = come_back(&[1, 2]);
-    let (reason, retry_after) = ("dead".into(), Duration::from_secs(7));
+    let reason = "dead".into();
+    let retry_after = Duration::from_secs(7);
     node.answer(2, "host:3", JoinAnswer::Blocked { reason, retry_after });
     assert_eq!(node.membership.phase(), Phase::Joining);
     node.run_to(10_000);

@@ -105,7 +105,8 @@ fn newcomers_settle_when_all_have_confirmed() {
 
 #[test]
 fn confirmed_view_counts_until_a_later_one_settles() {
-    let (oldest, newcomers) = (MemberId::new(0), ids(5..=7));
+    let oldest = MemberId::new(0);
+    let newcomers = ids(5..=7);
     let goes_on = |confirms: bool| {
         let mut node = Node::with(Config::lan()).among([]);
         node.gossip(10, oldest, vec![up(oldest)]);
@@ -137,7 +138,8 @@ fn deaths_do_not_turn_a_minority_into_a_majority() {
 
 #[test]
 fn kill_of_the_oldest_just_after_a_join_is_survived() {
-    let (oldest, timeout) = (MemberId::new(0), u64::try_from(Config::lan().probe_timeout.as_millis()).unwrap());
+    let oldest = MemberId::new(0);
+    let timeout = u64::try_from(Config::lan().probe_timeout.as_millis()).unwrap();
     let is_fenced = |answering: &[MemberId]| {
         let mut node = Node::with(Config::lan()).among([up(oldest)]);
         node.gossip(10, C, vec![up(C)]);

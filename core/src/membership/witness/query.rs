@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn addresses_count_only_after_the_flag_was_cleared() {
-        let (mut query, found) = (Query::default(), QueryStep::Found(["a:7".into()].into()));
+        let mut query = Query::default();
+        let found = QueryStep::Found(["a:7".into()].into());
         assert_eq!(query.next(Roster::default()), QueryStep::Found(Vec::new()));
         assert_eq!(query.next(roster(false)), QueryStep::Write(roster(true)));
         assert_eq!(query.next(roster(false)), QueryStep::Write(roster(true)), "the write has failed");

@@ -114,7 +114,8 @@ impl Roster {
             against: motion.against.iter().map(|node| node.to_bytes().into()).collect(),
             keeps: motion.keeps,
         };
-        let (members, motion) = (self.members.iter().map(entry).collect(), self.motion.as_ref().map(motion));
+        let members = self.members.iter().map(entry).collect();
+        let motion = self.motion.as_ref().map(motion);
         StoredRoster { members, motion, is_queried: self.is_queried }.encode_to_vec()
     }
 
@@ -174,7 +175,8 @@ mod tests {
 
     #[test]
     fn roster_encoding_never_changes() {
-        let (one, two) = (MemberId::new(1), MemberId::new(2));
+        let one = MemberId::new(1);
+        let two = MemberId::new(2);
         let roster = Roster {
             members: [Entry { id: one, address: "a:7".into(), lease: Duration::from_millis(600) }].into(),
             motion: Some(Motion { by: one, number: 5, against: [two].into(), keeps: 3 }),

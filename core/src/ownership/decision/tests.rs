@@ -17,14 +17,22 @@ fn record(id: &str) -> Owners {
 
 #[test]
 fn each_situation_has_its_decision() {
-    let (own, older, younger, empty) = (&record("5"), &record("3"), &record("7"), &Owners::default());
+    let own = &record("5");
+    let older = &record("3");
+    let younger = &record("7");
+    let empty = &Owners::default();
     let challenged = |by: &str, owners: &Owners| Owners { challenged_by: by.into(), ..owners.clone() };
     let in_conflict = |owners: &Owners| Owners { conflicts: 2, ..owners.clone() };
     let with_witness = |owners: &Owners| Owners { has_witness: true, ..owners.clone() };
-    let (own_challenged, own_in_conflict) = (&challenged("6", own), &in_conflict(own));
-    let (own_witness, older_witness) = (&with_witness(own), &with_witness(older));
-    let (by_me, by_other, empty_in_conflict) = (&challenged("5", older), &challenged("6", older), &in_conflict(empty));
-    let (unknown, deadline) = (&Phase::Unknown, Timestamp::from_millis(4000));
+    let own_challenged = &challenged("6", own);
+    let own_in_conflict = &in_conflict(own);
+    let own_witness = &with_witness(own);
+    let older_witness = &with_witness(older);
+    let by_me = &challenged("5", older);
+    let by_other = &challenged("6", older);
+    let empty_in_conflict = &in_conflict(empty);
+    let unknown = &Phase::Unknown;
+    let deadline = Timestamp::from_millis(4000);
     let challenging = &Phase::Challenging(Challenge::new("5".into(), Timestamp::ZERO, Duration::from_secs(1)));
 
     let owner = Situation {

@@ -122,7 +122,8 @@ impl DirectoryNode {
 
     /// A member confirms the current topology, and lists these grains as running.
     fn confirmed(&mut self, by: u128, running: &[(u64, ActivationId)]) -> Vec<Effect> {
-        let (topology, clock) = (self.activations.topology(), ActivationEpoch::default());
+        let topology = self.activations.topology();
+        let clock = ActivationEpoch::default();
         self.does(Input::Confirmed(MemberId::new(by), Confirmation { topology, running: running.into(), clock }))
     }
 
@@ -241,7 +242,8 @@ fn identities_of_others_are_refused() {
 #[test]
 fn topology_change_drains_only_what_moved() {
     let mut node = DirectoryNode::alone();
-    let (moves, stays) = (owned_by(2, [1, 2]), owned_by(1, [1, 2]));
+    let moves = owned_by(2, [1, 2]);
+    let stays = owned_by(1, [1, 2]);
     node.runs(1, &moves);
     node.runs(2, &stays);
     let reason = DeactivationReason::OwnershipMoved;
@@ -257,7 +259,8 @@ fn topology_change_drains_only_what_moved() {
 #[test]
 fn waiters_learn_the_new_owner() {
     let mut node = DirectoryNode::alone();
-    let (activating, draining) = (owned_by(2, [1, 2, 3]), owned_by(3, [1, 2, 3]));
+    let activating = owned_by(2, [1, 2, 3]);
+    let draining = owned_by(3, [1, 2, 3]);
     node.asked(1, &activating);
     node.runs(2, &draining);
     node.idle(2);
@@ -273,7 +276,9 @@ fn waiters_learn_the_new_owner() {
 
 #[test]
 fn deactivation_may_arrive_before_the_confirmation() {
-    let (mut node, moved, other) = (DirectoryNode::alone(), owned_by(2, [1, 2]), MemberId::new(2));
+    let mut node = DirectoryNode::alone();
+    let moved = owned_by(2, [1, 2]);
+    let other = MemberId::new(2);
     node.topology(2, [1, 2]);
     let leaving = Topology::new(TopologyVersion::new(3), vec![member(1)], vec![]).with_leaving(vec![member(2)]);
     let topology = leaving.handover_hash();
@@ -433,7 +438,8 @@ fn halt_stops_everything() {
 
 #[test]
 fn discard_drains_activations_in_every_state() {
-    let (mut node, reason) = (busy(), DeactivationReason::Discarded);
+    let mut node = busy();
+    let reason = DeactivationReason::Discarded;
     assert_eq!(node.discard("printer"), (0, vec![]));
     assert_eq!(node.discard(KIND), (3, vec![drain(1, reason), drain(2, reason), drain(3, reason)]));
     assert_eq!(node.asked(5, &alice()), [], "it waits for the next activation");
@@ -446,7 +452,8 @@ fn discard_drains_activations_in_every_state() {
 
 #[test]
 fn discarded_grain_is_stopped_at_its_first_deadline() {
-    let (mut node, reason) = (DirectoryNode::alone(), DeactivationReason::Discarded);
+    let mut node = DirectoryNode::alone();
+    let reason = DeactivationReason::Discarded;
     node.runs(1, &alice());
     let timer = SetTimer { after: Duration::from_millis(500), epoch: TimerEpoch::new(1) };
     assert_eq!(node.discard(KIND), (1, vec![drain(1, reason), Effect::SetTimer(timer)]));
@@ -458,7 +465,9 @@ fn discarded_grain_is_stopped_at_its_first_deadline() {
 
 #[test]
 fn restarted_handover_needs_new_confirmations() {
-    let (mut node, grain, other) = (DirectoryNode::new(), owned_by(1, [1, 2]), MemberId::new(2));
+    let mut node = DirectoryNode::new();
+    let grain = owned_by(1, [1, 2]);
+    let other = MemberId::new(2);
     node.topology(1, [1, 2]);
     node.confirmed(2, &[]);
     assert!(node.activations.serves());
@@ -471,7 +480,8 @@ fn restarted_handover_needs_new_confirmations() {
 
 #[test]
 fn restarted_handover_waits_for_its_topology() {
-    let (mut node, grain) = (DirectoryNode::alone(), owned_by(1, [1, 2, 3]));
+    let mut node = DirectoryNode::alone();
+    let grain = owned_by(1, [1, 2, 3]);
     assert_eq!(node.restart_handover(3), []);
     assert_eq!(node.asked(1, &grain), []);
     assert_eq!(node.topology(2, [1, 2]), []);
@@ -599,7 +609,8 @@ impl World {
         assert!(activations.len() >= self.grains.len() || self.drained > 0, "a grain without a slot");
         for member in asked {
             let topology = activations.handover.topology();
-            let (running, clock) = (vec![], ActivationEpoch::default());
+            let running = vec![];
+            let clock = ActivationEpoch::default();
             let confirmation = Confirmation { topology, running, clock };
             self.feed(activations, Input::Confirmed(member, confirmation));
         }

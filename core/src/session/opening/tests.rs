@@ -6,7 +6,8 @@ use crate::session::Refusal;
 /// A side with these secrets. `+` gives it a certificate, `!` makes it require encryption, and `4` makes it old.
 fn side(is_initiator: bool, has: &str) -> Opening {
     let mut secrets = has.bytes().filter(u8::is_ascii_alphabetic).map(|secret| Secret::new(&[secret]));
-    let (secret, former_secret) = (secrets.next().unwrap_or_default(), secrets.next().unwrap_or_default());
+    let secret = secrets.next().unwrap_or_default();
+    let former_secret = secrets.next().unwrap_or_default();
     let local = LocalPeer { cluster: "shop".into(), member: MemberId::new(is_initiator.into()), address: None, secret };
     let policy = Policy { former_secret, has_certificate: has.contains('+'), requires_encryption: has.contains('!') };
     let mut side = match is_initiator {
@@ -22,7 +23,8 @@ fn side(is_initiator: bool, has: &str) -> Opening {
 
 /// The version of the connection, or the first refusal. `seen` gets each frame with the number of its sender.
 fn run(has: [&str; 2], bindings: [u8; 2], mut seen: impl FnMut(usize, &mut MessageType)) -> Result<u32, RefusalKind> {
-    let (mut sides, mut inputs) = ([side(true, has[0]), side(false, has[1])], VecDeque::from([(0, Input::Start)]));
+    let mut sides = [side(true, has[0]), side(false, has[1])];
+    let mut inputs = VecDeque::from([(0, Input::Start)]);
     while let Some((at, input)) = inputs.pop_front() {
         let mut out = Outbox::new();
         sides[at].handle(input, &mut out);

@@ -130,14 +130,18 @@ impl Delivery {
                 rows.into_iter().map(|(_, row)| Entry::decode(row)).collect::<Result<Vec<_>, _>>()?
             }
         };
-        let (mut after, mut bytes, mut calls) = (0, 0, Vec::new());
+        let mut after = 0;
+        let mut bytes = 0;
+        let mut calls = Vec::new();
         for entry in entries {
             if bytes >= MAX_BYTES {
                 break;
             }
             bytes += entry.encoded_len();
-            let (method, argument) = (self.subscription.method.clone(), self.subscription.argument.clone());
-            let (after, rejection) = (core::mem::replace(&mut after, entry.number), self.rejection.clone());
+            let method = self.subscription.method.clone();
+            let argument = self.subscription.argument.clone();
+            let after = core::mem::replace(&mut after, entry.number);
+            let rejection = self.rejection.clone();
             calls.push(Published { topic: topic.clone(), entry, after, method, argument, rejection });
         }
         Ok(calls)
@@ -202,7 +206,8 @@ impl Cursor {
     /// Passes messages that are neither in memory nor stored.
     pub(super) fn skip_to(&mut self, position: u64, events: &mut Vec<Event>) {
         if self.position < position {
-            let (grain, error) = (self.subscription.grain.clone(), "the subscriber is too far behind".into());
+            let grain = self.subscription.grain.clone();
+            let error = "the subscriber is too far behind".into();
             events.push(Event::Missed { grain, error, count: position - self.position });
             self.position = position;
         }

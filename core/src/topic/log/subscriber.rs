@@ -104,7 +104,8 @@ impl Published {
             Some(position) if position < after => return Ok(Admission::Early),
             Some(_) => {}
         }
-        let (key, number) = (SubscriberKeys::new(grain, &topic).position, entry.number.to_be_bytes());
+        let key = SubscriberKeys::new(grain, &topic).position;
+        let number = entry.number.to_be_bytes();
         let id = u128::from_be_bytes(StoredCall::new(grain, &topic.identity, number.to_vec().into(), 0).hash());
         turn.change_row(key, RowChange::Set(number.to_vec().into()))?;
         let arguments: Vec<u8> = [b"{\"", argument.as_bytes(), b"\":", &entry.message, b"}"].concat();

@@ -138,7 +138,8 @@ impl World {
     }
 
     fn publish(&mut self, is_durable: bool) {
-        let (mut turn, first) = (Transaction::default(), self.counter + 1);
+        let mut turn = Transaction::default();
+        let first = self.counter + 1;
         self.counter += 1 + self.below(6) as u64;
         let values = first..=self.counter;
         self.log.publish(values.clone().map(|value| entry(value, is_durable)), self.now, &mut turn).unwrap();
@@ -211,8 +212,10 @@ impl World {
     }
 
     fn receive(&mut self, to: usize, mut call: Published) -> Outcome {
-        let (keys, mut turn) = (SubscriberKeys::new(&grain(to), &topic()), Transaction::default());
-        let (number, value) = (call.entry.number, str::from_utf8(&call.entry.message).unwrap().parse().unwrap());
+        let keys = SubscriberKeys::new(&grain(to), &topic());
+        let mut turn = Transaction::default();
+        let number = call.entry.number;
+        let value = str::from_utf8(&call.entry.message).unwrap().parse().unwrap();
         if self.defect == Some(Defect::IgnoresOrder) {
             call.after = 0;
         }
@@ -320,7 +323,8 @@ fn each_planted_defect_is_detected() {
 
 /// A topic with one subscriber and some durable messages, whose first delivery has begun.
 fn delivering(messages: u64) -> (Log, Delivery) {
-    let (mut log, turn) = (World::new(0, None).log, &mut Transaction::<()>::default());
+    let mut log = World::new(0, None).log;
+    let turn = &mut Transaction::<()>::default();
     log.subscribe(subscription(0), turn).unwrap();
     log.publish((1..=messages).map(|value| entry(value, true)), 0, turn).unwrap();
     let delivery = log.step(&mut Vec::new(), 0, turn).unwrap().deliveries.remove(0);
@@ -336,7 +340,9 @@ fn answer(log: &mut Log, delivery: &Delivery, outcome: Outcome, now: u64) -> Ste
 // proves PS-4
 #[test]
 fn message_that_fails_for_a_day_becomes_a_dead_letter() {
-    let ((mut log, mut delivery), mut now, mut waits) = (delivering(2), 0, Vec::new());
+    let (mut log, mut delivery) = delivering(2);
+    let mut now = 0;
+    let mut waits = Vec::new();
     let rejection = |delivery: &Delivery| delivery.calls(&topic(), Vec::new()).unwrap().remove(0).rejection;
     while rejection(&delivery).is_none() {
         let mut step = answer(&mut log, &delivery, Outcome::Failed("broken".into()), now);
@@ -377,7 +383,8 @@ fn late_report_does_not_end_a_renewed_subscription() {
 
 #[test]
 fn topic_without_subscribers_stores_nothing() {
-    let (mut log, mut turn) = (World::new(0, None).log, Transaction::<()>::default());
+    let mut log = World::new(0, None).log;
+    let mut turn = Transaction::<()>::default();
     log.publish([entry(1, true)], 0, &mut turn).unwrap();
     assert!(turn.is_empty());
 }
@@ -403,7 +410,8 @@ fn pending_unsubscription_hides_a_pending_position() {
 fn stored_bytes_never_change() {
     let mut world = World::new(0, None);
     world.subscribe(0);
-    let (mut turn, metadata) = (Transaction::default(), [("k".into(), "v".into())].into());
+    let mut turn = Transaction::default();
+    let metadata = [("k".into(), "v".into())].into();
     world.log.publish([Entry { metadata, trace: "t".into(), ..entry(7, true) }], 9, &mut turn).unwrap();
     world.commit(turn);
     world.is_healed = true;

@@ -49,7 +49,8 @@ impl Deletion {
                 self.ranges.push(Table::Inbox.of_grain(grain));
             }
         }
-        let (schedule, mut events) = (Table::Schedule.of_grain(grain), Vec::new());
+        let schedule = Table::Schedule.of_grain(grain);
+        let mut events = Vec::new();
         let jobs = keys::jobs(grain, &[b"C"]);
         for (key, value) in rows {
             let is_foreign =

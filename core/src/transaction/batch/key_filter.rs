@@ -87,7 +87,8 @@ impl KeyFilter {
     /// Adds the page among the rows of that lookup.
     pub(crate) fn scanned(&mut self, rows: &BTreeMap<Bytes, Bytes>) {
         let FilterStep::Filling(rest, limit) = &self.step else { return };
-        let (page, end): (Vec<_>, _) = (rows.range(rest.clone()).take(*limit).collect(), rest.end.clone());
+        let page: Vec<_> = rows.range(rest.clone()).take(*limit).collect();
+        let end = rest.end.clone();
         let next =
             page.get(limit - 1).map(|(last, _)| FilterStep::Filling(keys::after(last)..end, (2 * limit).min(MAX_PAGE)));
         page.iter().for_each(|(row, _)| self.insert(row));

@@ -65,7 +65,9 @@ pub enum Limit {
 
 impl<S> Default for Transaction<S> {
     fn default() -> Self {
-        let (rows, statements, calls) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let rows = BTreeMap::new();
+        let statements = Vec::new();
+        let calls = Vec::new();
         Self {
             state: None,
             snapshot: None,

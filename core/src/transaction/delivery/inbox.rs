@@ -76,7 +76,8 @@ impl Inbox {
         if self.scanning.is_some() || !self.reader.is_done(pipeline) || !take(&mut self.has_more) {
             return None;
         }
-        let (mut range, horizon) = (Table::Inbox.of_grain(grain), (environment.horizon)());
+        let mut range = Table::Inbox.of_grain(grain);
+        let horizon = (environment.horizon)();
         if horizon.is_none() {
             self.floor = 0;
         } else if self.floor > 0 {

@@ -167,7 +167,8 @@ impl Reader {
         if entry.has_marker || MemberId::try_from(&*call.running_on).is_ok_and(is_gone) {
             (call.deaths, call.last_error) = (call.deaths.saturating_add(1), DEATH.into());
             if call.deaths >= MAX_DEATHS {
-                let (entry, batch) = (Entry { call, ..entry.clone() }, self.batch(pipeline));
+                let entry = Entry { call, ..entry.clone() };
+                let batch = self.batch(pipeline);
                 batch.events.push(retry::reject(&mut batch.changes, &entry, format!("DEADLY: {DEATH}"), now));
                 return true;
             }

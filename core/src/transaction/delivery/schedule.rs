@@ -269,7 +269,8 @@ impl Listing {
 
     /// Returns the due calls once one of the ranges has ended.
     fn scanned(&mut self, grain: &ClusterIdentity, rows: Rows) -> Option<BTreeSet<Position>> {
-        let (is_last, own) = (rows.len() < self.limit(), Table::Schedule.of_grain(grain));
+        let is_last = rows.len() < self.limit();
+        let own = Table::Schedule.of_grain(grain);
         let (range, found) = self.sides.get_mut(self.pages % 2)?;
         (self.pages, self.is_scanning) = (self.pages + 1, false);
         if let Some((last, _)) = rows.last() {

@@ -76,7 +76,8 @@ impl Filter {
         let mut ranges = Vec::from_iter(tables.iter().flat_map(|table| self.rows(*table)));
         // Until it is due, a scheduled call is stored with its sender, which may be any grain.
         if self.holder.is_none() && self.allows([Status::Scheduled, Status::Waiting]) {
-            let (Range { mut start, end }, searched) = (Table::Schedule.all(), self.rows(Table::Schedule));
+            let Range { mut start, end } = Table::Schedule.all();
+            let searched = self.rows(Table::Schedule);
             for next in searched.into_iter().chain([end.clone()..end]) {
                 ranges.extend(Some(replace(&mut start, next.end)..next.start).filter(|gap| !gap.is_empty()));
             }

@@ -118,7 +118,8 @@ impl Item {
             DurableCallStatus::Waiting => (Status::Waiting, call.waits_since().min(now)),
             DurableCallStatus::Scheduled => (Status::Scheduled, call.sent),
         };
-        let (next_attempt, attempts) = (entry.next_attempt(), entry.attempts());
+        let next_attempt = entry.next_attempt();
+        let attempts = entry.attempts();
         let error = retry::truncated(entry.last_error().unwrap_or_default()).into();
         Some(Self { status: status.into(), since, next_attempt, attempts, error, ..Self::new(call) })
     }
@@ -127,12 +128,14 @@ impl Item {
     #[must_use]
     pub fn of_jobs(jobs: &Jobs) -> Vec<Self> {
         let items = jobs.iter().map(|(call, progress, last_error)| {
-            let (steps, attempts) = (progress.position.steps, progress.position.failures);
+            let steps = progress.position.steps;
+            let attempts = progress.position.failures;
             let job = Self { is_job: true, steps, ..Self::new(call) };
             if attempts == 0 {
                 return Self { status: Status::Running.into(), since: call.waits_since(), ..job };
             }
-            let (since, next_attempt) = (progress.failing_since, Some(progress.retry_at).filter(|at| *at > 0));
+            let since = progress.failing_since;
+            let next_attempt = Some(progress.retry_at).filter(|at| *at > 0);
             Self { status: Status::Failing.into(), since, next_attempt, attempts, error: last_error.into(), ..job }
         });
         items.collect()
@@ -144,7 +147,9 @@ impl Item {
             Some(failing) => (Status::Failing, failing),
             None => (Status::Running, ("", "")),
         };
-        let (status, method, error) = (status.into(), method.into(), error.into());
+        let status = status.into();
+        let method = method.into();
+        let error = error.into();
         Self { status, is_job: true, method, error, since: call.sent, attempts: call.failures, ..Self::new(call) }
     }
 
@@ -185,8 +190,10 @@ impl Entry {
     /// due. Moving the wake-up itself is not enough, because it may be due already, and any turn may replace it.
     #[must_use]
     pub fn end_backoffs(&self, now: u64) -> Vec<(Bytes, RowChange)> {
-        let (StoredCall { kind, name, method, id, sender, .. }, mut changes) = (self.call.clone(), Changes::default());
-        let (sent, due) = (now, now + retry::MAX_BACKOFF);
+        let StoredCall { kind, name, method, id, sender, .. } = self.call.clone();
+        let mut changes = Changes::default();
+        let sent = now;
+        let due = now + retry::MAX_BACKOFF;
         changes.send(&StoredCall { kind, name, method, id, sender, sent, due, ..StoredCall::default() });
         changes.take_rows()
     }

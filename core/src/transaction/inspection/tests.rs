@@ -72,7 +72,8 @@ fn large_and_old_backlogs_outrank_many_small_ones() {
 
 /// Runs one tick of a slot that has these rows.
 fn tick(upkeep: &mut Upkeep, rows: &Rows, now: u64) {
-    let (mut out, mut response) = (Outbox::new(), Some(Response::Tick(None)));
+    let mut out = Outbox::new();
+    let mut response = Some(Response::Tick(None));
     while let Some(input) = response {
         upkeep.handle(now, input, &mut out);
         response = out.drain_effects().next().map(|request| match request {
@@ -124,7 +125,8 @@ fn backlog_does_not_delay_the_count_of_other_tables() {
 #[test]
 fn old_snapshot_does_not_defer_the_count_of_dead_letters() {
     let scans_again = Job::CALLS.map(|job| {
-        let (mut upkeep, mut out) = (Upkeep::new(job, 0, 0), Outbox::new());
+        let mut upkeep = Upkeep::new(job, 0, 0);
+        let mut out = Outbox::new();
         for response in [Response::Tick(Some(0)), Response::Loaded(None), Response::Scanned(Rows::new())] {
             upkeep.handle(NOW, response, &mut out);
         }
@@ -210,7 +212,8 @@ fn each_condition_of_a_filter_excludes() {
 
 #[test]
 fn cursor_continues_in_its_table_and_skips_earlier_ones() {
-    let (filter, key) = (Filter::default(), entry(Table::Schedule, ("a", "b"), 0, |_| {}).key);
+    let filter = Filter::default();
+    let key = entry(Table::Schedule, ("a", "b"), 0, |_| {}).key;
     assert_eq!(filter.ranges(&key).unwrap(), [key.clone()..Table::Schedule.all().end, Table::Inbox.all()]);
     assert_eq!(Filter { status: Some(Status::Refused.into()), ..filter }.ranges(&key), None);
 }

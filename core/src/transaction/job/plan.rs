@@ -86,7 +86,8 @@ impl Runners {
         is_alive: &dyn Fn(MemberId) -> bool,
         turn: &mut JobTurn<'_, S>,
     ) {
-        let (now, mut first) = (turn.now, u64::MAX);
+        let now = turn.now;
+        let mut first = u64::MAX;
         for (id, progress) in jobs.jobs.iter().map(|(id, job)| (id.clone(), job.progress)).collect::<Vec<_>>() {
             let other = progress.runner.filter(|runner| *runner != self.me);
             let waits = waits_until(&id).filter(|end| *end > now + WAKE_INTERVAL);

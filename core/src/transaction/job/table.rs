@@ -112,7 +112,8 @@ impl Jobs {
     /// # Errors
     /// A row is damaged.
     pub fn load(grain: &ClusterIdentity, rows: Rows) -> Result<Self, JobError> {
-        let (rows, calls) = (BTreeMap::from_iter(rows), keys::prefixed(keys::jobs(grain, &[b"C"])));
+        let rows = BTreeMap::from_iter(rows);
+        let calls = keys::prefixed(keys::jobs(grain, &[b"C"]));
         let job = |row: &Bytes| {
             let call = StoredCall::decode(row.clone()).ok()?;
             let progress = Progress::decode(rows.get(&keys::jobs(grain, &[b"P", &call.id]))?.clone()).ok()?;
@@ -184,8 +185,10 @@ impl Jobs {
         if self.jobs.len() >= MAX_JOBS {
             return Err(JobError::TooMany);
         }
-        let (id, steps) = (call.id.clone(), call.job.as_ref().map_or(0, |job| job.steps));
-        let (position, runner) = (Position { steps, failures: 0 }, turn.may_run.then_some(turn.me));
+        let id = call.id.clone();
+        let steps = call.job.as_ref().map_or(0, |job| job.steps);
+        let position = Position { steps, failures: 0 };
+        let runner = turn.may_run.then_some(turn.me);
         let progress = Progress { position, runner, ..Progress::default() };
         turn.put(keys::jobs(turn.grain, &[b"C", &id]), RowChange::Set(encoded(&call)));
         self.jobs.insert(id.clone(), Job { call: Arc::new(call), progress, failures: None });
@@ -241,7 +244,8 @@ impl Jobs {
 
     /// Frees a job whose runner has crashed. A job that crashes its process is treated like such a durable call.
     pub(super) fn recover<S>(&mut self, job: &JobId, turn: &mut JobTurn<'_, S>) {
-        let (deaths, now) = (self.jobs.get(job).map_or(0, |job| job.progress.deaths) + 1, turn.now);
+        let deaths = self.jobs.get(job).map_or(0, |job| job.progress.deaths) + 1;
+        let now = turn.now;
         if deaths >= MAX_DEATHS {
             return self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
         }
@@ -274,7 +278,8 @@ impl Jobs {
             (call.failures, call.sent) = (job.progress.position.failures, job.progress.failing_since.min(turn.now));
             call.last_error = format!("job `{}`: {}", job.call.method, job.last_error());
         }
-        let (due, sender) = (later.unwrap_or(turn.now + WAKE_INTERVAL), Some(turn.grain.clone()));
+        let due = later.unwrap_or(turn.now + WAKE_INTERVAL);
+        let sender = Some(turn.grain.clone());
         turn.transaction.calls.push(Outgoing::Schedule(id, StoredCall { due, sender, ..call }));
     }
 
@@ -333,7 +338,8 @@ impl Jobs {
 
     fn fail<S>(&mut self, id: &JobId, error: String, steps: &[u64], turn: &mut JobTurn<'_, S>) {
         let Some(Job { call, progress, failures }) = self.jobs.get_mut(id) else { return };
-        let (mut position, now) = (progress.position, turn.now);
+        let mut position = progress.position;
+        let now = turn.now;
         let failing_since = if position.failures == 0 { now } else { progress.failing_since };
         if call.or.is_some() && now.saturating_sub(failing_since) > FALLBACK_TIMEOUT {
             return self.reject(id, error, turn);
@@ -342,7 +348,8 @@ impl Jobs {
         let failures = Arc::make_mut(failures.get_or_insert_default());
         failures.add(&error, steps);
         turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(failures)));
-        let (backoff, method) = (retry::backoff(position.failures), call.method.clone());
+        let backoff = retry::backoff(position.failures);
+        let method = call.method.clone();
         turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });
         // The change then schedules the wake-up again, with this failure.
         self.is_watched = false;

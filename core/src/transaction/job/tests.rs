@@ -43,7 +43,8 @@ impl Grain {
     }
 
     fn turn(&mut self, change: impl FnOnce(&mut Jobs, &mut JobTurn<'_, ()>)) {
-        let (grain, mut transaction) = (&alice(), Transaction::default());
+        let grain = &alice();
+        let mut transaction = Transaction::default();
         let turn = &mut JobTurn { grain, me: self.me, may_run: true, now: self.now, transaction: &mut transaction };
         change(&mut self.jobs, turn);
         for (key, change) in transaction.rows {
@@ -154,7 +155,8 @@ fn stored_rows_never_change() {
 
 #[test]
 fn messages_never_change() {
-    let (runner, position) = (Runner::new(MemberId::new(3 << 64 | 1), 7), Position { steps: 4, failures: 5 });
+    let runner = Runner::new(MemberId::new(3 << 64 | 1), 7);
+    let position = Position { steps: 4, failures: 5 };
     let head = b"\x0a\x14\x09\x03\0\0\0\0\0\0\0\x11\x01\0\0\0\0\0\0\0\x18\x07\x12\x02id\x1a\x04\x08\x04\x10\x05";
     let requests: [(_, &[u8]); 7] = [
         (Request::Claim(()), b"\x22\0"),
@@ -219,7 +221,8 @@ fn only_the_runner_records_and_only_once() {
 
 #[test]
 fn end_of_a_job_leaves_nothing() {
-    let (mut returned, mut cancelled) = (Grain::with(call()), Grain::with(call()));
+    let mut returned = Grain::with(call());
+    let mut cancelled = Grain::with(call());
     assert_eq!([returned.request(OLD, 0, record()), returned.request(OLD, 1, Request::Returned(()))], [New, New]);
     assert_eq!(cancelled.request(OLD, 0, record()), New);
     cancelled.change(false, vec![Outgoing::Cancel(LABEL, "pay".into())]);
@@ -241,7 +244,8 @@ fn job_for_the_own_grain_starts_in_the_same_turn() {
 
 #[test]
 fn next_activation_waits_while_it_hears_the_runner() {
-    let (mut grain, mut runners) = (Grain::with(call()).moved(), Runners::new(NEXT, NOW));
+    let mut grain = Grain::with(call()).moved();
+    let mut runners = Runners::new(NEXT, NOW);
     grain.now += HEARTBEAT_TIMEOUT + 1;
     assert!(grain.plan(&runners, true).needs_wake_up);
     runners.heard(OLD, NOW + 1);
@@ -256,7 +260,8 @@ fn next_activation_waits_while_it_hears_the_runner() {
 
 #[test]
 fn failed_attempt_is_retried_after_a_backoff() {
-    let (mut grain, runners) = (Grain::with(call()), Runners::new(OLD, NOW));
+    let mut grain = Grain::with(call());
+    let runners = Runners::new(OLD, NOW);
     assert_eq!([0, 0].map(|steps| grain.request(OLD, steps, Request::Failed("timeout".into()))), [New, Stale]);
     assert_eq!(grain.plan(&runners, true), Plan { next: Some(NOW + 1_000), ..Plan::default() });
     grain.now += 1_000;
@@ -265,7 +270,8 @@ fn failed_attempt_is_retried_after_a_backoff() {
 
 #[test]
 fn waiting_job_is_woken_at_its_deadline_or_by_a_save() {
-    let (mut grain, deadline) = (Grain::with(call()), NOW + 60_000);
+    let mut grain = Grain::with(call());
+    let deadline = NOW + 60_000;
     grain.wake_up(Some(deadline), true);
     grain.change(false, vec![]);
     assert_eq!((grain.wake_up, grain.jobs.is_busy(), grain.jobs.is_claimed(&ID, OLD)), (Some(deadline), false, false));

@@ -32,7 +32,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             _ => {
                 let state = (batch.kind != BatchKind::Release)
                     .then(|| self.version.begin(&self.grain, batch.state.take(), batch.needs_record));
-                let (rows, statements) = (batch.changes.to_rows(), take(&mut batch.statements));
+                let rows = batch.changes.to_rows();
+                let statements = take(&mut batch.statements);
                 (Effect::Commit(Write { state: state.flatten(), rows, statements }), BatchPhase::Committing)
             }
         };
@@ -67,7 +68,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             }
             (Err(CommitError::NotStored(error)), BatchKind::Save) => self.reject_batch(error, out),
             (Err(CommitError::Statement(error, outcome)), BatchKind::Exclusive(cause)) => {
-                let (cause, waiters) = (cause.take(), take(&mut batch.waiters));
+                let cause = cause.take();
+                let waiters = take(&mut batch.waiters);
                 self.snapshot = batch.base.take();
                 self.version.revert();
                 self.pipeline.finish(false);

@@ -61,7 +61,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             .version
             .is_known()
             .then(|| lookups.filter.next_page(&self.grain, unstored.filter(|row| Table::Answers.has(row))));
-        let ((page, limit), mut ranges) = (page.flatten().unzip(), lookups.begin(keys));
+        let (page, limit) = page.flatten().unzip();
+        let mut ranges = lookups.begin(keys);
         ranges.extend(page);
         out.effect(Effect::Scan(Scan::Answers, ranges, limit.unwrap_or(1)));
     }
@@ -103,7 +104,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         now: u64,
         out: &mut Out<C, S, E>,
     ) {
-        let (cause, has_saved) = (self.running.take(), take(&mut self.has_saved));
+        let cause = self.running.take();
+        let has_saved = take(&mut self.has_saved);
         let has_succeeded = matches!(outcome, Outcome::Returned { .. });
         if self.is_open() && !has_succeeded && transaction.as_ref().is_some_and(|transaction| transaction.is_dirty) {
             self.reload(out);

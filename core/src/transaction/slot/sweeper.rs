@@ -108,7 +108,8 @@ impl Sweeper {
     #[must_use]
     pub fn new(slot: u8) -> Self {
         let seen = Table::Due.of_slot(slot).start;
-        let (step, orphans) = (SweepStep::Idle, Vec::new());
+        let step = SweepStep::Idle;
+        let orphans = Vec::new();
         Self { slot, step, inboxes: None, overdue: None, seen, oldest: None, orphans, tracker: None }
     }
 
@@ -258,7 +259,8 @@ impl Sweeper {
         for (key, _) in rows {
             let parsed = keys::parse_due(&key).and_then(|(time, scheduled)| {
                 let (grain, id) = keys::parse(&scheduled)?;
-                let (prefix, id) = (scheduled.slice(..scheduled.len() - id.len()), scheduled.slice_ref(id));
+                let prefix = scheduled.slice(..scheduled.len() - id.len());
+                let id = scheduled.slice_ref(id);
                 Some((prefix, grain, DueCall { time, id }))
             });
             let Some((prefix, grain, call)) = parsed else {

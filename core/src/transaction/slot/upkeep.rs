@@ -163,8 +163,8 @@ impl Upkeep {
     /// The versions of its record are derived from `random`.
     #[must_use]
     pub fn new(job: Job, slot: u8, random: u64) -> Self {
-        let (step, (version, has_stored_cursor, progress, expiry, snapshot, summaries)) =
-            (UpkeepStep::Idle, Default::default());
+        let step = UpkeepStep::Idle;
+        let (version, has_stored_cursor, progress, expiry, snapshot, summaries) = Default::default();
         Self { job, slot, random, version, has_stored_cursor, progress, step, expiry, snapshot, summaries }
     }
 
@@ -292,7 +292,8 @@ impl Upkeep {
             if now.abs_diff(started) < self.job.interval().max(deferred) {
                 return;
             }
-            let (cursor, counting) = (table.of_slot(self.slot).start, Census::default());
+            let cursor = table.of_slot(self.slot).start;
+            let counting = Census::default();
             self.progress = Checkpoint { cursor, started: now, previous: started.min(now), counting, counted };
             self.summaries.is_from_start = true;
         }
@@ -301,7 +302,8 @@ impl Upkeep {
     }
 
     fn read(&self, mut rows: Rows, now: u64) -> Box<Page> {
-        let (mut progress, is_full) = (self.progress.clone(), rows.len() >= PAGE);
+        let mut progress = self.progress.clone();
+        let is_full = rows.len() >= PAGE;
         // The marker of the last call may be on the next page.
         rows.pop_if(|(_, value)| is_full && !value.is_empty());
         progress.cursor = rows.last().filter(|_| is_full).map(|(last, _)| keys::after(last)).unwrap_or_default();
@@ -390,7 +392,8 @@ impl Page {
             }
         };
         self.summary.add(&entry, now);
-        let (census, status) = (&mut self.progress.counting, entry.status(now));
+        let census = &mut self.progress.counting;
+        let status = entry.status(now);
         *match status {
             DurableCallStatus::Waiting => &mut census.waiting,
             DurableCallStatus::Failing => &mut census.failing,

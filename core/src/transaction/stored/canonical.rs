@@ -143,7 +143,8 @@ fn map_key(entry: &[u8]) -> Option<MapKey<'_>> {
 
 /// The fields of a message; `None` if the bytes are not one.
 fn fields(message: &[u8]) -> Option<Vec<Field>> {
-    let (mut fields, mut rest) = (Vec::new(), message);
+    let mut fields = Vec::new();
+    let mut rest = message;
     while !rest.is_empty() {
         let start = message.len() - rest.len();
         let (number, wire_type) = decode_key(&mut rest).ok()?;

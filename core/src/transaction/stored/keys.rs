@@ -120,7 +120,8 @@ pub fn step(grain: &ClusterIdentity, job: &[u8], index: u32) -> Bytes {
 /// The `D` key that lists an `S` key at a time.
 #[must_use]
 pub fn due(scheduled: &[u8], time: u64) -> Bytes {
-    let (slot, rest) = (scheduled.get(1..2).unwrap_or_default(), scheduled.get(2..).unwrap_or_default());
+    let slot = scheduled.get(1..2).unwrap_or_default();
+    let rest = scheduled.get(2..).unwrap_or_default();
     [&[Table::Due as u8], slot, &time.to_be_bytes(), rest].concat().into()
 }
 
@@ -144,7 +145,8 @@ pub fn due_until(slot: u8, time: u64) -> Range<Bytes> {
 #[must_use]
 pub fn parse(key: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
     let mut parts = key.get(2..)?.splitn(3, |byte| *byte == 0);
-    let (kind, name) = (str::from_utf8(parts.next()?).ok()?, str::from_utf8(parts.next()?).ok()?);
+    let kind = str::from_utf8(parts.next()?).ok()?;
+    let name = str::from_utf8(parts.next()?).ok()?;
     let grain = ClusterIdentity::new(kind, name);
     grain.validate().ok()?;
     Some((grain, parts.next()?))
@@ -255,7 +257,8 @@ mod tests {
         // The number ends like a revision.
         let [first, next] =
             [0x02_0000_0001_u64, 0x02_0000_0002].map(|n| Table::Inbox.key(&alice(), &[&n.to_be_bytes()]));
-        let (second, third) = (next_revision(&first), next_revision(&next_revision(&first)));
+        let second = next_revision(&first);
+        let third = next_revision(&next_revision(&first));
         assert_eq!(second.len(), third.len());
         assert!([marker(&first), second, third, next].is_sorted_by(|one, other| one < other));
     }

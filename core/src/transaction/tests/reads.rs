@@ -180,14 +180,16 @@ fn close_answers_waiting_reads_and_aborts_new_ones() {
 
 #[test]
 fn change_in_memory_needs_no_commit() {
-    let ((mut alice, _), a) = (Activation::loaded().with_snapshot(), Snapshot::new("a"));
+    let (mut alice, _) = Activation::loaded().with_snapshot();
+    let a = Snapshot::new("a");
     assert!(alice.0.end_turn_in_memory(&mut in_memory(&a), || NOW));
     assert_eq!(alice.stored_snapshot(), Some(a));
 }
 
 #[test]
 fn change_in_memory_waits_for_earlier_commits() {
-    let ((mut alice, _), b) = (Activation::loaded().with_snapshot(), Snapshot::new("b"));
+    let (mut alice, _) = Activation::loaded().with_snapshot();
+    let b = Snapshot::new("b");
     alice.change("a");
     alice.flush();
     let mut transaction = in_memory(&b);
@@ -198,7 +200,8 @@ fn change_in_memory_waits_for_earlier_commits() {
 
 #[test]
 fn change_in_memory_by_a_durable_call_is_committed() {
-    let ((mut alice, _), a) = (Activation::with_call(&call("alice", NOW)).with_snapshot(), Snapshot::new("a"));
+    let (mut alice, _) = Activation::with_call(&call("alice", NOW)).with_snapshot();
+    let a = Snapshot::new("a");
     alice.step(Input::Ticket);
     let mut transaction = in_memory(&a);
     assert!(!alice.0.end_turn_in_memory(&mut transaction, || NOW));
@@ -210,7 +213,8 @@ fn change_in_memory_by_a_durable_call_is_committed() {
 
 #[test]
 fn read_starts_the_check_for_a_late_commit() {
-    let ((mut alice, loaded), mut out) = (Activation::loaded().with_snapshot(), Outbox::new());
+    let (mut alice, loaded) = Activation::loaded().with_snapshot();
+    let mut out = Outbox::new();
     let later = Environment { now: NOW + 2_000, is_alive: &|_| false, horizon: &|| None };
     assert_eq!(alice.0.stored_snapshot(|| later.now), None);
     alice.0.handle(later, Input::Read("read"), &mut out);

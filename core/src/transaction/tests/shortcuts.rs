@@ -70,7 +70,8 @@ fn new_keys_need_few_lookups_and_old_ones_are_found() {
 
 #[test]
 fn full_key_filter_loses_no_answer() {
-    let (mut alice, mut answers) = (Activation::loaded(), BTreeMap::new());
+    let mut alice = Activation::loaded();
+    let mut answers = BTreeMap::new();
     for number in 0..7_000 {
         assert!(alice.keyed(&mut answers, number).1);
         assert!(!alice.keyed(&mut answers, number / 2).1);
@@ -106,7 +107,8 @@ fn key_filter_is_not_used_before_the_first_commit() {
 
 #[test]
 fn wake_carries_only_the_sole_call_of_an_inbox() {
-    let (small, large) = (call("bob", NOW), StoredCall { message: vec![0; 9_000].into(), ..call("bob", NOW) });
+    let small = call("bob", NOW);
+    let large = StoredCall { message: vec![0; 9_000].into(), ..call("bob", NOW) };
     let carried = Due { number: 5, call: encoded(&small), ..Due::default() };
     for (calls, is_first, due) in [
         (vec![&small], true, carried),
@@ -124,7 +126,8 @@ fn wake_carries_only_the_sole_call_of_an_inbox() {
 
 #[test]
 fn carried_call_runs_without_a_scan() {
-    let (mut alice, call) = (Activation::loaded(), call("alice", NOW));
+    let mut alice = Activation::loaded();
+    let call = call("alice", NOW);
     assert_eq!(alice.wake(5, &call), [Enqueue]);
     assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(call))]);
     alice.write("a");
@@ -136,7 +139,8 @@ fn carried_call_runs_without_a_scan() {
 #[test]
 fn carried_call_that_may_have_run_is_read_instead() {
     assert!(scans_inbox(&Activation::loaded().wake(5, &call("alice", NOW - 1))), "older than the activation");
-    let (mut alice, call) = (Activation::loaded(), call("alice", NOW));
+    let mut alice = Activation::loaded();
+    let call = call("alice", NOW);
     alice.step(Input::Wake(Due::default()));
     alice.step(Input::Scanned(Scan::Inbox, Ok(vec![(numbered(5), encoded(&call))])));
     alice.run_call();
@@ -145,7 +149,8 @@ fn carried_call_that_may_have_run_is_read_instead() {
 
 #[test]
 fn inbox_scan_skips_handled_calls_behind_the_horizon() {
-    let (mut alice, whole) = (Activation::loaded(), Table::Inbox.of_grain(&grain("alice")));
+    let mut alice = Activation::loaded();
+    let whole = Table::Inbox.of_grain(&grain("alice"));
     // The horizon, the row that the sweeper has seen, the start of the scan, and the row that it finds.
     for (horizon, seen, start, found) in [
         (Some(3), 0, whole.start.clone(), 10),
@@ -177,7 +182,8 @@ fn batch_of_many_rows_makes_the_next_turn_wait() {
 #[test]
 fn expiry_reads_each_span_of_time_once() {
     const STEP: u64 = IndexScan::TIME_STEP;
-    let (mut upkeep, mut out) = (Upkeep::new(Job::Answers { retention: STEP }, 3, 0), Outbox::new());
+    let mut upkeep = Upkeep::new(Job::Answers { retention: STEP }, 3, 0);
+    let mut out = Outbox::new();
     let mut step = |now, response| {
         upkeep.handle(now, response, &mut out);
         out.drain_effects().collect::<Vec<_>>()

@@ -245,7 +245,8 @@ impl<B: Batching> CompartmentBatcher<B> {
 
     /// Queues the halves of a batch that has changed nothing. A single request retries on its own, with a backoff.
     fn retry(&self, requests: Vec<B::Request>, callers: Vec<Queued<oneshot::Sender<BatchOutcome<B>>>>) {
-        let (is_single, mut rest) = (requests.len() == 1, Vec::new());
+        let is_single = requests.len() == 1;
+        let mut rest = Vec::new();
         for (request, Queued { item: caller, budget, background, .. }) in requests.into_iter().zip(callers) {
             match self.batching.weight(&request) {
                 weight if is_single || weight > BATCH_WEIGHT / 2 => drop(caller.send(BatchOutcome::Retry(request))),
@@ -306,7 +307,8 @@ impl<B: Batching> DeadlineTask<B> {
             let expired = queue.remove(|budget| budget.deadline <= now);
             fail(expired, queue.last_error.as_deref().unwrap_or(ALL_IN_USE));
             queue.promote();
-            let (sender, is_idle) = (queue.add_sender(now, batcher.max_senders()), queue.is_idle());
+            let sender = queue.add_sender(now, batcher.max_senders());
+            let is_idle = queue.is_idle();
             queue.is_watched = !is_idle;
             drop(queue);
             batcher.spawn_sender(sender);

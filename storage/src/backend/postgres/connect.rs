@@ -220,7 +220,8 @@ impl Connector {
         };
         match self.log_in(config, second, &handshake).await {
             Ok(open) if second == SslMode::Disable => {
-                let (host, error) = (name(endpoint), failure.text);
+                let host = name(endpoint);
+                let error = failure.text;
                 self.fallback
                     .call_once(|| logging::warn!(host, error, "TLS failed: connected to PostgreSQL without it"));
                 Ok(open)
@@ -235,7 +236,8 @@ impl Connector {
 
     /// Starts a session with the settings of the environment.
     async fn log_in(&self, config: &Config, mode: SslMode, handshake: &Handshake) -> Result<OpenConnection, Error> {
-        let (mut config, settings) = (config.clone(), &self.address.settings);
+        let mut config = config.clone();
+        let settings = &self.address.settings;
         if config.ssl_mode(mode).get_ssl_mode() == SslMode::Disable {
             config.ssl_negotiation(SslNegotiation::Postgres);
         }

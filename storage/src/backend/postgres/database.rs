@@ -56,13 +56,15 @@ impl Database {
         let demand = Demand { access: job.access(), compartment: job.compartment(), background: priority.as_deref() };
         // Work that may be slow must not hold the permits that other background work needs.
         let background = demand.background.filter(|_| !self.connections.bulkhead.limits(demand.compartment));
-        let (budget, job) = (Budget::current(), Arc::new(job));
+        let budget = Budget::current();
+        let job = Arc::new(job);
         let mut backoff = Duration::from_millis(5);
         let mut suspicion = Suspicion::default();
         loop {
             let permit = self.admit(background, budget.deadline).await.map_err(StorageError::Unavailable)?;
             let lease = self.connections.get(demand, budget).await.map_err(StorageError::Unavailable)?;
-            let (this, sent) = (Arc::clone(self), Arc::clone(&job));
+            let this = Arc::clone(self);
+            let sent = Arc::clone(&job);
             // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
             let response = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
             drop(permit);

@@ -129,7 +129,8 @@ impl Fault {
     fn of(error: &Error) -> Self {
         let text = error_chain(error);
         let Some(db_error) = error.as_db_error() else { return Self::UnknownOutcome(text) };
-        let (class, code) = (db_error.code().code().get(..2).unwrap_or_default(), db_error.code());
+        let class = db_error.code().code().get(..2).unwrap_or_default();
+        let code = db_error.code();
         // pgbouncer closes the connection at `BEGIN`.
         if *code == SqlState::PROTOCOL_VIOLATION && db_error.message().contains("statement pool") {
             let remedy = "statements and queries of your own need a pooler in transaction or session mode";

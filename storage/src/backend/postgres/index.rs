@@ -101,7 +101,8 @@ pub(super) fn scan(scan: &IndexScan) -> Statement {
 
 /// Returns the statement for a scan of the answers in a distributed table.
 pub(super) fn answers_of_part(part: i32, slot: u8, times: &Range<u64>, limit: usize) -> Statement {
-    let ([start, end], limit) = (answered_in(slot, times), i64::try_from(limit).unwrap_or(i64::MAX));
+    let [start, end] = answered_in(slot, times);
+    let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     Statement::read(
         ANSWERS_OF_PART,
         vec![

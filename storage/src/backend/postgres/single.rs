@@ -40,7 +40,8 @@ pub(super) struct Single {
 impl Single {
     /// Creates what is missing of the tables, as far as that is allowed.
     pub(super) async fn open(database: &Arc<Database>, sequence: &Arc<Sequence>) -> Result<Self, StorageError> {
-        let (has_rows, objects) = (schema::prepare(database).await?, Arc::<OptionalObjects>::default());
+        let has_rows = schema::prepare(database).await?;
+        let objects = Arc::<OptionalObjects>::default();
         if has_rows {
             objects.create(database).await?;
         }

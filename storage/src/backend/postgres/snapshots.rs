@@ -81,7 +81,8 @@ impl SnapshotMonitor {
     /// Returns whether an old snapshot was found.
     pub(super) fn is_old(self: &Arc<Self>) -> bool {
         let mut state = lock(&self.state);
-        let (is_due, is_old) = (take_due(&mut state.next_oldest), state.horizon.is_some());
+        let is_due = take_due(&mut state.next_oldest);
+        let is_old = state.horizon.is_some();
         drop(state);
         if is_due {
             spawn(Arc::clone(self).sample_oldest());
@@ -95,7 +96,8 @@ impl SnapshotMonitor {
             return None;
         }
         let mut state = lock(&self.state);
-        let (settled, is_due) = (state.horizon.as_ref()?.settled, take_due(&mut state.next_horizon));
+        let settled = state.horizon.as_ref()?.settled;
+        let is_due = take_due(&mut state.next_horizon);
         drop(state);
         if is_due {
             spawn(Arc::clone(self).sample_horizon());

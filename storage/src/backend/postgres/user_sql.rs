@@ -128,8 +128,8 @@ impl Transaction<'_> {
         // The server's timer already runs while the values arrive.
         let mebibytes = self.statements.iter().map(|sql| sql.size() >> 20).max().unwrap_or(0);
         let timeout = STATEMENT_TIMEOUT_MS / shares + 1_000 * mebibytes;
-        let (set_timeout, mut steps) =
-            (format!("{comment}SET LOCAL statement_timeout = {timeout}"), vec![first.boxed()]);
+        let set_timeout = format!("{comment}SET LOCAL statement_timeout = {timeout}");
+        let mut steps = vec![first.boxed()];
         steps
             .extend(rest.iter().map(|own| {
                 async move { own.send(session, None).await?.try_for_each(|_| ready(Ok(()))).await }.boxed()

@@ -59,7 +59,8 @@ fn replace(connection: &Connection, StateChange { grain, old, new }: &StateChang
         "UPDATE gristmill_state SET version = ?4 WHERE kind = ?1 AND identity = ?2 AND version = ?3";
     const DELETE: &str = "DELETE FROM gristmill_state WHERE kind = ?1 AND identity = ?2 AND version = ?3";
     const STORED: &str = "SELECT version FROM gristmill_state WHERE kind = ?1 AND identity = ?2";
-    let (kind, identity) = (grain.kind.as_str(), grain.identity.as_str());
+    let kind = grain.kind.as_str();
+    let identity = grain.identity.as_str();
     let changed = match (old.map(u64::cast_signed), new) {
         (None, NewState::Record(Record { version, schema, data })) => {
             run(connection, INSERT, (kind, identity, version.cast_signed(), schema, &**data))

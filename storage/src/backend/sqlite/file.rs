@@ -61,7 +61,8 @@ pub(super) fn open(path: &Path) -> Result<Connection, StorageError> {
 }
 
 pub(super) fn connect(path: &Path) -> Result<Connection> {
-    let (connection, began) = (Connection::open(path)?, Instant::now());
+    let connection = Connection::open(path)?;
+    let began = Instant::now();
     // SQLite does not call its busy handler here while another process is creating the file.
     while let Err(error) = connection.execute_batch("PRAGMA journal_mode = WAL") {
         if !is_locked(&error) || began.elapsed() > CREATE_TIMEOUT {

@@ -17,7 +17,8 @@ pub(super) fn prepare_and_bind<'a>(connection: &'a Connection, sql: &Sql) -> Res
     };
     let mut statement = connection.prepare_cached(sql.text())?;
     let numbers = value_numbers(&statement, &only.parameters)?;
-    let (needed, given) = (numbers.iter().copied().max().unwrap_or_default(), sql.values().len());
+    let needed = numbers.iter().copied().max().unwrap_or_default();
+    let given = sql.values().len();
     if needed != given {
         return Err(invalid_sql(format!("the statement takes {needed} values, but {given} are bound")));
     }

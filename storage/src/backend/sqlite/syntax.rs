@@ -43,7 +43,9 @@ pub(super) fn statements(script: &str) -> Result<Vec<ParsedStatement<'_>>, Strin
     if script.contains('\r') && tokens_and_comments(script).any(hides_a_line) {
         return Err("SQLite does not end a comment at a carriage return: save the SQL with LF or CRLF line ends".into());
     }
-    let (mut all, mut current, mut previous) = (Vec::new(), ParsedStatement::default(), ["", ""]);
+    let mut all = Vec::new();
+    let mut current = ParsedStatement::default();
+    let mut previous = ["", ""];
     for (offset, token) in tokens(script) {
         // The body of a trigger contains semicolons.
         let ends_body = matches!(previous, [";", last] if last.eq_ignore_ascii_case("END"));

@@ -86,7 +86,9 @@ fn run_bound(statement: &mut CachedStatement<'_>, limit: Duration) -> Result<Vec
 }
 
 fn rows(statement: &mut CachedStatement<'_>) -> Result<Vec<SqlRow>> {
-    let (mut rows, mut columns, mut found) = (statement.raw_query(), None::<Arc<[String]>>, Vec::new());
+    let mut rows = statement.raw_query();
+    let mut columns = None::<Arc<[String]>>;
+    let mut found = Vec::new();
     while let Some(row) = rows.next()? {
         // Read the names after the first step: the table may have changed since the statement was prepared.
         #[allow(clippy::useless_conversion, reason = "older versions of rusqlite return a Vec")]

@@ -87,7 +87,8 @@ impl WalLimiter {
 
     /// Returns whether the log can restart. `frames` is the progress of the previous pause, and then of this one.
     fn restart(&self, frames: &mut Option<i64>) -> Result<bool> {
-        let (previous, began) = (*frames, Instant::now());
+        let previous = *frames;
+        let began = Instant::now();
         while self.is_too_large() {
             let attempt = self.checkpoint("RESTART")?;
             if attempt.is_complete {
@@ -107,7 +108,8 @@ impl WalLimiter {
         // Copies most of the log without the write lock.
         self.connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
         self.connection.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], |row| {
-            let (is_busy, frames): (bool, i64) = (row.get(0)?, row.get(2)?);
+            let is_busy: bool = row.get(0)?;
+            let frames: i64 = row.get(2)?;
             Ok(Checkpoint { is_complete: !is_busy, frames: (frames >= 0).then_some(frames) })
         })
     }

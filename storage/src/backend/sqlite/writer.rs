@@ -123,7 +123,8 @@ impl Writer<'_> {
 
     /// Completes the open transaction and replies to the callers. Returns the writes deferred to the next transaction.
     fn finish(&mut self, mut changes: Vec<PendingWrite>) -> Vec<PendingWrite> {
-        let (mut outcomes, mut deferred) = (Vec::with_capacity(changes.len()), Vec::new());
+        let mut outcomes = Vec::with_capacity(changes.len());
+        let mut deferred = Vec::new();
         let outcomes = match self.commit(&mut changes, &mut deferred, &mut outcomes) {
             Ok(Ended::Committed) => outcomes,
             Ok(Ended::RolledBack) => return changes.into_iter().chain(deferred).collect(),

@@ -91,7 +91,8 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
 
 /// Runs random trials. Prints each seed that violates a rule, and the smallest schedule that reproduces it.
 fn campaign(options: &Options, random: fn(u64, usize) -> Trial) -> bool {
-    let (mut outcomes, mut failures) = (Vec::new(), 0);
+    let mut outcomes = Vec::new();
+    let mut failures = 0;
     for seed in options.seed..options.seed + options.trials {
         let trial = Trial { downing: options.downing, ..random(seed, options.nodes) };
         let outcome = trial.run();
@@ -154,7 +155,8 @@ fn witness(options: &Options) -> bool {
 
 /// Runs random histories of the transaction state machines, and prints each seed that violates a rule.
 fn transactions(options: &Options) -> bool {
-    let (mut failures, mut totals) = (0, [0; 4]);
+    let mut failures = 0;
+    let mut totals = [0; 4];
     for seed in options.seed..options.seed + options.trials {
         let report = gristmill_testkit::simulation::transactions::run(seed, None, options.trials == 1);
         report.log.iter().for_each(|line| println!("{line}"));
@@ -176,7 +178,10 @@ fn transactions(options: &Options) -> bool {
 fn replay(options: &Options, path: &str) -> Result<bool, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let schedule = text.parse::<Schedule>()?;
-    let (seed, hosts, downing, grains) = (options.seed, options.nodes, options.downing, options.grains);
+    let seed = options.seed;
+    let hosts = options.nodes;
+    let downing = options.downing;
+    let grains = options.grains;
     let trial = Trial { schedule, hosts, downing, grains, ..Trial::random(seed, hosts) };
     trial.log().iter().for_each(|line| println!("{line}"));
     Ok(trial.run().violation.is_none())

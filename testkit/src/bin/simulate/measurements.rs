@@ -98,7 +98,8 @@ fn changed(table: &mut Measurements) {
     let replace = |host| [fault(host * 1000, Kind::Leave, host), fault(host * 1000 + 700, Kind::Restart, host)];
     let schedule = Schedule((0..100).flat_map(replace).collect());
     let outcome = Trial { hosts: 100, schedule, ..Trial::deploys(1, 1) }.run();
-    let (messages, bytes) = (outcome.grains.questions * 2, outcome.grains.handover_bytes);
+    let messages = outcome.grains.questions * 2;
+    let bytes = outcome.grains.handover_bytes;
     // The target is twice what the protocol needs if no request is repeated.
     table.row(
         "100 members replaced one by one: handover messages",
@@ -134,7 +135,8 @@ fn cut(table: &mut Measurements) {
         let mut config = SimulationConfig::new(nodes, 1);
         config.membership.downing = Downing::KeepMajority;
         let found = disturbed(&config, &some(&config, part, Kind::Partition, MINUTE));
-        let (fenced, taken) = (found.fenced_after, found.taken_over_after);
+        let fenced = found.fenced_after;
+        let taken = found.taken_over_after;
         let name = format!("{part} of {nodes} partitioned for 1 min");
         let serving_sides = found.serving.iter().filter(|serving| **serving > 0).count();
         let is_met = serving_sides == 1 && fenced.is_some() && fenced < taken && found.violation.is_none();
@@ -153,7 +155,8 @@ fn cut(table: &mut Measurements) {
 }
 
 fn scaled(table: &mut Measurements) {
-    let (config, begin) = (SimulationConfig::new(5000, 1), Instant::now());
+    let config = SimulationConfig::new(5000, 1);
+    let begin = Instant::now();
     table.disturbed("50 of 5000 crash", &config, &some(&config, 50, Kind::Crash, Duration::ZERO));
     println!("| 5000 nodes: wall time | {:.0?} | | |", begin.elapsed());
 }
@@ -168,7 +171,9 @@ fn lossy(table: &mut Measurements) {
         let name =
             format!("{percent} % loss, {:.0} node-hours of {nodes} nodes", nodes as f64 * lasts.as_secs_f64() / 3600.0);
         let found = table.disturbed(&name, &config, &Schedule(vec![(Timestamp::ZERO, fault)]));
-        let (refuted, halted, bytes) = (found.refutations, found.halted, found.bytes_per_second);
+        let refuted = found.refutations;
+        let halted = found.halted;
+        let bytes = found.bytes_per_second;
         println!("| suspicions refuted, halts, bytes per node and second | {refuted}, {halted}, {bytes:.0} | | |");
     }
 }

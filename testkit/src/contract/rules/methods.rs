@@ -62,7 +62,8 @@ impl Check<'_> {
             self.report(&path, problem, "Accept this change once no other caller uses it");
         }
         if old.access != new.access {
-            let ((before, signature), (now, _)) = (words(old.access), words(new.access));
+            let (before, signature) = words(old.access);
+            let (now, _) = words(new.access);
             let reason = match (old.access, new.access) {
                 (Access::Read, Access::Change) => "old nodes retry it as a read",
                 _ => reason,

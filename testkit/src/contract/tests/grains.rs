@@ -17,7 +17,8 @@ fn top_level_fields_of_a_plain_state_are_preserved() {
         struct Node { children: Vec<Node> }
         struct Named { children: Vec<Named>, name: Option<String> }
     }
-    let (narrow, wide) = (describe::<Stored<Of<u8>>>(), describe::<Stored<Wider>>());
+    let narrow = describe::<Stored<Of<u8>>>();
+    let wide = describe::<Stored<Wider>>();
     assert_findings(&[&narrow, &wide], &[]);
     assert_findings(&[&wide, &narrow], &[]);
     assert_findings(&[&describe::<Stored<Flat<Of<u8>>>>(), &wide], &["G.y: drops it"]);
@@ -67,7 +68,8 @@ fn code_must_read_what_it_writes() {
 fn two_upgrades_add_variants_and_deeper_fields() {
     type Old = Of<(Role, Of<u8>)>;
     type New = Of<(Roles, Wider)>;
-    let (old, first) = (describe::<Stored<Old>>(), describe::<Stored<New, 1, 2>>());
+    let old = describe::<Stored<Old>>();
+    let first = describe::<Stored<New, 1, 2>>();
     let second = describe::<Stored<New, 2, 2>>();
     let additions = ["G.x.0: `#[grain(schema = 1, reads_schema = 2)]`", "G.x.1.y: `#[grain(schema = 2)]`"];
     assert_findings(&[&old, &describe::<Stored<New>>()], &additions);
@@ -145,14 +147,16 @@ fn methods_and_optional_arguments_can_be_added() {
 
 #[test]
 fn calls_of_old_versions_must_still_run() {
-    let (read, none) = (grain!(state<()>(1, 1), method<()>("m", Read)), grain!(state<()>(1, 1)));
+    let read = grain!(state<()>(1, 1), method<()>("m", Read));
+    let none = grain!(state<()>(1, 1));
     assert_findings(&[&change!(), &none], &["G::m: durable calls"]);
     assert_findings(&[&read, &none], &["G::m: old nodes"]);
     assert_findings(&[&change!(), &read], &["G::m: Keep `&mut self`"]);
     assert_findings(&[&read, &change!()], &["G::m: Keep `&self`"]);
     assert_findings(&[&change!(a: Option<u8>), &change!()], &["G::m(a): Keep it as `_a`"]);
     assert_findings(&[&change!(a: Roles), &change!(a: Role)], &["G::m(a): variant `Tool`"]);
-    let (first, second) = (change!(), change!(a: Option<u8>));
+    let first = change!();
+    let second = change!(a: Option<u8>);
     assert_findings(&[&first, &second, &change!(a: u8)], &["G::m(a): u8 or null", "G::m(a): (version 1)"]);
 }
 
@@ -173,7 +177,8 @@ fn a_method_stays_a_change_a_read_a_stream_or_a_job() {
 
 #[test]
 fn jobs_are_stored_but_streams_are_not() {
-    let (job, stream) = (grain!(method<()>("m", Job), argument<u8>("m", "a")), grain!(method<u8>("m", Stream)));
+    let job = grain!(method<()>("m", Job), argument<u8>("m", "a"));
+    let stream = grain!(method<u8>("m", Stream));
     assert_findings(&[&job, &grain!()], &["G::m: stored jobs"]);
     assert_findings(&[&stream, &grain!()], &["G::m: old nodes"]);
     assert_findings(&[&stream, &grain!(method<u16>("m", Stream))], &["G::m.result: writes u16"]);

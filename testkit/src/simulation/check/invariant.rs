@@ -96,7 +96,8 @@ impl Checker {
         let status = |other: ProcessId| cluster.processes[other.0].node.machine().status(process.id);
         // A seed node that is cut off from the members forms its own cluster. A former member does not.
         let reaches = |other: ProcessId| {
-            let (here, there) = (process.host, cluster.processes[other.0].host);
+            let here = process.host;
+            let there = cluster.processes[other.0].host;
             let is_cut = cluster.network.is_cut(here, there) || cluster.network.is_cut(there, here);
             !is_cut || cluster.cut_off(here).is_some()
         };
@@ -118,7 +119,8 @@ impl Checker {
             Some(members) => {
                 if let Some(other) = serving.into_iter().find(|other| members.contains(&cluster.processes[other.0].id))
                 {
-                    let (name, other) = (cluster.name(id), cluster.name(other));
+                    let name = cluster.name(id);
+                    let other = cluster.name(other);
                     self.report(cluster.now, "P2", format!("{name} forms a cluster while {other} is still serving"));
                 }
             }
@@ -154,7 +156,8 @@ impl Checker {
         } else if from.is_some_and(|from| from >= MemberStatus::Dead)
             || self.gone.remove(&key).is_some_and(|until| now < until)
         {
-            let (observer, subject) = (cluster.name(key.0), cluster.name(key.1));
+            let observer = cluster.name(key.0);
+            let subject = cluster.name(key.1);
             self.report(now, "M6", format!("{observer} sees {subject} as {to} after its departure"));
         }
     }

@@ -30,8 +30,10 @@ pub(crate) fn violated_rule(
     generation: u64,
     write: StateWrite,
 ) -> Option<&'static str> {
-    let (process, writer) = (&cluster.processes[id.0], &cluster.processes[write.by.0]);
-    let (life, poll_interval) = (&cluster.history.lives[id.0], cluster.config.membership.probe_interval / 2);
+    let process = &cluster.processes[id.0];
+    let writer = &cluster.processes[write.by.0];
+    let life = &cluster.history.lives[id.0];
+    let poll_interval = cluster.config.membership.probe_interval / 2;
     let placement = process.placement_state.as_ref()?;
     let stalls = cluster.faults.iter().filter(|(at, fault)| {
         *at <= cluster.now && fault.kind == Kind::Stall && fault.hosts.first() == Some(&process.host)

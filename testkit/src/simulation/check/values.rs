@@ -108,7 +108,8 @@ impl Values {
         let before = std::mem::replace(&mut seen.topology, (**now).clone());
         let ids = |members: &[gristmill_core::Member]| members.iter().map(|member| member.id).collect::<BTreeSet<_>>();
         let [joined, left, dead] = [&updated.joined, &updated.left, &updated.dead].map(|members| ids(members));
-        let (old, new) = (ids(before.members()), ids(now.members()));
+        let old = ids(before.members());
+        let new = ids(now.members());
         let content = |topology: &Topology| (topology.content_hash(), ids(topology.leaving()));
         if content(now) == content(&before) || now.version() <= before.version() {
             Err("it is not newer")

@@ -144,7 +144,8 @@ impl Simulation {
     /// Feeds one input to a process's gossip. `asker` waits for the response to its delta until a deadline.
     fn feed_gossip(&mut self, id: ProcessId, input: Input, asker: Option<(ProcessId, DeltaId, Timestamp)>) {
         let process = &mut self.processes[id.0];
-        let (here, clock) = (process.host, process.clock);
+        let here = process.host;
+        let clock = process.clock;
         let Some(gossip_state) = &mut process.gossip_state else { return };
         let stops = input == Input::Stop;
         let writes = matches!(input, Input::Set { .. } | Input::Remove { .. });

@@ -60,7 +60,8 @@ impl Simulation {
         let node = Node::new(&self.config.membership, member, self.rng.random(), self.config.bug);
         (state.process, state.crashed) = (Some(process), false);
         let clock = state.clock;
-        let (gossip_state, placement_state) = (self.new_gossip_state(id), self.new_placement_state(id, clock));
+        let gossip_state = self.new_gossip_state(id);
+        let placement_state = self.new_placement_state(id, clock);
         self.processes.push(Process {
             host,
             id,

@@ -39,7 +39,8 @@ impl Simulation {
         if !self.config.strict {
             self.history.bytes += wire::MembershipMessage::from(&message).encoded_len() as u64;
         }
-        let (here, there) = (self.processes[from.0].host, self.processes[target.0].host);
+        let here = self.processes[from.0].host;
+        let there = self.processes[target.0].host;
         if self.network.is_cut(here, there) {
             return self.send_failed(from, to, SendFailure::Unreachable);
         }
@@ -51,7 +52,8 @@ impl Simulation {
 
     /// Reports to the sender that the target process has stopped.
     pub(super) fn not_delivered(&mut self, from: ProcessId, to: ProcessId) {
-        let (here, there) = (self.processes[from.0].host, self.processes[to.0].host);
+        let here = self.processes[from.0].host;
+        let there = self.processes[to.0].host;
         let state = &self.hosts[there.0];
         let failure = match state.process {
             _ if state.crashed || self.network.is_cut(there, here) => SendFailure::Unreachable,

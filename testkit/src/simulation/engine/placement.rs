@@ -137,7 +137,8 @@ impl Simulation {
     pub(super) fn assume_confirmed(&mut self, id: ProcessId) {
         (self.placement.counts.questions, self.placement.counts.handover_bytes) = (0, 0);
         let Some(placement_state) = &self.processes[id.0].placement_state else { return };
-        let (me, topology) = (placement_state.me, Arc::clone(placement_state.rendezvous.topology()));
+        let me = placement_state.me;
+        let topology = Arc::clone(placement_state.rendezvous.topology());
         for member in topology.members().iter().filter(|member| member.id != me) {
             let clock = ActivationEpoch::new(WALL_CLOCKS.end * 1_000_000);
             self.feed_placement(id, Input::Confirmed(member.id, confirmation(topology.handover_hash(), clock)));
@@ -148,7 +149,8 @@ impl Simulation {
     pub(super) fn refresh_placement(&mut self, id: ProcessId) {
         let process = &mut self.processes[id.0];
         let Some(placement_state) = &mut process.placement_state else { return };
-        let (machine, last) = (process.node.machine_mut(), Arc::clone(placement_state.rendezvous.topology()));
+        let machine = process.node.machine_mut();
+        let last = Arc::clone(placement_state.rendezvous.topology());
         let updated = machine.topology_after(&last, process.clock.at(self.now)).map(|updated| updated.topology);
         let topology = updated.as_ref().unwrap_or(&last);
         let entered = |member: &Member| (member.id, *placement_state.entered_at.get(&member.id).unwrap_or(&self.now));
@@ -165,7 +167,8 @@ impl Simulation {
     pub(super) fn discard(&mut self, id: ProcessId, merge: Option<TopologyVersion>) {
         let process = &mut self.processes[id.0];
         let Some(placement_state) = &mut process.placement_state else { return };
-        let (now, mut out) = (process.clock.at(self.now), Outbox::new());
+        let now = process.clock.at(self.now);
+        let mut out = Outbox::new();
         placement_state.settled.clear();
         merge.into_iter().for_each(|version| placement_state.activations.restart_handover(now, version, &mut out));
         let count = placement_state.activations.discard(now, |_| true, &mut out);
@@ -229,7 +232,8 @@ impl Simulation {
     /// Sends an input to another member, with an extra delay of up to `late` milliseconds.
     fn send_placement(&mut self, from: ProcessId, to: MemberId, input: &Input, late: u64) {
         let Some(to) = self.process_of(to) else { return };
-        let (here, there) = (self.processes[from.0].host, self.processes[to.0].host);
+        let here = self.processes[from.0].host;
+        let there = self.processes[to.0].host;
         for after in self.network.transmit(&mut self.placement.rng, here, there).into_iter().flatten() {
             let late = self.placement.mostly_within(0, late);
             self.schedule_placement(to, after + late, input.clone());
@@ -257,7 +261,8 @@ impl Simulation {
         let mut out = Outbox::new();
         let served = placement_state.activations.serves();
         let waits = placement_state.handle(clock.at(self.now), input, &mut out);
-        let (running, serves) = (placement_state.activations.len() as u64, placement_state.activations.serves());
+        let running = placement_state.activations.len() as u64;
+        let serves = placement_state.activations.serves();
         if serves != served {
             self.begin_to_serve(id);
         }
@@ -274,8 +279,10 @@ impl Simulation {
         let Process { id: me, clock, placement_state: Some(placement_state), .. } = &self.processes[id.0] else {
             return;
         };
-        let (me, clock) = (*me, *clock);
-        let (topology, shared_clock) = (placement_state.activations.topology(), placement_state.activations.clock());
+        let me = *me;
+        let clock = *clock;
+        let topology = placement_state.activations.topology();
+        let shared_clock = placement_state.activations.clock();
         if out.drain_events().any(|event| matches!(event, Event::Drained(_))) {
             self.push(self.now, SimulationEvent::Drained(id));
         }

@@ -75,7 +75,8 @@ impl Simulation {
         let Some(state) = &mut process.ownership_state else { return };
         state.is_released = true;
         if reaches_storage {
-            let (version, mut owners) = (backend.storage.record.version, backend.storage.record.owners.clone());
+            let version = backend.storage.record.version;
+            let mut owners = backend.storage.record.owners.clone();
             owners.members.retain(|owner| owner.id != process.id.to_string());
             backend.storage.replace_record(version, owners);
         }
@@ -99,7 +100,9 @@ impl Simulation {
         let may_be_dead = !self.holds_membership_lease(id);
         let process = &mut self.processes[id.0];
         let (Some(state), Some(placement)) = (&mut process.ownership_state, &process.placement_state) else { return };
-        let (now, topology, mut out) = (process.clock.at(self.now), placement.rendezvous.topology(), Outbox::new());
+        let now = process.clock.at(self.now);
+        let topology = placement.rendezvous.topology();
+        let mut out = Outbox::new();
         let is_isolated = process.node.machine().is_isolated();
         state.handle(Environment { now, topology, may_be_dead, is_isolated, has_witness: false }, input, &mut out);
         for effect in out.drain_effects() {
@@ -179,12 +182,14 @@ impl Simulation {
             }
             return is_saved;
         }
-        let (missed, identity, generation) =
-            (storage.write_after(identity, *version), Arc::clone(identity), *generation);
+        let missed = storage.write_after(identity, *version);
+        let identity = Arc::clone(identity);
+        let generation = *generation;
         if let Some(write) = missed
             && let Some(rule) = violated_rule(&self.view(), id, generation, write)
         {
-            let (name, writer) = (self.name(id), self.name(write.by));
+            let name = self.name(id);
+            let writer = self.name(write.by);
             let what = format!("{identity} replies on {name} without the write of {writer} at {:?}", write.at);
             self.checker.report(self.now, rule, what);
         }

@@ -221,7 +221,8 @@ pub(crate) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool)
         let Some(kind) = enabled.choose(&mut rng).copied() else { break };
         let at = Timestamp::new(time(rng.random_range(1.0..40.0)));
         let lasts = time(rng.random_range(0.5_f64..5.0).powi(2));
-        let (one, other) = (Host(rng.random_range(0..hosts)), Host(rng.random_range(0..hosts)));
+        let one = Host(rng.random_range(0..hosts));
+        let other = Host(rng.random_range(0..hosts));
         let returns = rng.random_range(0..3) < 2;
         let Some(kind) = kind else {
             let spare = Host(hosts + usize::from(returns));
@@ -278,7 +279,9 @@ pub(crate) fn deploys(seed: u64, max_hosts: usize, config: &Config) -> (usize, S
         }
     }
     for _ in 0..rng.random_range(1..=4) {
-        let (at, pause, host) = (time(&mut rng, 15), time(&mut rng, 5), rng.random_range(0..hosts));
+        let at = time(&mut rng, 15);
+        let pause = time(&mut rng, 5);
+        let host = rng.random_range(0..hosts);
         match rng.random_range(0..8) {
             0 => add(at, Kind::Stall, Some(host), 0, config.probe_timeout),
             1 => add(at, Kind::Restart, Some(host), 0, Duration::ZERO),
@@ -328,7 +331,8 @@ pub(crate) fn takeovers(seed: u64, max_hosts: usize, config: &Config) -> (usize,
             add(at + time(&mut rng, lasts) / 8, Kind::Outage, cut_off, time(&mut rng, lasts * 3 / 2));
         }
         for kinds in [[Kind::Restart; 2], [Kind::Kill, Kind::Leave]] {
-            let (happens, kind) = (rng.random(), kinds[rng.random_range(0..2)]);
+            let happens = rng.random();
+            let kind = kinds[rng.random_range(0..2)];
             let when = at + time(&mut rng, if kind == Kind::Restart { lasts / 4 } else { lasts });
             others.iter().filter(|_| happens).for_each(|host| add(when, kind, &[*host], Duration::ZERO));
         }

@@ -131,9 +131,13 @@ impl JobOracle {
     ) -> Checked {
         self.commits += 1;
         self.last_commits.extend(cell.filter(|_| write.state.is_some()).map(|cell| (cell, self.commits)));
-        let (grain, turns) = (&oracle.grains[WORKER].clone(), turns_in(write));
-        let (rows, dead_letters) = (keys::jobs(grain, &[]), Table::DeadLetters.key(grain, &[]));
-        let (mut changed, mut retried, mut recorded) = (BTreeSet::new(), None, Vec::new());
+        let grain = &oracle.grains[WORKER].clone();
+        let turns = turns_in(write);
+        let rows = keys::jobs(grain, &[]);
+        let dead_letters = Table::DeadLetters.key(grain, &[]);
+        let mut changed = BTreeSet::new();
+        let mut retried = None;
+        let mut recorded = Vec::new();
         for (key, change) in &write.rows {
             let row = key.strip_prefix(&*rows).and_then(<[u8]>::split_first);
             let job = row.map(|(_, id)| id).or_else(|| key.strip_prefix(&*dead_letters)).and_then(job_number);
@@ -149,7 +153,8 @@ impl JobOracle {
             }
         }
         // The jobs that may end without a fallback, and the labels of those that may have started in this commit.
-        let (mut excused, mut labels) = (Vec::new(), Vec::new());
+        let mut excused = Vec::new();
+        let mut labels = Vec::new();
         for &turn in &turns {
             for action in self.actions.remove(&turn).unwrap_or_default() {
                 self.stored(turn, action, oracle, storage, &mut changed)?;
@@ -163,7 +168,8 @@ impl JobOracle {
         recorded.into_iter().try_for_each(|(job, step)| self.check_update(job, step))?;
         let is_deletion = turns.iter().any(|turn| oracle.turns[*turn].deletes && oracle.turns[*turn].grain == WORKER);
         for number in changed {
-            let (found, job) = (Found::new(number, grain, storage), &mut self.jobs[number]);
+            let found = Found::new(number, grain, storage);
+            let job = &mut self.jobs[number];
             let was_running = std::mem::replace(&mut job.is_running, found.is_running);
             rule(!job.is_cancelled || !found.is_running, "J5", || format!("the cancelled job {number} remains"))?;
             if found.is_running || found.is_dead_letter || retried == Some(number) {
@@ -230,7 +236,8 @@ impl JobOracle {
     }
 
     fn record(&mut self, number: usize, row: &Bytes) -> Result<StepId, (&'static str, String)> {
-        let (step, job) = (Step::decode(row.clone()).unwrap_or_default(), &mut self.jobs[number]);
+        let step = Step::decode(row.clone()).unwrap_or_default();
+        let job = &mut self.jobs[number];
         let id = step_id(&step);
         rule(!job.is_cancelled, "J5", || format!("the cancelled job {number} records {step:?}"))?;
         let first = job.records.insert((id, step.is_deadline), Recorded { value: step.value, commit: self.commits });

@@ -277,8 +277,14 @@ impl Oracle {
 
     fn stored(&mut self, number: usize, now: u64) -> Checked {
         let turn = &mut self.turns[number];
-        let (Turn { grain, count, call, key, deletes, is_denied, .. }, actions) = (&*turn, turn.actions.clone());
-        let (grain, count, call, key, deletes, is_denied) = (*grain, *count, *call, *key, *deletes, *is_denied);
+        let Turn { grain, count, call, key, deletes, is_denied, .. } = &*turn;
+        let actions = turn.actions.clone();
+        let grain = *grain;
+        let count = *count;
+        let call = *call;
+        let key = *key;
+        let deletes = *deletes;
+        let is_denied = *is_denied;
         turn.is_stored = true;
         rule(!is_denied, "T3", || format!("turn {number} was stored after it was reported as not stored"))?;
         if let Some(call) = call {
@@ -330,7 +336,8 @@ impl Oracle {
 
     /// Records that a scheduled call is delivered and leaves its schedule.
     fn delivered(&mut self, number: usize, now: u64) -> Checked {
-        let (call, due) = (&self.calls[number], self.calls[number].due.unwrap_or_default());
+        let call = &self.calls[number];
+        let due = self.calls[number].due.unwrap_or_default();
         let name = self.schedule.iter().find(|(_, other)| **other == number).map(|(name, _)| *name);
         let name = name.ok_or_else(|| ("S1", format!("call {number} was delivered, but is not scheduled")))?;
         self.schedule.remove(&name);

@@ -308,8 +308,8 @@ impl World {
 
     fn wake(&mut self, grain: &ClusterIdentity, due: Due) {
         let longest = if self.happens(self.faults.late_wake) { 1_500 } else { 5 };
-        let (grain, latency) =
-            (self.oracle.grains.iter().position(|other| other == grain), self.random.random_range(0..longest));
+        let grain = self.oracle.grains.iter().position(|other| other == grain);
+        let latency = self.random.random_range(0..longest);
         if let Some(grain) = grain.filter(|_| !self.happens(self.faults.lost_wake)) {
             self.schedule(latency, Event::Deliver(grain, Mail::Wake(due)));
         }
@@ -430,7 +430,8 @@ impl World {
 
     fn disturb(&mut self) {
         self.schedule(100, Event::Disturb);
-        let (grain, process) = (self.random.random_range(0..BROKEN), self.random.random_range(0..self.processes.len()));
+        let grain = self.random.random_range(0..BROKEN);
+        let process = self.random.random_range(0..self.processes.len());
         // Requests come in bursts, so that they share commits.
         for _ in 0..usize::from(self.random.random_bool(self.load)) * [1, 1, 4][self.random.random_range(0..3)] {
             let request = match self.random.random_range(0..10) {
@@ -530,7 +531,8 @@ impl World {
     }
 
     fn sweep(&mut self, number: usize, response: Response) {
-        let (now, mut out) = (self.machine_clock(self.sweeps[number].process), Outbox::new());
+        let now = self.machine_clock(self.sweeps[number].process);
+        let mut out = Outbox::new();
         let ahead = if self.has(Defect::EarlyExpiry) { DAY } else { 0 };
         let sweep = &mut self.sweeps[number];
         sweep.is_waiting = false;

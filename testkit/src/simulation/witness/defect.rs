@@ -115,7 +115,8 @@ impl Injector {
         let received = match &input {
             Input::JoinRequested { .. } if defect == Defect::IgnoresChallenger && self.has_failed => return,
             Input::JoinRequested { joiner, .. } => {
-                let (id, address) = (joiner.id(), joiner.member().address.clone());
+                let id = joiner.id();
+                let address = joiner.member().address.clone();
                 self.joiners.insert(id, Entry { id, address, lease: Default::default() });
                 None
             }

@@ -116,11 +116,14 @@ impl Plan {
     /// Each plan draws from a random subset of the faults, as in swarm testing.
     fn add_faults(&mut self, dice: &mut Dice) {
         let enabled: Vec<_> = (0..16).filter(|_| dice.0.random_ratio(2, 5)).collect();
-        let (hosts, span) = (self.members + 2, dice.0.random_range(1.0..15.0));
+        let hosts = self.members + 2;
+        let span = dice.0.random_range(1.0..15.0);
         for _ in 0..dice.0.random_range(1..=10) {
             let Some(choice) = enabled.choose(&mut dice.0).copied() else { break };
-            let (at, lasts) = (dice.time(0.0, span), dice.time(0.3, 12.0));
-            let (one, other) = (dice.host(self.members), dice.host(hosts));
+            let at = dice.time(0.0, span);
+            let lasts = dice.time(0.3, 12.0);
+            let one = dice.host(self.members);
+            let other = dice.host(hosts);
             let amount = |kind, amount| Action::Fault(Fault { amount, ..Fault::new(kind, [], lasts) });
             match choice {
                 0..=2 => {
@@ -169,7 +172,9 @@ impl Plan {
     }
 
     fn add_race(&mut self, dice: &mut Dice) {
-        let (now, lasts, [first, second, third]) = (Duration::ZERO, dice.time(6.0, 15.0), [0, 1, 2].map(Host));
+        let now = Duration::ZERO;
+        let lasts = dice.time(6.0, 15.0);
+        let [first, second, third] = [0, 1, 2].map(Host);
         self.members = dice.0.random_range(2..=3);
         for (host, amount) in [(first, 1100), (second, 900)] {
             self.add(now, Action::Fault(Fault { amount, ..Fault::new(Kind::Drift, [host], now) }));
@@ -218,7 +223,8 @@ impl Plan {
         let mut at = Duration::ZERO;
         for _ in 0..dice.0.random_range(1..=8) {
             at += dice.time(0.0, 1.0);
-            let (host, lasts) = (dice.host(self.members + 2), dice.time(0.3, 20.0));
+            let host = dice.host(self.members + 2);
+            let lasts = dice.time(0.3, 20.0);
             match dice.0.random_range(0..4) {
                 0 => self.add_fault(at, Kind::Partition, [Self::DATABASE], lasts),
                 1 => self.add_fault(at, Kind::Stall, [Self::DATABASE], lasts),
@@ -247,7 +253,8 @@ impl Plan {
             }
         }
         for _ in 0..dice.0.random_range(0..=2) {
-            let (at, lasts) = (dice.time(0.0, at.as_secs_f64()), dice.time(1.0, 20.0));
+            let at = dice.time(0.0, at.as_secs_f64());
+            let lasts = dice.time(1.0, 20.0);
             let one = dice.host(self.members);
             match dice.0.random_range(0..5) {
                 0 => self.add_fault(at, Kind::Partition, [Self::DATABASE], lasts),

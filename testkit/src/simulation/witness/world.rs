@@ -251,7 +251,8 @@ impl World {
             (Kind::Stall, _) => state.stalled_until = state.stalled_until.max(self.now + fault.lasts),
             (Kind::Drift, _) => state.clock.set_rate(self.now, fault.amount),
             _ => {
-                let (lasts, number) = (fault.lasts, self.add_fault(fault));
+                let lasts = fault.lasts;
+                let number = self.add_fault(fault);
                 self.after(lasts, Step::EndFault(number));
             }
         }
@@ -279,11 +280,14 @@ impl World {
         if self.hosts[host.0].process.is_some() {
             return;
         }
-        let (number, state) = (self.processes.len(), &mut self.hosts[host.0]);
+        let number = self.processes.len();
+        let state = &mut self.hosts[host.0];
         let kinds = state.uses_witness.then(|| KIND.into());
         let me = Member::new(MemberId::new(number as u128), state.address.clone(), kinds);
         (state.process, state.has_crashed) = (Some(number), false);
-        let (database, uses_witness, rejoin) = (state.database, state.uses_witness, state.rejoin.take());
+        let database = state.database;
+        let uses_witness = state.uses_witness;
+        let rejoin = state.rejoin.take();
         self.processes.push(Process {
             host,
             database,
@@ -326,7 +330,9 @@ impl World {
         if self.hosts[host.0].process != Some(number) {
             return;
         }
-        let (clock, process, mut out) = (self.hosts[host.0].clock, &mut self.processes[number], Outbox::new());
+        let clock = self.hosts[host.0].clock;
+        let process = &mut self.processes[number];
+        let mut out = Outbox::new();
         step(process, clock.at(self.now), &mut out);
         let time = self.now.since_origin().as_nanos() as u64;
         self.trace = (self.trace.rotate_left(5) ^ time ^ process.machine.digest().get()).wrapping_mul(0x100_0000_01b3);
@@ -339,7 +345,8 @@ impl World {
 
     fn observe(&mut self, number: usize, event: &Event) {
         let Process { host, database, machine, .. } = &self.processes[number];
-        let (host, was) = (*host, machine.me().id());
+        let host = *host;
+        let was = machine.me().id();
         let rejoin = |members| Some(Input::Return { through: self.addresses(), was, members });
         // Storage ownership stops a member that forms a second cluster, unless the witness is in charge of both.
         let is_second_cluster = || {

@@ -69,7 +69,8 @@ mod tests {
     /// time of the last part.
     fn send(pacer: &mut Pacer, latency: Duration, interval: Duration) -> Duration {
         let mut now = pacer.last_ack.unwrap_or_else(Instant::now);
-        let (mut free, mut took) = (now, Duration::ZERO);
+        let mut free = now;
+        let mut took = Duration::ZERO;
         let mut arrivals: VecDeque<_> = pacer.in_flight.iter().map(|sent| (*sent, now + latency)).collect();
         for _ in 0..5_000 {
             while pacer.has_room() {
@@ -92,7 +93,8 @@ mod tests {
             let mut pacer = Pacer::default();
             for (latency, interval) in paths.iter().copied() {
                 let took = send(&mut pacer, latency, interval);
-                let (parts, busy) = (pacer.in_flight.len() as u128, latency.as_micros() / interval.as_micros());
+                let parts = pacer.in_flight.len() as u128;
+                let busy = latency.as_micros() / interval.as_micros();
                 assert!(parts >= busy / 2, "{parts} parts use less than half of a path of {latency:?}");
                 let most = latency + 3 * interval + 2 * TARGET_DELAY.max(latency / 8);
                 assert!(took <= most, "a part took {took:?} on a path of {latency:?}");

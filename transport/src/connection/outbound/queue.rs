@@ -85,7 +85,8 @@ impl SendQueue {
     }
 
     pub(crate) const fn small(&self) -> QueuedBytes {
-        let (queued, written) = (self.batch.load, self.being_written);
+        let queued = self.batch.load;
+        let written = self.being_written;
         QueuedBytes { requests: queued.requests + written.requests, replies: queued.replies + written.replies }
     }
 

@@ -168,7 +168,8 @@ fn seal(
     record: &mut PrefixedPayload,
     start: usize,
 ) -> Result<(), Error> {
-    let (nonce, plain) = (aead::Nonce::assume_unique_for_key(nonce.0), record.as_mut().split_at_mut(start).1);
+    let nonce = aead::Nonce::assume_unique_for_key(nonce.0);
+    let plain = record.as_mut().split_at_mut(start).1;
     let tag = key.seal_in_place_separate_tag(nonce, Aad::from(header), plain).map_err(|_| Error::EncryptError)?;
     record.extend_from_slice(tag.as_ref());
     Ok(())

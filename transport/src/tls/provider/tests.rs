@@ -26,8 +26,8 @@ fn oracle() -> CryptoProvider {
 }
 
 fn connect(client: CryptoProvider, server: CryptoProvider, pem: &[u8]) -> [Connection; 2] {
-    let (certificate, key) =
-        (CertificateDer::from_pem_slice(pem).unwrap(), PrivateKeyDer::from_pem_slice(pem).unwrap());
+    let certificate = CertificateDer::from_pem_slice(pem).unwrap();
+    let key = PrivateKeyDer::from_pem_slice(pem).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate.clone()).unwrap();
     let client = ClientConfig::builder_with_provider(client.into()).with_safe_default_protocol_versions().unwrap();
@@ -46,7 +46,8 @@ fn connect(client: CryptoProvider, server: CryptoProvider, pem: &[u8]) -> [Conne
 
 /// Returns the plaintext that has arrived.
 fn transfer(from: &mut Connection, to: &mut Connection) -> Vec<u8> {
-    let (mut wire, mut plain) = (Vec::new(), Vec::new());
+    let mut wire = Vec::new();
+    let mut plain = Vec::new();
     while from.wants_write() {
         from.write_tls(&mut wire).unwrap();
     }
@@ -98,7 +99,8 @@ fn every_suite_and_group_interoperates_with_rustls() {
 
 #[test]
 fn every_key_format_signs_with_the_schemes_of_rustls() {
-    let (verification, mut signatures) = (oracle().signature_verification_algorithms, 0);
+    let verification = oracle().signature_verification_algorithms;
+    let mut signatures = 0;
     for pem in [RSA, P256, P384, ED25519] {
         let certificate = CertificateDer::from_pem_slice(pem).unwrap();
         let certificate = webpki::EndEntityCert::try_from(&certificate).unwrap();
@@ -122,7 +124,8 @@ fn every_key_format_signs_with_the_schemes_of_rustls() {
 #[test]
 fn malformed_private_keys_are_rejected() {
     for der in [vec![], vec![0x30; 100], vec![0x30; 300]] {
-        let (pkcs1, sec1) = (PrivateKeyDer::Pkcs1(der.clone().into()), PrivateKeyDer::Sec1(der.clone().into()));
+        let pkcs1 = PrivateKeyDer::Pkcs1(der.clone().into());
+        let sec1 = PrivateKeyDer::Sec1(der.clone().into());
         for key in [pkcs1, sec1, PrivateKeyDer::Pkcs8(der.into())] {
             assert!(crypto_provider().key_provider.load_private_key(key).is_err());
         }
@@ -144,8 +147,10 @@ fn invalid_key_shares_are_rejected() {
 #[test]
 fn altered_replayed_and_oversized_records_are_rejected() {
     use rustls::crypto::cipher::{Tls12AeadAlgorithm as Tls12, Tls13AeadAlgorithm as Tls13};
-    let (key, iv) = (|| AeadKey::from([7; 32]), || Iv::from([9; 12]));
-    let (typ, version) = (ContentType::ApplicationData, ProtocolVersion::TLSv1_2);
+    let key = || AeadKey::from([7; 32]);
+    let iv = || Iv::from([9; 12]);
+    let typ = ContentType::ApplicationData;
+    let version = ProtocolVersion::TLSv1_2;
     let decrypt = |decrypter: &mut Box<dyn MessageDecrypter>, record: &[u8], sequence| {
         let mut record = record.to_vec();
         decrypter.decrypt(InboundOpaqueMessage::new(typ, version, &mut record), sequence).map(|it| it.payload.to_vec())

@@ -28,7 +28,8 @@ const EVICTION_GRACE: Duration = Duration::from_millis(50);
 const MAX_HEAD_BYTES: u64 = 8 * 1024;
 
 pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health, heartbeat: Heartbeat) {
-    let (mut open, mut by_age) = (JoinSet::new(), Vec::<(Instant, AbortHandle)>::new());
+    let mut open = JoinSet::new();
+    let mut by_age = Vec::<(Instant, AbortHandle)>::new();
     loop {
         match listener.accept().await {
             Ok(stream) => {
@@ -76,7 +77,8 @@ async fn read_head(reader: impl AsyncRead + Unpin) -> io::Result<String> {
 
 fn response(health: &Health, heartbeat: &Heartbeat, request_line: &str) -> String {
     let mut words = request_line.split_ascii_whitespace();
-    let (method, target) = (words.next(), words.next());
+    let method = words.next();
+    let target = words.next();
     let check = match target.map(path) {
         None => Err(("400 Bad Request", "this is not an HTTP request")),
         Some("/livez" | "/alive") => Ok(health.alive()),
@@ -123,7 +125,8 @@ mod tests {
     async fn ask(request: &str) -> String {
         let network = MemoryNetwork::new().host("a");
         tokio::spawn(serve(network.listen("a:7").await.unwrap(), Health::default(), Heartbeat::default()));
-        let (mut stream, mut response) = (network.connect("a:7").await.unwrap(), String::new());
+        let mut stream = network.connect("a:7").await.unwrap();
+        let mut response = String::new();
         stream.writer.write_all(request.as_bytes()).await.unwrap();
         stream.reader.read_to_string(&mut response).await.unwrap();
         response
@@ -178,7 +181,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn head_gets_the_response_of_get_without_its_body() {
-        let (get, head) = (ask("GET /alive HTTP/1.1\r\n\r\n").await, ask("HEAD /alive HTTP/1.1\r\n\r\n").await);
+        let get = ask("GET /alive HTTP/1.1\r\n\r\n").await;
+        let head = ask("HEAD /alive HTTP/1.1\r\n\r\n").await;
         assert!(head.contains("\r\ncontent-length: 3\r\n"), "{head}");
         assert_eq!(head + "ok\n", get);
     }

@@ -39,7 +39,8 @@ pub fn has_witness(member: &gristmill_core::Member) -> bool {
 
 /// Records a command that this node is about to carry out.
 pub fn record_command(context: &ClusterContext, operation: Operation, user: &str, reason: &str) {
-    let (user, reason) = (truncated(user), truncated(reason));
+    let user = truncated(user);
+    let reason = truncated(reason);
     context.node().telemetry.event(ClusterEvent::Ordered { operation, user, reason });
 }
 

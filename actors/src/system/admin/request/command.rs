@@ -47,7 +47,8 @@ impl OperatorCommand {
             .parts()
             .filter(|_| node.role == Role::Member && !node.is_stopping())
             .ok_or_else(CommandRefusal::default)?;
-        let (user, reason) = (truncated(self.user), truncated(self.reason));
+        let user = truncated(self.user);
+        let reason = truncated(self.reason);
         let record = |operation| node.telemetry.event(ClusterEvent::Ordered { operation, user, reason });
         match self.action.ok_or_else(CommandRefusal::default)? {
             CommandAction::Deactivate(grain) => {

@@ -60,7 +60,8 @@ impl Diagnostics {
     }
 
     pub(super) fn of(node: &Node) -> Self {
-        let (telemetry, statistics) = (&node.telemetry, &node.telemetry.statistics);
+        let telemetry = &node.telemetry;
+        let statistics = &node.telemetry.statistics;
         let (durable_calls, topology_since) =
             (lock(&telemetry.durable_calls).clone(), lock(&statistics.views).back().map(|(since, _)| *since));
         Self {

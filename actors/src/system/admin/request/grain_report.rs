@@ -170,7 +170,8 @@ fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
             Rendezvous::new(Arc::new(Topology::new(first.version(), others, Vec::new()))).owner(grain)?.clone()
         }
     };
-    let (has_gone, has_died) = (first.member(owner.id).is_none(), first.is_blocked(owner.id));
+    let has_gone = first.member(owner.id).is_none();
+    let has_died = first.is_blocked(owner.id);
     Some(FormerOwner { address: owner.address.to_string(), until, has_gone, has_died })
 }
 
@@ -180,8 +181,9 @@ async fn stored(storage: &Store, grain: &ClusterIdentity) -> Result<Stored, Stor
         for Entry { call, .. } in
             Entry::all(empty_if_unsupported(storage.first_rows(table.of_grain(grain), MAX_ENTRIES).await)?)
         {
-            let (grain, due, refusal) =
-                (call.target(), call.next.max(call.sent), (call.refused > 0).then(|| truncated(&call.refusal)));
+            let grain = call.target();
+            let due = call.next.max(call.sent);
+            let refusal = (call.refused > 0).then(|| truncated(&call.refusal));
             stored.calls.push(StoredCall { grain, method: call.method, due, failures: call.failures, refusal });
         }
     }

@@ -168,8 +168,9 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
     let grains = grains.into_iter().filter(|(kind, _)| !is_reserved(kind.as_str()));
     let sightings =
         if node.role == Role::Member { sightings(&ClusterContext::new(Arc::clone(node))).await } else { Vec::new() };
-    let (statistics, metrics, runtime) =
-        (&node.telemetry.statistics, node.telemetry.metrics.snapshot().unwrap_or_default(), node.runtime.metrics());
+    let statistics = &node.telemetry.statistics;
+    let metrics = node.telemetry.metrics.snapshot().unwrap_or_default();
+    let runtime = node.runtime.metrics();
     let busy: Duration = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
     let (at, pauses) = (time_of_day(), *lock(&statistics.pauses));
     NodeReport {
@@ -213,7 +214,9 @@ async fn sightings(context: &ClusterContext) -> Vec<Sighting> {
             _ => (None, String::new()),
         };
         let since = first.map(|first| time_of_day().saturating_sub(milliseconds(context.now().since(first.at))));
-        let (id, address, status) = (member.id.to_string(), member.address.to_string(), status.to_string());
+        let id = member.id.to_string();
+        let address = member.address.to_string();
+        let status = status.to_string();
         sightings.push(Sighting { id, address, status, since, why });
     }
     sightings

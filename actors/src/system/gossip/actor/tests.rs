@@ -32,7 +32,8 @@ impl GossipFixture {
         let config = ClusterConfig::builder("gossip").timing(Timing::test()).build().unwrap();
         let me = Member::new(ME, "127.0.0.1:1", []);
         let members = vec![me.clone(), Member::new(PEER, "127.0.0.1:1", [])];
-        let (node, stream) = (test_node::of(me, &config), config.events());
+        let node = test_node::of(me, &config);
+        let stream = config.events();
         let topology = Arc::new(Topology::new(TopologyVersion::default(), members, vec![]));
         node.view.store(Arc::new(Rendezvous::new(topology)));
         let (actor, _) = Actor::spawn(None, GossipActor, Arc::clone(&node)).await.unwrap();
@@ -59,7 +60,8 @@ impl GossipFixture {
     fn receive_entry(&self, from: MemberId, member: MemberId, sequence: u64) {
         let value = Some(GossipValue { type_name: "test.Text".into(), data: "x".into() });
         let entries = vec![GossipEntry { member, key: "n".into(), sequence: Sequence::new(sequence), value }];
-        let (id, digest) = (DeltaId::new(1), StateDigest::default());
+        let id = DeltaId::new(1);
+        let digest = StateDigest::default();
         let delta = Delta { from, id, digest, full_state_wanted: false, entries };
         self.receive::<GossipRequest>(from, GossipRequest::from(delta).encode_to_vec());
     }
@@ -109,7 +111,8 @@ async fn failed_sends_are_counted() {
 async fn a_failed_send_returns_its_cause() {
     let fixture = GossipFixture::start().await;
     let delta = |to: MemberId| {
-        let (id, digest) = (DeltaId::new(1), StateDigest::default());
+        let id = DeltaId::new(1);
+        let digest = StateDigest::default();
         (to, Delta { from: ME, id, digest, full_state_wanted: false, entries: vec![] })
     };
     let (to, gone) = delta(STRANGER);
@@ -136,7 +139,8 @@ async fn dropped_checks_and_subscriptions_are_removed() {
     let gossip = Gossip::new(gristmill_core::gossip::Config::test(), ME, 1);
     let mut watchers = Watchers::default();
     let agreed = watchers.watch("a".into(), &gossip);
-    let (first, second) = (watchers.subscribe("a".into()), watchers.subscribe("b".into()));
+    let first = watchers.subscribe("a".into());
+    let second = watchers.subscribe("b".into());
     watchers.check_consensus(&gossip);
     assert_eq!((watchers.agreed.len(), watchers.subscribers.len()), (1, 2));
     drop((agreed, first));

@@ -67,7 +67,8 @@ impl PublishFixture {
     async fn start() -> Self {
         let config = ClusterConfig::builder("publish").timing(Timing::test()).build().unwrap();
         let me = Member::new(ME, "127.0.0.1:1", []);
-        let (node, stream) = (test_node::of(me, &config), config.events());
+        let node = test_node::of(me, &config);
+        let stream = config.events();
         let (permit, permits) = mpsc::unbounded_channel();
         let (taking, taken) = mpsc::unbounded_channel();
         let (placement, _) = Actor::spawn(None, GatedPlacement, (permits, taking)).await.unwrap();
@@ -95,7 +96,9 @@ impl PublishFixture {
         let members = (2..2 + others).map(other).chain([self.node.me.clone()]).collect();
         let topology = Arc::new(Topology::new(TopologyVersion::new(version), members, blocked.clone()));
         let hash = topology.hash();
-        let (joined, left, dead) = (vec![], vec![], vec![]);
+        let joined = vec![];
+        let left = vec![];
+        let dead = vec![];
         publish(&self.node, TopologyUpdated { topology, joined, left, dead, blocked, observed_at: Timestamp::ZERO });
         hash
     }
@@ -179,7 +182,8 @@ async fn stopped_part_is_reported_unless_the_node_is_stopping() {
 async fn block_event_follows_removal_of_endpoint_and_cached_pids() {
     let mut fixture = PublishFixture::start().await;
     let node = Arc::clone(&fixture.node);
-    let (blocked, other) = (MemberId::new(3), MemberId::new(2));
+    let blocked = MemberId::new(3);
+    let other = MemberId::new(2);
     fixture.publish(1, 2);
     let [kept, _] = [blocked, other].map(|member| node.peers.endpoint(member, &"127.0.0.1:1".into()));
     let identity = Arc::new(ClusterIdentity::new("test", "a"));

@@ -59,7 +59,8 @@ impl DirectoryFixture {
     }
 
     fn locate(&self, kind: &str) -> tokio::task::JoinHandle<Option<Result<Location, Unresolved>>> {
-        let (node, identity) = (Arc::clone(&self.node), Arc::new(ClusterIdentity::new(kind, "a")));
+        let node = Arc::clone(&self.node);
+        let identity = Arc::new(ClusterIdentity::new(kind, "a"));
         tokio::spawn(async move { node.parts().unwrap().directory.locate(&node, identity, false).1.await.ok() })
     }
 
@@ -77,7 +78,8 @@ impl DirectoryFixture {
 async fn fenced_node_refuses_activations() {
     let fixture = DirectoryFixture::with([("hangs", true), ("test", false)]).await;
     fixture.directory.step(&fixture.node, fixture.topology(1, &["hangs", "test"], &[]));
-    let (waits, node) = (fixture.locate("hangs"), Arc::clone(&fixture.node));
+    let waits = fixture.locate("hangs");
+    let node = Arc::clone(&fixture.node);
     let until = async |what: &str, holds: &dyn Fn() -> bool| {
         let comes = async {
             while !holds() {

@@ -28,7 +28,8 @@ pub(super) fn check_continuity(snapshot: &Snapshot, verdict: &mut Verdict) {
             }
             last = entry;
         }
-        let (length, balance) = (grain.totals.length, grain.totals.balance);
+        let length = grain.totals.length;
+        let balance = grain.totals.balance;
         if (length, balance) != (last.position, last.balance) {
             verdict.report(Check::Continuity, name, format!("length {length} and balance {balance} follow {last:?}"));
         }
@@ -43,7 +44,8 @@ pub(super) fn check_conservation(history: &History, snapshot: &Snapshot, verdict
             || operation.outcomes.iter().any(|(_, outcome)| matches!(outcome, Outcome::Unknown(_)))
                 && effects.first().is_some_and(|own| stored.contains_key(own));
         for effect in effects {
-            let (count, expected) = (stored.remove(&effect).unwrap_or(0), usize::from(is_applied));
+            let count = stored.remove(&effect).unwrap_or(0);
+            let expected = usize::from(is_applied);
             if count != expected {
                 let detail = format!("{effect:?} is stored {count} times instead of {expected}: {operation:?}");
                 verdict.report(Check::Conservation, effect.grain, detail);
@@ -67,7 +69,8 @@ pub(super) fn check_order(history: &History, snapshot: &Snapshot, verdict: &mut 
             }
             let latest: &mut &Entry = latest.entry(sender).or_insert(entry);
             if entry.number < latest.number {
-                let (late, early) = (entry.number, latest.number);
+                let late = entry.number;
+                let early = latest.number;
                 let detail = format!("call {late} from {sender} came after call {early}: {entry:?} after {latest:?}");
                 verdict.report(Check::Order, name, detail);
             } else {

@@ -23,7 +23,8 @@ struct Answered<'a> {
 }
 
 pub(super) fn check(history: &History, verdict: &mut Verdict) {
-    let (mut reads, mut writes) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut reads = Vec::new();
+    let mut writes = BTreeMap::<_, Vec<_>>::new();
     for operation in &history.operations {
         let Some((time, view)) = operation.answer() else { continue };
         match operation.action {

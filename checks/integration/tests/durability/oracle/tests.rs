@@ -79,9 +79,12 @@ impl Round {
     fn answer_as(&mut self, grain: &str, action: Action) {
         let id = self.history.operations.len() as u64;
         let totals = &self.grain(grain).totals;
-        let (length, balance, saves) = (totals.length, totals.balance, totals.saves.len() as u64);
+        let length = totals.length;
+        let balance = totals.balance;
+        let saves = totals.saves.len() as u64;
         let view = View { length, balance, saves, last_row: None, member: "first".into() };
-        let (began, outcomes) = (at(10 * id), vec![(at(10 * id + 1), Outcome::Answered(view))]);
+        let began = at(10 * id);
+        let outcomes = vec![(at(10 * id + 1), Outcome::Answered(view))];
         let has_key = id <= SET_ALARM;
         self.history.operations.push(Operation { id, grain: grain.into(), action, has_key, began, outcomes });
     }

@@ -68,7 +68,8 @@ impl<'a, R: Rng> Generator<'a, R> {
     }
 
     fn script(&mut self) -> Vec<Step> {
-        let (account, counter) = (self.account(), self.counter());
+        let account = self.account();
+        let counter = self.counter();
         let any = if self.random.random() { account } else { counter };
         match self.random.random_range(0..100) {
             0..25 => vec![self.transfer(account), self.read(account)],
@@ -172,8 +173,10 @@ impl<'a, R: Rng> Generator<'a, R> {
 
     /// Each script has its own alarm, so that a later request cannot hide a lost call.
     fn alarm(&mut self, grain: &str) -> Vec<Step> {
-        let (alarm, delay) = (self.next_id(), self.random.random_range(200..1_200));
-        let (due, repeats) = (now() + delay, self.random.random_range(0..4));
+        let alarm = self.next_id();
+        let delay = self.random.random_range(200..1_200);
+        let due = now() + delay;
+        let repeats = self.random.random_range(0..4);
         // Changes come before and after the due time, so that some race with the call.
         let change_at = self.random.random_range(0..delay + 800);
         let mut steps = vec![self.set_alarm(grain, alarm, Some(due), repeats)];

@@ -5,7 +5,9 @@ use super::*;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clearing_a_row_waits_for_its_insert() {
     let Some(target) = target("citus_clear").await else { return };
-    let (storage, other, key) = (target.connect().await, target.session().await, &b"Iaccount\0email\0alice"[..]);
+    let storage = target.connect().await;
+    let other = target.session().await;
+    let key = &b"Iaccount\0email\0alice"[..];
     other.batch_execute("BEGIN").await.unwrap();
     other.execute("INSERT INTO gristmill_rows VALUES ($1, '', 52)", &[&key]).await.unwrap();
     let clear = Commit::new(None, vec![(key.into(), RowChange::Clear)]);
@@ -24,7 +26,8 @@ async fn clearing_a_row_waits_for_its_insert() {
 async fn statements_wait_for_prepared_transactions() {
     let Some(server) = Server::start_with("citus-statements", "max_prepared_transactions=1").await else { return };
     let target = Target::own(Arc::new(server), "statements", true).await;
-    let (storage, other) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let other = target.session().await;
     storage.execute_batch("CREATE TABLE orders (id INT)").await.unwrap();
     other.batch_execute("BEGIN; INSERT INTO orders VALUES (1); PREPARE TRANSACTION 'citus_0_1'").await.unwrap();
     let commit = async |text: &'static str| storage.commit(&with_sql(Commit::default(), [Sql::new(text)])).await;

@@ -40,7 +40,8 @@ async fn create_accounts(storage: &PostgresStorage) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grain_needs_only_its_own_shard() {
     let Some(target) = given().await else { return };
-    let (storage, admin) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let admin = target.session().await;
     create_accounts(&storage).await;
     let mut shards = Vec::new();
     for number in 0..200 {
@@ -60,7 +61,8 @@ async fn grain_needs_only_its_own_shard() {
         let lock = format!("SET citus.enable_manual_changes_to_shards = on; BEGIN; LOCK {tables}");
         blockers.last().unwrap().batch_execute(&lock).await.unwrap();
     }
-    let (grain, elsewhere) = (account(0), account(shards.iter().position(|shard| *shard != shards[0]).unwrap()));
+    let grain = account(0);
+    let elsewhere = account(shards.iter().position(|shard| *shard != shards[0]).unwrap());
     let own = [Table::Answers, Table::Schedule, Table::DeadLetters].map(|table| table.key(&grain, &[b"key"]));
     let own = own.into_iter().chain([keys::collection(&grain, "rows"), keys::jobs(&grain, &[b"C"])]);
     let rows = Vec::from_iter(own.map(|key| (key, RowChange::Set("own".into()))).chain([send(&grain, "own")]));
@@ -83,12 +85,14 @@ async fn grain_needs_only_its_own_shard() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn table_on_the_coordinator_makes_two_phases() {
     let Some(target) = given().await else { return };
-    let (storage, admin) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let admin = target.session().await;
     storage.execute_batch("CREATE TABLE near (id INT)").await.unwrap();
     // Keeps the recovery from removing the coordinator's records of its decisions.
     admin.batch_execute("BEGIN; SELECT recover_prepared_transactions()").await.unwrap();
     let decisions = async || admin.query("SELECT FROM pg_dist_transaction", &[]).await.unwrap().len();
-    let (before, commit) = (decisions().await, Commit::new(None, vec![send(&account(0), "call")]));
+    let before = decisions().await;
+    let commit = Commit::new(None, vec![send(&account(0), "call")]);
     storage.commit(&with_sql(commit, [Sql::new("INSERT INTO near VALUES (1)")])).await.unwrap();
     assert!(decisions().await > before);
     admin.batch_execute("COMMIT").await.unwrap();
@@ -110,7 +114,8 @@ async fn commit_and_crash(target: &Target, storage: &PostgresStorage, mut commit
     let gate = "CREATE TABLE gate (key INT, UNIQUE (key) DEFERRABLE INITIALLY DEFERRED);
         SELECT create_distributed_table('gate', 'key')";
     storage.execute_batch(gate).await.unwrap();
-    let (blocker, mut key) = (target.session().await, 0);
+    let blocker = target.session().await;
+    let mut key = 0;
     while shard_with(&blocker, "gate", key).await.1 == victim.address {
         key += 1;
     }
@@ -133,11 +138,14 @@ async fn commit_that_a_crash_hides_is_never_missed() {
         println!("skipped: GRISTMILL_TEST_CRASH_WORKERS is not set");
         return target.remove().await;
     }
-    let (storage, admin, victim) = (target.connect().await, target.session().await, target.workers().await.remove(0));
+    let storage = target.connect().await;
+    let admin = target.session().await;
+    let victim = target.workers().await.remove(0);
     create_accounts(&storage).await;
     let tables = "CREATE TABLE far (id INT); SELECT create_distributed_table('far', 'id')";
     storage.execute_batch(tables).await.unwrap();
-    let (mut grains, mut id) = (Vec::new(), 0);
+    let mut grains = Vec::new();
+    let mut id = 0;
     for grain in (0..20).map(account) {
         grains.extend((shard_of(&admin, &grain).await.1 == victim.address).then_some(grain));
     }

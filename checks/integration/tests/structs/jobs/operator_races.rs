@@ -116,6 +116,7 @@ async fn discard_on_a_slow_backend_reports_what_it_has_done() {
     let changed = Inspector(cluster.member(0).context().clone()).change_calls(command).await;
     cluster.storage().heal();
     // The outcome of the last request is unknown.
-    let (counted, gone) = (changed.as_ref().map_or(0, |it| it.count as usize), 200 - jobs().await);
+    let counted = changed.as_ref().map_or(0, |it| it.count as usize);
+    let gone = 200 - jobs().await;
     assert!((counted..=counted + 1).contains(&gone), "{gone} are gone: {changed:?}");
 }

@@ -14,8 +14,9 @@ fn status(status: Status) -> Filter {
 }
 
 async fn list(cluster: &TestCluster, filter: Filter, limit: u32) -> Vec<Item> {
-    let (inspector, mut items, mut next) =
-        (Inspector(cluster.member(0).context().clone()), Vec::new(), Some(Bytes::new()));
+    let inspector = Inspector(cluster.member(0).context().clone());
+    let mut items = Vec::new();
+    let mut next = Some(Bytes::new());
     while let Some(after) = next {
         let page = inspector.calls(CallQuery { filter: filter.clone(), after, limit, with_data: false }).await.unwrap();
         assert!(page.items.len() <= limit as usize);

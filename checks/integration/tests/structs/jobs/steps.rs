@@ -113,7 +113,8 @@ async fn an_operator_sees_a_failing_job_and_can_retry_it() {
     becomes(async || failing().await.first().map(|call| call.attempts()), Some(6)).await;
     becomes(async || failing().await.first().map(|call| call.attempts()), Some(7)).await;
     sleep(20 * SECOND).await;
-    let (call, begin) = (failing().await.remove(0), Instant::now());
+    let call = failing().await.remove(0);
+    let begin = Instant::now();
     assert_eq!((call.method(), call.last_error()), ("+job", Some("job `run`: INTERNAL: step `a`: injected")));
     call.run_now().await.unwrap();
     outside.await_begun(8).await;

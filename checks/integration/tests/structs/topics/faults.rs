@@ -22,7 +22,8 @@ fn owner(cluster: &TestCluster, members: usize, topic: &Topic<u32>) -> usize {
 async fn subscription_survives_a_move_and_a_crash() {
     for is_durable in [true, false] {
         let (mut cluster, _) = start(4).await;
-        let (client, topic) = (cluster.add_client().await, topic(is_durable));
+        let client = cluster.add_client().await;
+        let topic = topic(is_durable);
         let context = cluster.member(client).context().clone();
         let reader = follower(&context, "reader", is_durable).await;
         for number in 0..3 {
@@ -60,7 +61,8 @@ fn disturb(cluster: &TestCluster, seed: u64) {
     let after = random.clone();
     cluster.storage().before(move |_| {
         let mut random = random();
-        let (delay, fails) = (SECOND / 1_000 * random.random_range(0..20), random.random_bool(0.03));
+        let delay = SECOND / 1_000 * random.random_range(0..20);
+        let fails = random.random_bool(0.03);
         async move {
             sleep(delay).await;
             if fails { Err(StorageError::Unavailable("injected".into())) } else { Ok(()) }
@@ -79,7 +81,8 @@ async fn each_message_is_handled_once_whatever_fails() {
     for seed in 0..2 {
         let (mut cluster, _) = start(3).await;
         let client = cluster.add_client().await;
-        let (context, mut readers) = (cluster.member(client).context().clone(), Vec::new());
+        let context = cluster.member(client).context().clone();
+        let mut readers = Vec::new();
         for name in 0..6 {
             readers.push(follower(&context, &name.to_string(), true).await);
         }

@@ -52,7 +52,8 @@ async fn queue_is_bounded_and_a_message_can_be_cancelled() {
     cluster.storage().before(async |_| sleep(SECOND / 10).map(Ok).await);
     let producer = Producer::new(context, &NEWS, patient().max_messages(1).capacity(2));
     let sent = producer.send(&1).await.unwrap();
-    let (queued, last) = (producer.send(&2).await.unwrap(), producer.send(&3).await.unwrap());
+    let queued = producer.send(&2).await.unwrap();
+    let last = producer.send(&3).await.unwrap();
     assert!(producer.send(&4).now_or_never().is_none(), "the queue is full");
     assert_eq!([sent.cancel(), queued.cancel()], [false, true]);
     last.await.unwrap();
@@ -66,7 +67,8 @@ fn fail_next_batch(cluster: &TestCluster, is_stored: bool) {
         _ => None,
     };
     let injected = |fails| async move { if fails { Err(StorageError::Failed("injected".into())) } else { Ok(()) } };
-    let (first, end) = (Arc::new(OnceLock::new()), Instant::now() + 12 * SECOND);
+    let first = Arc::new(OnceLock::new());
+    let end = Instant::now() + 12 * SECOND;
     if is_stored {
         let stored = Arc::clone(&first);
         cluster
@@ -90,8 +92,11 @@ async fn failed_batch_is_retried_skipped_or_stops_the_producer() {
         has(&reader, [0]).await;
         fail_next_batch(&cluster, policy == OnFailure::Retry);
         let producer = Producer::new(context, &NEWS, patient().max_messages(1).on_failure(policy));
-        let (first, second) = (producer.send(&1).await.unwrap(), producer.send(&2).await.unwrap());
-        let (first, second, third) = (first.await, second.await, producer.send(&3).await.map(drop));
+        let first = producer.send(&1).await.unwrap();
+        let second = producer.send(&2).await.unwrap();
+        let first = first.await;
+        let second = second.await;
+        let third = producer.send(&3).await.map(drop);
         assert_eq!(matches!(first, Err(ProducerError::Failed(_))), policy != OnFailure::Retry, "{first:?}");
         let later = if policy == OnFailure::Stop { Err(ProducerError::Stopped) } else { Ok(()) };
         assert_eq!((&second, &third), (&later, &later));

@@ -129,8 +129,11 @@ impl Commits {
     /// Returns the values for `COMMIT_SMALL`, if the commit has that form.
     fn small(&self, Commit { state, rows, .. }: &Commit) -> Option<Values> {
         let StateChange { grain, old, new } = state.as_ref()?;
-        let (old, (version, record)) = ((*old)?, parts(new));
-        let (mut removed, mut added, mut appended) = (None, None, None);
+        let old = (*old)?;
+        let (version, record) = parts(new);
+        let mut removed = None;
+        let mut added = None;
+        let mut appended = None;
         for (key, change) in rows {
             let is_first = match change {
                 RowChange::Remove => removed.replace(key).is_none(),
@@ -141,7 +144,8 @@ impl Commits {
             is_first.then_some(())?;
         }
         let bytea = |bytes: Option<&Bytes>| (Box::new(bytes.cloned().map(Bytea)) as _, Type::BYTEA);
-        let ((added, added_value), (prefix, appended_value)) = (added.unzip(), appended.unzip());
+        let (added, added_value) = added.unzip();
+        let (prefix, appended_value) = appended.unzip();
         Some(vec![
             (Box::new(grain.kind.clone()), Type::TEXT),
             (Box::new(grain.identity.clone()), Type::TEXT),
@@ -200,7 +204,8 @@ pub(in crate::backend::postgres) fn check_overlap(commits: &[Commit]) -> Result<
     if commits.len() < 2 {
         return Ok(());
     }
-    let (mut grains, mut keys) = (HashSet::with_capacity(commits.len()), HashSet::with_capacity(2 * commits.len()));
+    let mut grains = HashSet::with_capacity(commits.len());
+    let mut keys = HashSet::with_capacity(2 * commits.len());
     let mut rows = commits.iter().flat_map(|commit| &commit.rows);
     if commits.iter().filter_map(|commit| commit.state.as_ref()).any(|state| !grains.insert(&state.grain))
         || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key))
@@ -222,8 +227,12 @@ const fn parts(new: &NewState) -> (Option<i64>, Option<&Record>) {
 
 /// Returns arrays of the kinds, names, old and new versions, schemas and data.
 pub(in crate::backend::postgres) fn states<'a>(changes: impl Iterator<Item = &'a StateChange>) -> Values {
-    let (mut kinds, mut identities, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let (mut schemas, mut data) = (Vec::new(), Vec::new());
+    let mut kinds = Vec::new();
+    let mut identities = Vec::new();
+    let mut old = Vec::new();
+    let mut new = Vec::new();
+    let mut schemas = Vec::new();
+    let mut data = Vec::new();
     for state in changes {
         let (version, record) = parts(&state.new);
         kinds.push(state.grain.kind.clone());

@@ -111,7 +111,8 @@ impl<T> BatchQueue<T> {
         if let Some(batch) = self.retries.pop() {
             return batch;
         }
-        let (mut batch, mut weight) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut weight = 0;
         for (is_background, limit) in [(true, BATCH_WEIGHT / 2), (false, BATCH_WEIGHT), (true, BATCH_WEIGHT)] {
             let queue = if is_background { &mut self.background } else { &mut self.foreground };
             while let Some(request) = queue.pop_front_if(|request| weight + request.weight <= limit) {
@@ -227,7 +228,8 @@ mod tests {
 
     #[test]
     fn second_sender_needs_a_full_batch_or_a_stall() {
-        let (mut queue, now) = (BatchQueue::default(), Instant::now());
+        let mut queue = BatchQueue::default();
+        let now = Instant::now();
         push(&mut queue, 0..1, None);
         assert_eq!(queue.add_sender(now, 3), Some(1));
         assert_eq!(take(&mut queue, 1, now), [0]);
@@ -245,8 +247,10 @@ mod tests {
 
     #[test]
     fn backlog_neither_starves_nor_delays_callers() {
-        let (mut queue, now) = (BatchQueue::default(), Instant::now());
-        let (backlog, awaited) = (Arc::default(), Arc::<Priority>::default());
+        let mut queue = BatchQueue::default();
+        let now = Instant::now();
+        let backlog = Arc::default();
+        let awaited = Arc::<Priority>::default();
         push(&mut queue, 100..200, Some(&backlog));
         push(&mut queue, 200..201, Some(&awaited));
         push(&mut queue, 0..10, None);
@@ -259,7 +263,8 @@ mod tests {
     #[test]
     fn only_busy_members_of_a_slowed_database_linger() {
         let linger = |members, requests, latencies: [u32; 2]| {
-            let (mut queue, mut now) = (BatchQueue::default(), Instant::now());
+            let mut queue = BatchQueue::default();
+            let mut now = Instant::now();
             for round in 0..40 {
                 push(&mut queue, 0..requests, None);
                 let sender = queue.add_sender(now, 1).unwrap();

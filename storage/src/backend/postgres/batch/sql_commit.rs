@@ -112,7 +112,8 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
         }
         let costs = lock(&self.costs);
         let cost = |sql: &Sql| costs.get(&Fingerprint::of(sql)).map_or(0, |cost| cost.average).max(MIN_COST);
-        let (cost, bytes) = (commit.sql.iter().map(cost).sum(), commit.sql.iter().map(Sql::size).sum());
+        let cost = commit.sql.iter().map(cost).sum();
+        let bytes = commit.sql.iter().map(Sql::size).sum();
         self.commits.weight(commit).max(share(cost, MAX_COST)).max(share(bytes, MAX_BYTES))
     }
 

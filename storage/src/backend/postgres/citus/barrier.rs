@@ -70,12 +70,14 @@ pub(super) async fn await_user_tables(session: Session<'_>) -> Result<(), Failur
 
 async fn pass(workers: Statement, session: Session<'_>) -> Result<(), Failure> {
     for row in workers.run(session).await?.0 {
-        let (part, worker): (i32, &str) = (row.get(0), row.get(1));
+        let part: i32 = row.get(0);
+        let worker: &str = row.get(1);
         let statement = Statement::read(PREPARED, vec![(Box::new(part), Type::INT4)]);
         let prepared = async || -> Result<Vec<String>, Failure> {
             Ok(statement.run(session).await?.0.first().map(|row| row.get(0)).unwrap_or_default())
         };
-        let (mut awaited, deadline) = (prepared().await?, Instant::now() + TIMEOUT);
+        let mut awaited = prepared().await?;
+        let deadline = Instant::now() + TIMEOUT;
         while !awaited.is_empty() {
             if Instant::now() > deadline {
                 let text = format!("the worker {worker} has a prepared transaction that Citus has not recovered");

@@ -184,7 +184,8 @@ fn before_commit(failure: Failure) -> Failure {
 
 /// `numbers` are those of the appended rows.
 fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
-    let (mut parts, mut numbers) = (BTreeMap::<Part, Changes<'_>>::new(), numbers.into_iter());
+    let mut parts = BTreeMap::<Part, Changes<'_>>::new();
+    let mut numbers = numbers.into_iter();
     for state in commits.iter().filter_map(|commit| commit.state.as_ref()) {
         let Place { part, lock } = Place::of_grain(&state.grain);
         parts.entry(part).or_default().add_state(state, lock);
@@ -197,7 +198,8 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
                 RowChange::Append(_) => [key, &numbers.next().unwrap_or_default().to_be_bytes()[..]].concat().into(),
                 _ => key.clone(),
             };
-            let (Place { part, lock }, is_fenced) = (Place::of_key(&key), is_versioned && !key.starts_with(b"I"));
+            let Place { part, lock } = Place::of_key(&key);
+            let is_fenced = is_versioned && !key.starts_with(b"I");
             parts.entry(part).or_default().add_row(key, change, lock, is_fenced);
         }
     }
@@ -282,7 +284,8 @@ impl<'a> Changes<'a> {
 /// Citus routes an insert only if it has a list of values. The part is the last column.
 fn inserts(table: &str, mut rows: Vec<Values>, part: Part, ending: &str) -> Vec<Statement> {
     let insert = |rows: &mut [Values]| {
-        let (mut tuples, mut values) = (Vec::new(), Values::new());
+        let mut tuples = Vec::new();
+        let mut values = Values::new();
         for row in rows {
             let numbers = String::from_iter((1..=row.len()).map(|column| format!("${}, ", values.len() + column)));
             tuples.push(format!("({numbers}{})", part.value()));

@@ -96,8 +96,9 @@ impl Place {
     fn with_prefix(key: &[u8]) -> Option<(Self, usize)> {
         let owner = |at: usize| {
             let mut names = key.get(at..)?.splitn(3, |byte| *byte == 0);
-            let (kind, name, rest) =
-                (str::from_utf8(names.next()?).ok()?, str::from_utf8(names.next()?).ok()?, names.next()?);
+            let kind = str::from_utf8(names.next()?).ok()?;
+            let name = str::from_utf8(names.next()?).ok()?;
+            let rest = names.next()?;
             Some((Self::of_grain(&ClusterIdentity::new(kind, name)), key.len() - rest.len()))
         };
         match (key.first()?, slot_of(key)) {

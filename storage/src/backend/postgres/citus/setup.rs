@@ -133,7 +133,8 @@ pub(in crate::backend::postgres) async fn prepare(
 /// # Errors
 /// Fails with [`StorageError::Invalid`] if a setting breaks a guarantee.
 pub(in crate::backend::postgres) async fn check(database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
-    let (cluster, mut warnings) = (read_one(database, CLUSTER).await?, Vec::new());
+    let cluster = read_one(database, CLUSTER).await?;
+    let mut warnings = Vec::new();
     if cluster.get("is_replicated") {
         let problem = "the shards of Gristmill's tables have several placements, so reads may be stale: use a \
                        shard_replication_factor of 1, and streaming replication";

@@ -91,7 +91,8 @@ impl Address {
     pub(super) fn config(&self, endpoint: &Endpoint) -> Config {
         let mut config = self.config.clone();
         let port = endpoint.port.to_string();
-        let (database, user) = (self.config.get_dbname(), self.config.get_user());
+        let database = self.config.get_dbname();
+        let user = self.config.get_user();
         let key = [&endpoint.password_host, &port, database.unwrap_or_default(), user.unwrap_or_default()];
         if let Some(password) = self.password_file.as_deref().and_then(|file| passwords::find(file, key)) {
             config.password(password);

@@ -34,7 +34,9 @@ impl Environment {
     /// Returns an environment without variables or files.
     #[cfg(test)]
     pub(super) fn empty() -> Self {
-        let (user, default_host, system_directory) = (Some("me".into()), "/sockets".into(), "/nonexistent".into());
+        let user = Some("me".into());
+        let default_host = "/sockets".into();
+        let system_directory = "/nonexistent".into();
         Self { variables: HashMap::new(), home: None, user, default_host, system_directory }
     }
 

@@ -33,7 +33,8 @@ fn keywords(address: &str, parameters: &mut Parameters) -> Result<(), String> {
             .ok_or("a keyword is not followed by \"=\": put a value with spaces in single quotes")?;
         let after = after.trim_start_matches(is_space);
         let quoted = after.strip_prefix('\'');
-        let (mut characters, mut value) = (quoted.unwrap_or(after).chars(), String::new());
+        let mut characters = quoted.unwrap_or(after).chars();
+        let mut value = String::new();
         loop {
             match (characters.next(), quoted) {
                 (Some('\\'), _) => value.extend(characters.next()),
@@ -62,7 +63,8 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
         return Err("write / in a password as %2F, and @ in the name of a database as %40".into());
     }
     let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
-    let (hosts, ports) = (hosts.join(","), ports.join(","));
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
     if !password.is_empty() {
         parameters.set("password", percent_decode_str(password).collect())?;
     }

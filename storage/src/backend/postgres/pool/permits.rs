@@ -63,7 +63,8 @@ impl Limit {
     /// Changes the size. Returns false if too many permits are still in use; they are removed as they come back.
     pub(super) fn resize(&self, wanted: usize) -> bool {
         let mut size = lock(&self.size);
-        let (added, excess) = (wanted.saturating_sub(size.actual), size.actual.saturating_sub(wanted));
+        let added = wanted.saturating_sub(size.actual);
+        let excess = size.actual.saturating_sub(wanted);
         self.semaphore.add_permits(added);
         *size = LimitSize { wanted, actual: size.actual + added - self.semaphore.forget_permits(excess) };
         size.actual == wanted

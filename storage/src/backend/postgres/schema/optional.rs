@@ -54,7 +54,8 @@ impl OptionalObjects {
     /// Creates the missing objects as far as that is allowed and quick.
     pub(in crate::backend::postgres) async fn create(&self, database: &Arc<Database>) -> Result<(), StorageError> {
         let found = find(database).await?;
-        let (schema, may_create): (&str, bool) = (found.get("schema"), found.get("may_create"));
+        let schema: &str = found.get("schema");
+        let may_create: bool = found.get("may_create");
         let mut scripts = Vec::new();
         if may_create && found.get::<_, Option<bool>>("may_execute").is_none() {
             scripts.push(
@@ -88,7 +89,8 @@ impl OptionalObjects {
         database: &Arc<Database>,
     ) -> Result<Vec<String>, StorageError> {
         let found = find(database).await?;
-        let (schema, member): (&str, &str) = (found.get("schema"), found.get("member"));
+        let schema: &str = found.get("schema");
+        let member: &str = found.get("member");
         let may_execute: Option<bool> = found.get("may_execute");
         self.has_functions.store(may_execute == Some(true), Ordering::Relaxed);
         self.has_indexes.store(missing(&found).next().is_none(), Ordering::Relaxed);
@@ -106,7 +108,8 @@ impl OptionalObjects {
         }
         // An interrupted build leaves an invalid index.
         let rebuild = |index: &Index| {
-            let (name, definition) = (index.name, index.definition(&format!("{schema}.gristmill_rows")));
+            let name = index.name;
+            let definition = index.definition(&format!("{schema}.gristmill_rows"));
             format!("DROP INDEX CONCURRENTLY IF EXISTS {schema}.{name}; CREATE INDEX CONCURRENTLY {definition}")
         };
         if let Some(statements) = missing(&found).map(rebuild).reduce(|all, next| all + "; " + &next) {

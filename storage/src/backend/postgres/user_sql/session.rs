@@ -103,7 +103,8 @@ pub(in crate::backend::postgres) fn outlasts_transaction(sql: &Sql) -> bool {
 
 /// Returns whether the `set_config` argument list at the start of the text ends with `true`.
 fn is_local(call: &str) -> bool {
-    let (mut depth, mut is_quoted) = (0, false);
+    let mut depth = 0;
+    let mut is_quoted = false;
     let end = call.find(|character| {
         match character {
             '\'' => is_quoted = !is_quoted,

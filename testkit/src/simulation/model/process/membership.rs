@@ -75,7 +75,8 @@ impl Node {
         match bug {
             Bug::TakesOneConfirmationForAll if confirms => {
                 for from in self.machine.active().into_iter().map(|member| member.id).filter(|id| *id != me) {
-                    let (digest, body) = (self.machine.digest(), Body::Sync { complete: 0 });
+                    let digest = self.machine.digest();
+                    let body = Body::Sync { complete: 0 };
                     let message = Message { updates: Vec::new(), digest, body };
                     self.machine.handle(now, Input::Received { from, message }, out);
                 }
@@ -98,7 +99,8 @@ impl Node {
             }
             Bug::ReportsTheDead => {
                 for member in self.machine.quarantined().into_iter().map(|quarantine| quarantine.member) {
-                    let (from, to) = (Some(MemberStatus::Dead), MemberStatus::Up);
+                    let from = Some(MemberStatus::Dead);
+                    let to = MemberStatus::Up;
                     out.event(Event::StatusChanged { member, from, to, observed_at: now });
                 }
             }

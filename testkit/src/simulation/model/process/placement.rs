@@ -48,7 +48,8 @@ impl PlacementState {
     /// Injects the defect by changing an input, or by inserting other inputs before it.
     fn inject(&mut self, bug: Bug, now: Timestamp, input: &mut Input, out: &mut Outbox<Effect, Event>) {
         let topology = Arc::clone(self.rendezvous.topology());
-        let (hash, clock) = (topology.handover_hash(), self.activations.clock());
+        let hash = topology.handover_hash();
+        let clock = self.activations.clock();
         let confirmed = |member: &Member| Input::Confirmed(member.id, confirmation(hash, clock));
         let others = || topology.members().iter().chain(topology.leaving()).filter(|member| member.id != self.me);
         let any = ActivationId::new(NonZeroU64::MIN);

@@ -35,12 +35,14 @@ impl World {
         if grain == BROKEN || self.processes[process].is_leaving {
             return None;
         }
-        let (number, mut has_overlapped) = (self.cells.len(), false);
+        let number = self.cells.len();
+        let mut has_overlapped = false;
         for other in self.cells.iter_mut().filter(|other| other.grain == grain && other.machine.is_some()) {
             (other.has_overlapped, has_overlapped) = (true, true);
         }
         let epoch = if self.has(Defect::FallingEpochs) { u64::MAX - number as u64 } else { number as u64 + 1 };
-        let (identity, member) = (Arc::new(self.oracle.grains[grain].clone()), self.processes[process].id);
+        let identity = Arc::new(self.oracle.grains[grain].clone());
+        let member = self.processes[process].id;
         let machine = Some(Machine::new(identity, member, ActivationEpoch::new(epoch), self.random.random()));
         self.cells.push(Cell {
             grain,
@@ -98,7 +100,8 @@ impl World {
     /// Feeds an input to the machine and performs its effects. The process may be killed before each effect.
     pub(super) fn handle(&mut self, cell: usize, input: Input) {
         self.log(|| format!("cell {cell} <- {input:?}"));
-        let (now, is_immortal) = (self.machine_clock(self.cells[cell].process), self.has(Defect::ImmortalProcesses));
+        let now = self.machine_clock(self.cells[cell].process);
+        let is_immortal = self.has(Defect::ImmortalProcesses);
         let is_alive = |id: MemberId| is_immortal || self.processes.iter().any(|process| process.id == id);
         let horizon = self.horizon();
         let (Some(machine), mut out) = (&mut self.cells[cell].machine, transaction::Out::new()) else { return };
@@ -152,7 +155,8 @@ impl World {
         };
         let (Cell { grain, state, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
         if caller.request == Some(Request::ChangeInMemory) {
-            let (outcome, mut transaction) = (self.draw_outcome(0), Box::default());
+            let outcome = self.draw_outcome(0);
+            let mut transaction = Box::default();
             self.cells[number].phase = Phase::Idle;
             self.end_method(number, &outcome, &mut transaction);
             return self.end_change(number, caller, outcome, transaction);
@@ -163,7 +167,8 @@ impl World {
         self.jobs.oracle.actions.extend(update.map(|update| (self.oracle.turns.len(), vec![update.action])));
         let MethodResult { outcome, mut transaction, turn } = self.run_method(turn, self.clock(*process));
         self.oracle.calls[known..].iter_mut().for_each(|call| call.cell = number);
-        let (cell, has_succeeded) = (&mut self.cells[number], matches!(outcome, Outcome::Returned { .. }));
+        let cell = &mut self.cells[number];
+        let has_succeeded = matches!(outcome, Outcome::Returned { .. });
         (caller.turn, caller.is_final) =
             (has_succeeded.then_some(turn), !matches!(outcome, Outcome::Failed(_) | Outcome::Interrupted));
         cell.state =

@@ -57,7 +57,8 @@ impl World {
         let fails = self.happens(self.faults.storage / if matches!(query, Query::Begun(..)) { 1.0 } else { 5.0 });
         let answer = match (query, owner) {
             (Query::Commit(write), _) => {
-                let (appended, takes) = (self.storage.begin(&write), self.latency() / 2);
+                let appended = self.storage.begin(&write);
+                let takes = self.latency() / 2;
                 return self.schedule(takes, Event::Query(owner, Query::Begun(write, appended)));
             }
             (Query::Begun(write, mut appended), _) => {

@@ -94,7 +94,8 @@ impl World {
     }
 
     pub(super) fn load_journal(&mut self, cell: usize, job: &JobId, steps: u32) -> Future {
-        let (future, latency) = (self.pending(), self.latency());
+        let future = self.pending();
+        let latency = self.latency();
         let rows = Journal::rows(&self.oracle.grains[WORKER], job, steps);
         self.schedule(latency, Event::Job(JobEvent::Scan(cell, future, rows)));
         future
@@ -160,7 +161,8 @@ impl World {
 
     /// A heartbeat counts before it waits in the mailbox.
     fn deliver_message(&mut self, cell: usize, call: usize) {
-        let (now, message) = (self.clock(self.cells[cell].process), &self.jobs.calls[call].message);
+        let now = self.clock(self.cells[cell].process);
+        let message = &self.jobs.calls[call].message;
         if let (Some(host), Some(JobRequest::Heartbeat(_))) = (self.jobs.hosts.get_mut(&cell), &message.request) {
             host.runners.heard(message.runner, now);
         }

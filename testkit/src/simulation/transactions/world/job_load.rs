@@ -71,7 +71,8 @@ impl World {
 
     /// Lets a method send and cancel jobs.
     pub(super) fn draw_job_actions(&mut self, turn: &Turn, clock: u64, transaction: &mut Transaction<Statement>) {
-        let (grain, number) = (turn.grain, self.oracle.turns.len());
+        let grain = turn.grain;
+        let number = self.oracle.turns.len();
         for _ in 0..if self.jobs.is_enabled && !(turn.deletes && grain == WORKER) { 2 } else { 0 } {
             let label = self.random.random_range(0..4_u64);
             let name = StoredCall::hash_of_name(&format!("job {label}"));
@@ -104,10 +105,12 @@ impl World {
 
     /// An operator discards a job that has started. The message may be lost, repeated or delayed.
     pub(super) fn discard_running_job(&mut self) {
-        let (job, cell) = (self.jobs.oracle.jobs.iter().position(|job| job.is_running), self.current[WORKER]);
+        let job = self.jobs.oracle.jobs.iter().position(|job| job.is_running);
+        let cell = self.current[WORKER];
         let Some((job, cell)) = job.zip(cell).filter(|_| self.defect.is_none() && self.happens(0.1)) else { return };
         self.jobs.oracle.jobs[job].may_be_discarded = true;
-        let (job, request) = (Bytes::copy_from_slice(&job_id(job).to_be_bytes()), Some(JobRequest::Discard(())));
+        let job = Bytes::copy_from_slice(&job_id(job).to_be_bytes());
+        let request = Some(JobRequest::Discard(()));
         self.send_message(cell, &Message { job, request, ..Message::default() });
     }
 
@@ -179,7 +182,8 @@ impl World {
 
     fn new_job(&mut self, sender: usize, label: u64, clock: u64) -> (usize, StoredCall) {
         let number = self.jobs.oracle.jobs.len();
-        let (mut job, mut or) = (Job::default(), None);
+        let mut job = Job::default();
+        let mut or = None;
         job.label = label;
         for _ in 0..self.random.random_range(1..3) {
             job.branches.push((0..self.random.random_range(1..5)).map(|_| self.draw_operation()).collect());

@@ -30,7 +30,8 @@ pub(super) enum Rest {
 impl World {
     /// Reads the rows of the jobs, some time after the record.
     pub(super) fn load_jobs(&mut self, cell: usize) {
-        let (grain, process) = (&self.oracle.grains[WORKER], self.cells[cell].process);
+        let grain = &self.oracle.grains[WORKER];
+        let process = self.cells[cell].process;
         let (range, limit) = Jobs::rows(grain);
         let jobs = Jobs::load(grain, self.storage.scan(&range, limit));
         self.cells[cell].phase = Phase::Idle;
@@ -65,7 +66,8 @@ impl World {
             _ => return Rest::Method,
         };
         let state = self.cells[cell].state;
-        let (mut jobs, mut transaction) = (self.jobs.tables[state.jobs].clone(), Box::default());
+        let mut jobs = self.jobs.tables[state.jobs].clone();
+        let mut transaction = Box::default();
         let message = call.map(|call| self.jobs.calls[call].message.clone()).unwrap_or_default();
         (self.cells[cell].phase, caller.state) = (Phase::Idle, state);
         match (call, &message.request) {
@@ -125,8 +127,8 @@ impl World {
             return;
         }
         self.cells[cell].state.changes += 1;
-        let (jobs, has_saved) =
-            (self.cells[cell].state.jobs, !transaction.is_empty() && !self.has(Defect::UnseenState));
+        let jobs = self.cells[cell].state.jobs;
+        let has_saved = !transaction.is_empty() && !self.has(Defect::UnseenState);
         let changed = self.in_turn(cell, transaction, |world, turn| world.jobs.tables[jobs].end_turn(has_saved, turn));
         if let Some(Ok(Some(jobs))) = changed {
             self.set_jobs(cell, jobs);
@@ -135,7 +137,8 @@ impl World {
 
     /// Judges a request that concerns one job. Returns `None` if it is to be applied.
     fn admit(&mut self, cell: usize, call: usize, jobs: &Jobs, caller: Caller) -> Option<Rest> {
-        let (host, message) = (self.jobs.hosts.get_mut(&cell)?, &self.jobs.calls[call].message);
+        let host = self.jobs.hosts.get_mut(&cell)?;
+        let message = &self.jobs.calls[call].message;
         let Message { job, request, .. } = message;
         let run = host.runs.get_mut(job);
         self.jobs.calls[call].reply = match (jobs.admit(message, host.me), request, self.defect) {
@@ -164,7 +167,8 @@ impl World {
     }
 
     fn wake_up(&self, cell: usize, jobs: &mut Jobs, turn: &mut JobTurn<'_, Statement>) {
-        let (host, changes) = (&self.jobs.hosts[&cell], self.cells[cell].state.changes);
+        let host = &self.jobs.hosts[&cell];
+        let changes = self.cells[cell].state.changes;
         let waits_until = |job: &_| {
             let run = host.runs.get(job).filter(|_| !self.has(Defect::BusyWait))?;
             run.waits_until(changes)
@@ -179,8 +183,10 @@ impl World {
         transaction: &mut Transaction<Statement>,
         change: impl FnOnce(&Self, &mut JobTurn<'_, Statement>) -> T,
     ) -> Option<T> {
-        let (me, process) = (self.jobs.hosts.get(&cell)?.me, self.cells[cell].process);
-        let (grain, may_run) = (&self.oracle.grains[WORKER], !self.processes[process].is_leaving);
+        let me = self.jobs.hosts.get(&cell)?.me;
+        let process = self.cells[cell].process;
+        let grain = &self.oracle.grains[WORKER];
+        let may_run = !self.processes[process].is_leaving;
         Some(change(self, &mut JobTurn { grain, me, may_run, now: self.clock(process), transaction }))
     }
 

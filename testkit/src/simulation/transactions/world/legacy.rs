@@ -21,8 +21,8 @@ impl World {
             } else {
                 self.random.random_range(0..6)
             };
-            let (inbox, time) =
-                (Table::Inbox.key(&identity, &[]), (self.now / 2_000 + self.random.random_range(0..5)) * 2_000);
+            let inbox = Table::Inbox.key(&identity, &[]);
+            let time = (self.now / 2_000 + self.random.random_range(0..5)) * 2_000;
             let scheduled = Table::Schedule.key(&identity, &[&StoredCall::hash_of_name(&name.to_string())]);
             let has_marker = self.random.random_bool(0.5);
             let (key, call) = match self.random.random_range(0..6) {
@@ -65,8 +65,8 @@ impl World {
             }
         }
         // Version 0.1.1 mistakes an orphaned marker for a call without a grain, which fails and is retried.
-        let (nobody, call) =
-            (ClusterIdentity::new("", ""), StoredCall { failures: 1, next: self.now, ..StoredCall::default() });
+        let nobody = ClusterIdentity::new("", "");
+        let call = StoredCall { failures: 1, next: self.now, ..StoredCall::default() };
         let scheduled = Table::Schedule.key(&nobody, &[]);
         self.storage.rows.insert(keys::due(&scheduled, self.now), Bytes::new());
         self.storage.rows.insert(scheduled, call.encode_to_vec().into());

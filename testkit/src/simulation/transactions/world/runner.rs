@@ -120,7 +120,8 @@ impl World {
             }
             Await::Reading(read) => {
                 let Some(state) = self.snapshot_of(cell, read)? else { return Some(run.halt(None)) };
-                let (now, (is_met, timeout)) = (self.clock(self.cells[cell].process), self.evaluate(operation, state));
+                let now = self.clock(self.cells[cell].process);
+                let (is_met, timeout) = self.evaluate(operation, state);
                 let is_over = is_met || deadline.is_some_and(|(end, _)| end <= now);
                 match deadline {
                     Some(_) if !is_over => Await::Waiting(state, None),
@@ -176,7 +177,8 @@ impl World {
     }
 
     fn begin_wait(&mut self, cell: usize, branch: &mut Branch, deadline: Option<Bytes>) -> Await {
-        let (now, end) = (self.clock(self.cells[cell].process), deadline.map(|end| decode(&end)));
+        let now = self.clock(self.cells[cell].process);
+        let end = deadline.map(|end| decode(&end));
         branch.deadline = end.map(|end| (end, self.sleep(cell, end.saturating_sub(now))));
         Await::Reading(self.read_snapshot(cell))
     }

@@ -35,7 +35,8 @@ impl World {
         if self.cells[number].grain == WORKER {
             self.jobs.last_mail = self.now;
         }
-        let (is_queued, cell) = (self.has(Defect::QueuedRead), &mut self.cells[number]);
+        let is_queued = self.has(Defect::QueuedRead);
+        let cell = &mut self.cells[number];
         match (mail, &cell.history) {
             (Mail::Request(request @ Request::Read(_)), Some(history)) if !is_queued => {
                 let arrival = Some(history.arrives(&self.oracle));
@@ -111,7 +112,8 @@ impl World {
         self.cells[number].state = state;
         // Most turns and commits are so short that the clients' own reads would seldom meet them.
         if self.happens(0.5) {
-            let (grain, latency) = (self.cells[number].grain, self.random.random_range(0..20));
+            let grain = self.cells[number].grain;
+            let latency = self.random.random_range(0..20);
             self.send_read(latency, grain);
         }
     }

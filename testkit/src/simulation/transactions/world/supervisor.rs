@@ -75,7 +75,8 @@ impl World {
     }
 
     fn plan(&mut self, cell: usize, host: &mut Host, state: State) -> Supervisor {
-        let (running, now) = (host.runs.keys().cloned().collect(), self.clock(self.cells[cell].process));
+        let running = host.runs.keys().cloned().collect();
+        let now = self.clock(self.cells[cell].process);
         let is_alive = |id| self.processes.iter().any(|process| process.id == id);
         let plan = host.runners.plan(&self.jobs.tables[state.jobs], &running, now, &is_alive);
         self.log(|| format!("cell {cell} has {plan:?}"));

@@ -33,8 +33,9 @@ impl World {
     /// Runs a method in a transactional turn. `turn` holds the grain, its state, and the call or key that started the
     /// turn.
     pub(super) fn run_method(&mut self, mut turn: Turn, clock: u64) -> MethodResult {
-        let (mut transaction, number, grain) =
-            (Box::<Transaction<Statement>>::default(), self.oracle.turns.len(), turn.grain);
+        let mut transaction = Box::<Transaction<Statement>>::default();
+        let number = self.oracle.turns.len();
+        let grain = turn.grain;
         turn.deletes = grain != RELAY && self.happens(self.faults.deletion);
         if turn.deletes {
             self.oracle.may_be_deleted[grain] = true;

@@ -37,7 +37,8 @@ impl Database {
 
 impl World {
     pub(super) fn submit(&mut self, process: usize, operation: Operation) {
-        let (number, host) = (self.next_serial(), self.processes[process].host);
+        let number = self.next_serial();
+        let host = self.processes[process].host;
         assert_eq!(self.processes[process].operation.replace(number), None, "one operation at a time");
         let sender = &mut self.processes[process];
         let Some(operation) = sender.injector.operation(&sender.machine, operation) else {
@@ -54,8 +55,10 @@ impl World {
     }
 
     pub(super) fn apply(&mut self, process: usize, number: u64, operation: Operation) {
-        let (host, index) = (self.processes[process].host, self.processes[process].database);
-        let (version, before) = (self.databases[index].version(), self.databases[index].roster());
+        let host = self.processes[process].host;
+        let index = self.processes[process].database;
+        let version = self.databases[index].version();
+        let before = self.databases[index].roster();
         let outcome = match operation {
             Operation::Load => Outcome::Stored { version, roster: before },
             Operation::Replace { expected, roster } => {

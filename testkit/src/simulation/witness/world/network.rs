@@ -55,7 +55,8 @@ impl World {
     }
 
     pub(super) fn arrive(&mut self, Packet { from, to, content }: Packet) {
-        let (sender, there) = (self.processes[from].machine.me().id(), self.processes[from].host);
+        let sender = self.processes[from].machine.me().id();
+        let there = self.processes[from].host;
         if self.hosts[to.0].has_crashed {
             return;
         }

@@ -53,11 +53,13 @@ async fn crashable() -> Option<Target> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn next_turn_removes_a_hidden_index_entry() {
     let Some(target) = crashable().await else { return };
-    let (storage, victim) = (target.connect().await, target.workers().await.remove(0));
+    let storage = target.connect().await;
+    let victim = target.workers().await.remove(0);
     let grains = grains_by_slot(&target.session().await).await;
     let find = |is_victim| &grains.iter().find(|(_, worker)| (*worker == victim.address) == is_victim).unwrap().0;
     // An index is placed like the grain with its name.
-    let (grain, index) = (find(false), format!("Iaccount\0{}\0", find(true).identity));
+    let grain = find(false);
+    let index = format!("Iaccount\0{}\0", find(true).identity);
     let entry = |value: &'static str| (Bytes::from(format!("{index}{value}")), RowChange::Set(value.into()));
     let first = Commit::new(create(grain), vec![entry("old")]);
     let second = Commit::new(update(grain), vec![(entry("old").0, RowChange::Clear), entry("new")]);
@@ -69,7 +71,9 @@ async fn next_turn_removes_a_hidden_index_entry() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn next_turn_updates_a_hidden_row() {
     let Some(target) = crashable().await else { return };
-    let (storage, admin, victim) = (target.connect().await, target.session().await, target.workers().await.remove(0));
+    let storage = target.connect().await;
+    let admin = target.session().await;
+    let victim = target.workers().await.remove(0);
     let table =
         "CREATE TABLE orders (id INT PRIMARY KEY, is_paid BOOL); SELECT create_distributed_table('orders', 'id')";
     storage.execute_batch(table).await.unwrap();
@@ -90,7 +94,8 @@ async fn next_turn_updates_a_hidden_row() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn part_without_a_lock_keeps_the_two_phases() {
     let Some(target) = given().await else { return };
-    let (storage, admin) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let admin = target.session().await;
     let grains = grains_by_slot(&admin).await;
     let (here, there): (Vec<_>, Vec<_>) = grains.iter().partition(|(_, worker)| *worker == grains[0].1);
     let ([(scheduler, _), (receiver, _), ..], [(sender, _), ..]) = (&*here, &*there) else {
@@ -100,7 +105,8 @@ async fn part_without_a_lock_keeps_the_two_phases() {
     // The records of the decisions stay until this transaction ends.
     admin.batch_execute("BEGIN; SELECT recover_prepared_transactions()").await.unwrap();
     let decisions = async || admin.query("SELECT FROM pg_dist_transaction", &[]).await.unwrap().len();
-    let (before, due) = (decisions().await, keys::due(&Table::Schedule.key(scheduler, &[&[0; 16]]), 1));
+    let before = decisions().await;
+    let due = keys::due(&Table::Schedule.key(scheduler, &[&[0; 16]]), 1);
     let rows = vec![(due, RowChange::Set("".into())), send(receiver, "call")];
     storage.commit(&Commit::new(create(sender), rows)).await.unwrap();
     assert!(decisions().await >= before + 2);
@@ -114,7 +120,8 @@ async fn serialization_failures_are_retried() {
     target.connect().await.execute_batch("CREATE TABLE near (id INT)").await.unwrap();
     let url = target.url.replace("options=", "options=-cdefault_transaction_isolation%3Dserializable%20");
     let turns = async |number: usize| {
-        let (storage, grain) = (PostgresStorage::connect(&url).await?, account(number));
+        let storage = PostgresStorage::connect(&url).await?;
+        let grain = account(number);
         storage.commit(&Commit::new(create(&grain), Vec::new())).await?;
         for old in 1..40 {
             let entry = |version| Bytes::from(format!("Iaccount\0version\0{version}/{number}"));
@@ -136,7 +143,8 @@ async fn serialization_failures_are_retried() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn numbers_are_durable_before_their_calls() {
     let Some(target) = given().await else { return };
-    let (storage, other) = (target.connect().await, target.session().await);
+    let storage = target.connect().await;
+    let other = target.session().await;
     // As another member would: this logs the following numbers too, and has not flushed them yet.
     other.batch_execute("BEGIN; SELECT nextval('gristmill_appended')").await.unwrap();
     let logged: String = other.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]).await.unwrap().get(0);
@@ -150,7 +158,9 @@ async fn numbers_are_durable_before_their_calls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hidden_record_fences_a_writer_that_expects_none() {
     let Some(target) = crashable().await else { return };
-    let (storage, admin, victim) = (target.connect().await, target.session().await, target.workers().await.remove(0));
+    let storage = target.connect().await;
+    let admin = target.session().await;
+    let victim = target.workers().await.remove(0);
     let (grain, _) = grains_by_slot(&admin).await.into_iter().find(|(_, worker)| *worker == victim.address).unwrap();
     let absent = Commit::new(Some(StateChange { grain: grain.clone(), old: None, new: NewState::Nothing }), Vec::new());
     let commits = [Commit::new(create(&grain), Vec::new()), absent];

@@ -43,7 +43,8 @@ fn after_match<'a>(line: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
 
 /// The first field without its escapes, and what follows its colon if it has one.
 fn field(line: &[u8]) -> (Vec<u8>, Option<&[u8]>) {
-    let (mut bytes, mut value) = (line.iter(), Vec::new());
+    let mut bytes = line.iter();
+    let mut value = Vec::new();
     while let Some(byte) = bytes.next() {
         match byte {
             b':' => return (value, Some(bytes.as_slice())),

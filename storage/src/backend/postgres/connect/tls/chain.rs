@@ -31,7 +31,8 @@ impl<'a> Search<'a> {
         if server.has_other_type || server.key_usage.is_some_and(|usage| usage & USAGE_TLS == 0) {
             return Err(untrusted(server, "has a key usage or a type that excludes TLS servers"));
         }
-        let (mut chain, mut budget) = (vec![server], MAX_SIGNATURES);
+        let mut chain = vec![server];
+        let mut budget = MAX_SIGNATURES;
         self.extend(server, &mut chain, &mut budget)?;
         Ok(chain)
     }

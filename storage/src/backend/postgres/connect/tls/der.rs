@@ -49,7 +49,8 @@ impl<'a> Reader<'a> {
 
     /// The next sequence with its tag and length, and its elements.
     pub(super) fn encoded_sequence(&mut self) -> Option<(&'a [u8], Self)> {
-        let (start, elements) = (self.0, self.sequence()?);
+        let start = self.0;
+        let elements = self.sequence()?;
         Some((start.get(..start.len() - self.0.len())?, elements))
     }
 

@@ -41,7 +41,8 @@ impl Verifier {
             let parsed = crls.iter().map(|crl| Crl::parse(crl)).collect::<Option<Vec<_>>>();
             parsed.ok_or_else(|| Rejection("a CRL in sslcrl is malformed".into()))
         });
-        let (crls, algorithms) = (crls.transpose()?, self.algorithms.all);
+        let crls = crls.transpose()?;
+        let algorithms = self.algorithms.all;
         let search = Search { trusted: &trusted, sent: &sent, crls: crls.as_deref(), algorithms, now: time(now) };
         let chain = search.run(&server)?;
 
@@ -54,7 +55,8 @@ impl Verifier {
         if let [_, intermediates @ .., root] = chain.as_slice()
             && (is_constrained || !server.is_version_1 && server.is_ca != Some(true))
         {
-            let (mut anchors, der) = (RootCertStore::empty(), CertificateDer::from(server.der));
+            let mut anchors = RootCertStore::empty();
+            let der = CertificateDer::from(server.der);
             let intermediates: Vec<_> = intermediates.iter().map(|link| CertificateDer::from(link.der)).collect();
             let verified = anchors.add(root.der.into()).and_then(|()| {
                 let parsed = ParsedCertificate::try_from(&der)?;

@@ -74,8 +74,11 @@ impl<'a> Certificate<'a> {
         let is_version_1 = fields.read(0xa0).is_none();
         let serial = fields.read(INTEGER)?;
         fields.read(SEQUENCE).filter(|algorithm| *algorithm == signed.algorithm)?;
-        let (issuer, mut validity, subject) = (fields.read(SEQUENCE)?, fields.sequence()?, fields.read(SEQUENCE)?);
-        let (not_before, not_after) = (validity.time()?, validity.time()?);
+        let issuer = fields.read(SEQUENCE)?;
+        let mut validity = fields.sequence()?;
+        let subject = fields.read(SEQUENCE)?;
+        let not_before = validity.time()?;
+        let not_after = validity.time()?;
         let (encoded, mut key) = fields.encoded_sequence()?;
         let key = PublicKey { der: encoded, algorithm: key.read(SEQUENCE)?, bytes: key.bytes()? };
         let mut certificate =
@@ -173,9 +176,13 @@ impl<'a> Certificate<'a> {
 impl<'a> Crl<'a> {
     pub(super) fn parse(der: &'a [u8]) -> Option<Self> {
         let (signed, mut fields) = Signed::parse(der)?;
-        let (_version, _algorithm) = (fields.read(INTEGER), fields.read(SEQUENCE)?);
-        let (issuer, this_update, next_update) = (fields.read(SEQUENCE)?, fields.time()?, fields.time());
-        let (mut entries, mut serials) = (fields.sequence().unwrap_or_default(), Vec::new());
+        let _version = fields.read(INTEGER);
+        let _algorithm = fields.read(SEQUENCE)?;
+        let issuer = fields.read(SEQUENCE)?;
+        let this_update = fields.time()?;
+        let next_update = fields.time();
+        let mut entries = fields.sequence().unwrap_or_default();
+        let mut serials = Vec::new();
         while !entries.0.is_empty() {
             serials.push(entries.sequence()?.read(INTEGER)?);
         }
