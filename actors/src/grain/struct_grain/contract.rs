@@ -5,8 +5,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::collection::Collection;
-pub use super::endpoint::{Endpoint, accept_name, decode_value};
+pub use super::client::endpoint::{Endpoint, accept_name, decode_value};
+use super::shared::collection::Collection;
 use crate::call::GrainError;
 use crate::call::call_error::REFUSAL;
 use crate::call::metadata::MetadataKey;

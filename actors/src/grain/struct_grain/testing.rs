@@ -2,9 +2,9 @@
 
 use gristmill_core::transaction::Outgoing;
 
-use super::changes::activate;
-use super::definition::{GrainState, View};
-use super::handle::create_driver;
+use super::host::changes::activate;
+use super::host::handle::create_driver;
+use super::shared::definition::{GrainState, View};
 use crate::call::GrainError;
 use crate::call::json::{self, Value};
 use crate::grain::GrainContext;
@@ -31,7 +31,7 @@ pub fn name_text<N: Value>(name: &N) -> String {
 pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
     let Ok((call, hash)) = call.__capture().checked() else { return false };
     // The hash of a job may be that of its name.
-    let hash = if call.job.is_some() { super::request::hash_by_value } else { hash };
+    let hash = if call.job.is_some() { super::client::request::hash_by_value } else { hash };
     let is_equal = |outgoing: &Outgoing| match outgoing {
         Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
         Outgoing::Cancel(..) | Outgoing::Unschedule(_) => false,

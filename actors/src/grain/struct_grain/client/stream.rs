@@ -44,7 +44,7 @@ pub struct ReplyStream<T, E = Never> {
 }
 
 impl<T, E> StreamRequest<T, E> {
-    pub(super) const fn new(request: ReadRequest<T, E>) -> Self {
+    pub(crate) const fn new(request: ReadRequest<T, E>) -> Self {
         Self { unsent: Some(request), opening: None }
     }
 

@@ -11,16 +11,16 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use super::definition::{GrainState, Method, Shape};
-use super::reads::Reads;
-use super::state::Current;
-use super::supervisor::JobHost;
 use crate::call::reserved::JOB;
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, KEYED, KeyedCall, Refused};
 use crate::grain::GrainContext;
 use crate::grain::cell::Cell;
 use crate::grain::kind::Kind;
 use crate::grain::settings::{KindSettings, OnPanic};
+use crate::grain::struct_grain::job::supervisor::JobHost;
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape};
+use crate::grain::struct_grain::shared::state::Current;
 use crate::persistence::Driver;
 use crate::request::GrainClient;
 
@@ -63,14 +63,14 @@ impl<G> NoServices<G> for () {
 
 struct StructHandle<G: GrainState> {
     cell: Arc<Cell<Changes<G>>>,
-    reads: Arc<Reads<G>>,
+    activation: Arc<Activation<G>>,
     jobs: Option<Arc<JobHost<G>>>,
     max_reads: usize,
     is_draining: AtomicBool,
 }
 
 /// Creates the driver of a struct grain's activation.
-pub(super) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
+pub(crate) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
     context.driver.get_or_init(|| {
         let storage = Driver::storage_or_none(context.cluster.storage());
         let cluster = context.cluster.clone();
@@ -82,14 +82,14 @@ pub(super) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
 impl<G: GrainState> StructHandle<G> {
     fn new(settings: Arc<KindSettings>, context: GrainContext, services: Arc<G::Services>) -> Arc<Self> {
         let driver = Arc::clone(create_driver(&context));
-        let reads = Arc::new(Reads::new(context.for_turn(), driver, services));
-        let jobs = const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&reads)));
-        let shared = (Arc::clone(&reads), jobs.clone());
+        let activation = Arc::new(Activation::new(context.for_turn(), driver, services));
+        let jobs = const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&activation)));
+        let shared = (Arc::clone(&activation), jobs.clone());
         let max_reads = settings.mailbox;
-        let make = move || Changes { reads: Arc::clone(&shared.0), jobs: shared.1.clone() };
+        let make = move || Changes { activation: Arc::clone(&shared.0), jobs: shared.1.clone() };
         Arc::new(Self {
             cell: Cell::new(settings, context, Arc::new(make)),
-            reads,
+            activation,
             jobs,
             max_reads,
             is_draining: AtomicBool::new(false),
@@ -128,13 +128,13 @@ impl<G: GrainState> StructHandle<G> {
 
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
         // The next activation waits for the running change, which may be slow or may itself wait for this read.
-        if self.is_draining.load(Ordering::Acquire) && self.reads.driver.turn(|_| ()).is_none() {
+        if self.is_draining.load(Ordering::Acquire) && self.activation.driver.turn(|_| ()).is_none() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
-        if !self.reads.view.initialized() {
+        if !self.activation.view.initialized() {
             self.cell.begin();
         }
-        self.reads.deliver(envelope, method, limit)
+        self.activation.start_read(envelope, method, limit)
     }
 }
 
@@ -171,21 +171,21 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     fn stop(&self) {
         self.cell.stop();
         // A cold cell has no task that would end the reads.
-        self.reads.driver.end_reads(Driver::stopping());
+        self.activation.driver.end_reads(Driver::stopping());
     }
 
     fn discard(&self) {
-        self.reads.driver.discard();
+        self.activation.driver.discard();
         self.cell.discard();
     }
 
     fn sweep(&self, interval: Duration) -> bool {
         let has_running_job = || {
-            let snapshot = self.reads.driver.latest_snapshot();
+            let snapshot = self.activation.driver.latest_snapshot();
             Current::<G>::of(snapshot.as_ref())
                 .is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
         };
-        if self.reads.take_was_used() || self.jobs.is_some() && has_running_job() {
+        if self.activation.take_was_read() || self.jobs.is_some() && has_running_job() {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)

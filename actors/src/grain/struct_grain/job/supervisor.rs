@@ -17,11 +17,11 @@ use gristmill_messages::logging;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::definition::GrainState;
-use super::reads::Reads;
-use super::run::Run;
 use super::runner::{attempt, own_grain, send};
-use super::state::Current;
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::definition::GrainState;
+use crate::grain::struct_grain::shared::run::Run;
+use crate::grain::struct_grain::shared::state::Current;
 use crate::node::JobPhase;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
@@ -30,8 +30,8 @@ use crate::runtime::sync::lock;
 const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
 
 /// What the turns of an activation share with its supervisor.
-pub(super) struct JobHost<G: GrainState> {
-    pub(super) reads: Arc<Reads<G>>,
+pub(crate) struct JobHost<G: GrainState> {
+    pub(super) activation: Arc<Activation<G>>,
     pub(super) me: Runner,
     pub(super) runners: Mutex<Runners>,
     /// The attempts that are running.
@@ -48,20 +48,20 @@ struct Supervisor<G: GrainState> {
 }
 
 impl<G: GrainState> JobHost<G> {
-    pub(super) fn new(reads: Arc<Reads<G>>) -> Arc<Self> {
-        let me = Runner::new(reads.context.cluster.instance().me.id, reads.context.activation.get());
+    pub(crate) fn new(activation: Arc<Activation<G>>) -> Arc<Self> {
+        let me = Runner::new(activation.context.cluster.instance().me.id, activation.context.activation.get());
         let runners = Mutex::new(Runners::new(me, wall_clock()));
         let (runs, has_claims, is_supervised) = Default::default();
-        Arc::new(Self { reads, me, runners, runs, has_claims, is_supervised })
+        Arc::new(Self { activation, me, runners, runs, has_claims, is_supervised })
     }
 
     /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
-    pub(super) fn changed(self: &Arc<Self>, jobs: &Jobs) {
+    pub(crate) fn changed(self: &Arc<Self>, jobs: &Jobs) {
         self.has_claims.store(jobs.claimed_by(self.me).next().is_some(), Ordering::SeqCst);
         if jobs.is_empty() || self.is_supervised.swap(true, Ordering::SeqCst) {
             return;
         }
-        let context = &self.reads.context;
+        let context = &self.activation.context;
         let counted = context.cluster.instance().jobs.running.enter(context.identity.kind.clone(), usize::MAX);
         let host = Arc::clone(self);
         let tasks = JoinSet::new();
@@ -72,7 +72,7 @@ impl<G: GrainState> JobHost<G> {
                 tokio::select! {
                     biased;
                     () = host.phase(JobPhase::Finishing) => {}
-                    () = host.reads.driver.reads_ended() => {}
+                    () = host.activation.driver.reads_ended() => {}
                     () = supervisor.supervise() => {}
                 }
                 supervisor.hand_over().await;
@@ -93,23 +93,25 @@ impl<G: GrainState> JobHost<G> {
 
     /// Whether the node lets jobs begin.
     pub(super) fn may_run(&self) -> bool {
-        *self.reads.context.cluster.instance().jobs.phase.borrow() == JobPhase::Running
+        *self.activation.context.cluster.instance().jobs.phase.borrow() == JobPhase::Running
     }
 
     /// Keeps a grain that has no other host active while steps finish on its previous member.
     async fn await_other_runners(&self) {
         let has_other = |jobs: &Arc<Jobs>| jobs.has_other_runner(self.me);
-        let mut snapshot = self.reads.driver.readable_snapshot().await;
+        let mut snapshot = self.activation.driver.readable_snapshot().await;
         while let Some(last) = &snapshot
             && Current::<G>::of(Some(last)).is_ok_and(|current| current.jobs.as_ref().is_some_and(has_other))
         {
-            snapshot = self.reads.driver.snapshot_after(last).await;
+            snapshot = self.activation.driver.snapshot_after(last).await;
         }
     }
 
     async fn phase(&self, reached: JobPhase) {
         // The node has the sender.
-        drop(self.reads.context.cluster.instance().jobs.phase.subscribe().wait_for(|phase| *phase >= reached).await);
+        drop(
+            self.activation.context.cluster.instance().jobs.phase.subscribe().wait_for(|phase| *phase >= reached).await,
+        );
     }
 }
 
@@ -117,8 +119,8 @@ impl<G: GrainState> Supervisor<G> {
     /// Returns when the activation is ending.
     async fn supervise(&mut self) {
         let host = Arc::clone(&self.host);
-        let Reads { context, driver, .. } = &*host.reads;
-        let grain = own_grain(&host.reads.context);
+        let Activation { context, driver, .. } = &*host.activation;
+        let grain = own_grain(&host.activation.context);
         // An attempt is forgotten only before this wait, so the snapshot has its end.
         while let Some(snapshot) = driver.readable_snapshot().await {
             let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(Some(&snapshot)) else { return };
@@ -143,11 +145,11 @@ impl<G: GrainState> Supervisor<G> {
         lock(&host.runs).values().for_each(|run| run.halt(None));
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
         let is_needed = host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
-        if host.reads.driver.is_broken() {
+        if host.activation.driver.is_broken() {
             // The heartbeat activates the grain again, whose next commit may fail too.
             sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
         }
-        let grain = own_grain(&host.reads.context);
+        let grain = own_grain(&host.activation.context);
         let heartbeat = async |running: Vec<JobId>| {
             let is_last = running.is_empty();
             let request = Some(Request::Heartbeat(Heartbeat { running }));
@@ -164,7 +166,7 @@ impl<G: GrainState> Supervisor<G> {
                     next = Instant::now();
                 }
                 () = host.phase(JobPhase::Aborting), if !self.handles.is_empty() => {
-                    let (identity, jobs) = (&host.reads.context.identity, self.handles.len());
+                    let (identity, jobs) = (&host.activation.context.identity, self.handles.len());
                     logging::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
                     self.tasks.shutdown().await;
                     self.handles.clear();
@@ -197,7 +199,8 @@ impl<G: GrainState> Supervisor<G> {
         run.lock().failures = jobs.failures(&job).cloned();
         let run = Arc::new(run);
         lock(&self.host.runs).insert(job.clone(), Arc::clone(&run));
-        self.handles.insert(job, self.tasks.spawn(attempt(Arc::clone(&self.host.reads), Arc::clone(call), run, queue)));
+        self.handles
+            .insert(job, self.tasks.spawn(attempt(Arc::clone(&self.host.activation), Arc::clone(call), run, queue)));
     }
 
     fn abort(&self, jobs: &[JobId]) {

@@ -35,7 +35,7 @@ type FromJson<T> = fn(&[u8]) -> serde_json::Result<T>;
 type FromProst<T> = fn(&[u8]) -> Result<T, prost::DecodeError>;
 
 impl<T: Value> Codec<T> {
-    pub(super) const JSON: Self = Self {
+    pub(crate) const JSON: Self = Self {
         to_json: json::encode,
         from_json: json::decode,
         error_of: aliases::error_of::<T>,

@@ -19,32 +19,32 @@ use crate::runtime::sync::lock;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The closure of an update. It returns its encoded result.
-pub(super) type Update<G> = Box<dyn FnOnce(&mut G, &Turn<G>) -> Result<Bytes, GrainError> + Send>;
+pub(crate) type Update<G> = Box<dyn FnOnce(&mut G, &Turn<G>) -> Result<Bytes, GrainError> + Send>;
 
-pub(super) struct Run<G> {
-    pub(super) id: JobId,
-    pub(super) me: Runner,
+pub(crate) struct Run<G> {
+    pub(crate) id: JobId,
+    pub(crate) me: Runner,
     state: Mutex<RunState>,
     /// Each running step has at most one request. The runner sends them, so that a step which is dropped or no longer
     /// polled cannot leave the position in doubt.
     requests: mpsc::UnboundedSender<Queued<G>>,
     /// The update that is being sent, until its turn takes it. A delayed copy of an earlier one must not take it.
-    pub(super) update: Mutex<Option<(Step, Update<G>)>>,
+    pub(crate) update: Mutex<Option<(Step, Update<G>)>>,
     /// The result of that closure.
-    pub(super) updated: Mutex<Bytes>,
+    pub(crate) updated: Mutex<Bytes>,
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).
     probe: Notify,
     halted: SetOnce<()>,
 }
 
 #[derive(Default)]
-pub(super) struct RunState {
-    pub(super) journal: Journal,
-    pub(super) position: Position,
+pub(crate) struct RunState {
+    pub(crate) journal: Journal,
+    pub(crate) position: Position,
     /// The failures of earlier attempts.
-    pub(super) failures: Option<Arc<Failures>>,
+    pub(crate) failures: Option<Arc<Failures>>,
     /// The ids of the steps whose work has begun and not succeeded.
-    pub(super) unfinished: BTreeSet<u64>,
+    pub(crate) unfinished: BTreeSet<u64>,
     /// The names of the steps, updates and waits that have not returned.
     names: BTreeSet<String>,
     /// The number of steps that have begun and are not recorded yet.
@@ -55,7 +55,7 @@ pub(super) struct RunState {
     /// The first failure.
     failure: Option<Request>,
     /// The number of requests that the runner has not finished.
-    pub(super) requests: usize,
+    pub(crate) requests: usize,
     /// The work of a step is being polled.
     is_working: bool,
     /// The work of a step was polled since the last probe.
@@ -64,45 +64,45 @@ pub(super) struct RunState {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wait {
-    pub(super) end: u64,
+pub(crate) struct Wait {
+    pub(crate) end: u64,
     /// The revision of the state that it has seen.
-    pub(super) revision: u64,
+    pub(crate) revision: u64,
 }
 
 /// A request that waits for the runner. The sender receives the result of an update, or is dropped if the attempt
 /// halts.
-pub(super) type Queued<G> = (Request, Option<Update<G>>, oneshot::Sender<Bytes>);
+pub(crate) type Queued<G> = (Request, Option<Update<G>>, oneshot::Sender<Bytes>);
 
 /// Counts a running step, for which a halted attempt waits.
-pub(super) struct Busy<'a, G>(&'a Run<G>);
+pub(crate) struct Busy<'a, G>(&'a Run<G>);
 
 /// Reserves the name of a step until the step returns.
-pub(super) struct Named<'a, G>(&'a Run<G>, &'a str);
+pub(crate) struct Named<'a, G>(&'a Run<G>, &'a str);
 
 /// Counts a wait.
-pub(super) struct Waiting<'a, G>(&'a Run<G>, Wait);
+pub(crate) struct Waiting<'a, G>(&'a Run<G>, Wait);
 
 impl<G> Run<G> {
-    pub(super) fn new(id: JobId, me: Runner, position: Position) -> (Self, mpsc::UnboundedReceiver<Queued<G>>) {
+    pub(crate) fn new(id: JobId, me: Runner, position: Position) -> (Self, mpsc::UnboundedReceiver<Queued<G>>) {
         let (requests, queue) = mpsc::unbounded_channel();
         let state = RunState { position, ..RunState::default() };
         let (update, updated, probe, halted) = Default::default();
         (Self { id, me, state: Mutex::new(state), requests, update, updated, probe, halted }, queue)
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, RunState> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, RunState> {
         lock(&self.state)
     }
 
     /// Numbers the next step with this name. Returns `None` while another one has the name.
-    pub(super) fn next<'a>(&'a self, name: &'a str) -> Option<(Step, Named<'a, G>)> {
+    pub(crate) fn next<'a>(&'a self, name: &'a str) -> Option<(Step, Named<'a, G>)> {
         let mut state = self.lock();
         state.names.insert(name.into()).then(|| (state.journal.next(name), Named(self, name)))
     }
 
     /// Begins a step, unless the attempt has halted.
-    pub(super) fn enter(&self) -> Option<Busy<'_, G>> {
+    pub(crate) fn enter(&self) -> Option<Busy<'_, G>> {
         let mut state = self.lock();
         (!self.is_halted()).then(|| {
             (state.busy, state.idle) = (state.busy + 1, None);
@@ -110,7 +110,7 @@ impl<G> Run<G> {
         })
     }
 
-    pub(super) fn wait(&self, wait: Wait) -> Waiting<'_, G> {
+    pub(crate) fn wait(&self, wait: Wait) -> Waiting<'_, G> {
         let mut state = self.lock();
         state.waits.push(wait);
         state.idle = None;
@@ -118,7 +118,7 @@ impl<G> Run<G> {
     }
 
     /// Has the runner send a request. Returns `None` if it was not accepted, in which case the attempt has halted.
-    pub(super) async fn request(&self, request: Request, update: Option<Update<G>>) -> Option<Bytes> {
+    pub(crate) async fn request(&self, request: Request, update: Option<Update<G>>) -> Option<Bytes> {
         let (done, accepted) = oneshot::channel();
         self.lock().requests += 1;
         self.requests.send((request, update, done)).ok()?;
@@ -126,22 +126,22 @@ impl<G> Run<G> {
     }
 
     /// Lets no further step begin. The attempt ends, with its first failure if it has one, once no step is running.
-    pub(super) fn halt(&self, failure: Option<Request>) {
+    pub(crate) fn halt(&self, failure: Option<Request>) {
         let mut state = self.lock();
         state.failure = state.failure.take().or(failure);
         let _ = self.halted.set(());
     }
 
-    pub(super) fn is_halted(&self) -> bool {
+    pub(crate) fn is_halted(&self) -> bool {
         self.halted.initialized()
     }
 
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.lock().busy > 0
     }
 
     /// Called whenever the function yields. Returns `true` if the attempt has halted and no step is running.
-    pub(super) fn yielded(&self) -> bool {
+    pub(crate) fn yielded(&self) -> bool {
         let mut state = self.lock();
         let earliest =
             |one: Wait, other: Wait| Wait { end: one.end.min(other.end), revision: one.revision.min(other.revision) };
@@ -149,12 +149,12 @@ impl<G> Run<G> {
         self.is_halted() && (state.busy == 0 || state.is_aborted)
     }
 
-    pub(super) fn take_failure(&self) -> Option<Request> {
+    pub(crate) fn take_failure(&self) -> Option<Request> {
         self.lock().failure.take()
     }
 
     /// Runs the work of a step.
-    pub(super) async fn work<F: Future>(&self, work: F) -> F::Output {
+    pub(crate) async fn work<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         let mut probed = pin!(self.probe.notified());
         poll_fn(|cx| {
@@ -171,7 +171,7 @@ impl<G> Run<G> {
     }
 
     /// Returns `true` if the caller is part of the work of a step. A halt then does not wait for running steps.
-    pub(super) fn abort_if_working(&self) -> bool {
+    pub(crate) fn abort_if_working(&self) -> bool {
         let mut state = self.lock();
         state.is_aborted |= state.is_working;
         state.is_working
@@ -179,7 +179,7 @@ impl<G> Run<G> {
 
     /// Completes when the attempt has halted, and the function no longer polls the steps that are still running. That
     /// happens if it waits for a step that will not begin, while a combinator such as `FuturesUnordered` has others.
-    pub(super) async fn stalled(&self) {
+    pub(crate) async fn stalled(&self) {
         self.halted.wait().await;
         loop {
             self.lock().has_worked = false;
@@ -193,13 +193,13 @@ impl<G> Run<G> {
     }
 
     /// The first deadline, if the function only waits and has seen this revision of the state.
-    pub(super) fn waits_until(&self, revision: u64) -> Option<u64> {
+    pub(crate) fn waits_until(&self, revision: u64) -> Option<u64> {
         self.lock().idle.filter(|wait| wait.revision == revision).map(|wait| wait.end)
     }
 }
 
 /// The request that ends an attempt with this error.
-pub(super) fn ending(error: &GrainError) -> Request {
+pub(crate) fn ending(error: &GrainError) -> Request {
     if error.is_final() { Request::Rejected(error.to_string()) } else { Request::Failed(error.to_string()) }
 }
 

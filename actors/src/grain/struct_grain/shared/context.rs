@@ -31,7 +31,7 @@ const CANCELLATION_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<G: GrainState> View<G> {
     /// Creates the view of an activation, and with it the turn that all its changes share.
-    pub(super) fn new(context: &GrainContext, driver: &Arc<Driver>) -> Result<Self, GrainError> {
+    pub(crate) fn new(context: &GrainContext, driver: &Arc<Driver>) -> Result<Self, GrainError> {
         let text = &context.identity.identity;
         let name = json::name_from_text::<G::Name>(text).ok_or_else(|| {
             let problem =
@@ -166,7 +166,7 @@ impl<G: GrainState> Turn<G> {
 }
 
 /// Completes when the deadline has passed or the caller has gone.
-pub(super) async fn abandoned(deadline: Instant, is_gone: impl Fn() -> bool) {
+pub(crate) async fn abandoned(deadline: Instant, is_gone: impl Fn() -> bool) {
     while !is_gone() && Instant::now() < deadline {
         sleep_until(deadline.min(Instant::now() + CANCELLATION_INTERVAL)).await;
     }

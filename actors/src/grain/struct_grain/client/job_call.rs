@@ -6,10 +6,10 @@ use super::request::Request;
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::grain::durable::outgoing::{Captured, OutgoingCall};
 
-/// The start of a [`Job`](super::Job), which a turn can [send](crate::Turn::send), [schedule](crate::Turn::after) and
-/// [cancel](crate::Turn::cancel). It cannot be awaited. Each one that is sent starts a job of its own, even if an equal
-/// one is running. One that is scheduled replaces an equal or equally named one that is not due yet. Only its own grain
-/// can cancel a job, and one that another grain has sent only once it has begun.
+/// The start of a [`Job`](crate::durable::Job), which a turn can [send](crate::Turn::send),
+/// [schedule](crate::Turn::after) and [cancel](crate::Turn::cancel). It cannot be awaited. Each one that is sent starts
+/// a job of its own, even if an equal one is running. One that is scheduled replaces an equal or equally named one that
+/// is not due yet. Only its own grain can cancel a job, and one that another grain has sent only once it has begun.
 #[must_use = "a job does not start unless it is passed to `turn.send`"]
 #[derive(Debug)]
 pub struct JobCall {
@@ -18,7 +18,7 @@ pub struct JobCall {
 }
 
 impl JobCall {
-    pub(super) const fn new(request: Request<()>) -> Self {
+    pub(crate) const fn new(request: Request<()>) -> Self {
         Self { request, name: None }
     }
 

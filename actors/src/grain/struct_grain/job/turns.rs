@@ -8,22 +8,22 @@ use gristmill_messages::Payload;
 use gristmill_storage::{Sql, StorageError};
 use smol_str::SmolStr;
 
-use super::definition::{GrainState, View};
-use super::job::journal_is_full;
-use super::state::{Current, Save};
+use super::steps::journal_is_full;
 use super::supervisor::JobHost;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
+use crate::grain::struct_grain::shared::definition::{GrainState, View};
+use crate::grain::struct_grain::shared::state::{Current, Save};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
 impl<G: GrainState> JobHost<G> {
     /// Starts the job of a durable call.
-    pub(super) fn start(self: &Arc<Self>, name: &str) -> Result<Reply, GrainError> {
-        let Some(call) = self.reads.driver.running_call(StoredCall::clone) else {
+    pub(crate) fn start(self: &Arc<Self>, name: &str) -> Result<Reply, GrainError> {
+        let Some(call) = self.activation.driver.running_call(StoredCall::clone) else {
             let problem = format!("`{name}` is a job, which cannot be called directly: a turn has to send it");
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
-        let snapshot = self.reads.driver.begin_change(true);
+        let snapshot = self.activation.driver.begin_change(true);
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         self.in_turn(|turn| jobs.start(call, turn))?.map_err(GrainError::internal)?;
@@ -32,16 +32,16 @@ impl<G: GrainState> JobHost<G> {
     }
 
     /// Notes a heartbeat before it waits in the mailbox, where slow changes would make its runner seem silent.
-    pub(super) fn arrived(&self, envelope: &Envelope) {
+    pub(crate) fn arrived(&self, envelope: &Envelope) {
         if let Ok(Message { runner, request: Some(Request::Heartbeat(_)), .. }) = envelope.data.decode() {
             lock(&self.runners).heard(runner, wall_clock());
         }
     }
 
     /// Handles the message of a runner, or a wake-up.
-    pub(super) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
+    pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
         let mut message: Message = call.decode_unnamed()?;
-        let snapshot = self.reads.driver.begin_change(true);
+        let snapshot = self.activation.driver.begin_change(true);
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         let mut lost = Vec::new();
@@ -52,8 +52,9 @@ impl<G: GrainState> JobHost<G> {
         match &mut message.request {
             // A wake-up.
             None => {
-                let scheduled = self.reads.driver.running_call(StoredCall::clone);
-                let (runners, runs, cluster) = (lock(&self.runners), lock(&self.runs), &self.reads.context.cluster);
+                let scheduled = self.activation.driver.running_call(StoredCall::clone);
+                let (runners, runs, cluster) =
+                    (lock(&self.runners), lock(&self.runs), &self.activation.context.cluster);
                 let waits_until = |job: &_| runs.get(job)?.waits_until(current.revision);
                 self.in_turn(|turn| {
                     if let Some(call) = &scheduled {
@@ -95,7 +96,7 @@ impl<G: GrainState> JobHost<G> {
     }
 
     /// Ends a turn in which the user's code has run, and may have started or cancelled jobs.
-    pub(super) fn end_change(self: &Arc<Self>, next: Current<G>, save: Option<Save>) -> Result<(), GrainError> {
+    pub(crate) fn end_change(self: &Arc<Self>, next: Current<G>, save: Option<Save>) -> Result<(), GrainError> {
         let changed =
             self.in_turn(|turn| next.jobs.as_ref().map_or(Ok(None), |jobs| jobs.end_turn(save.is_some(), turn)))?;
         self.end_turn(next, changed.map_err(GrainError::internal)?, save);
@@ -107,11 +108,11 @@ impl<G: GrainState> JobHost<G> {
             self.changed(&jobs);
             next.jobs = Some(Arc::new(jobs));
         }
-        self.reads.driver.end_change(next.into_snapshot(), save);
+        self.activation.driver.end_change(next.into_snapshot(), save);
     }
 
     fn in_turn<T>(&self, change: impl FnOnce(&mut JobTurn<'_, Sql>) -> T) -> Result<T, GrainError> {
-        let driver = &self.reads.driver;
+        let driver = &self.activation.driver;
         let me = self.me;
         let may_run = self.may_run();
         let now = wall_clock();

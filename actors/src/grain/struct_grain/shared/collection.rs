@@ -52,7 +52,7 @@ use crate::node::index::key::{Key, bytes_of, span};
 /// Rows are committed with their [`Turn`], which sees them immediately. A [`View`] sees only committed rows, which may
 /// be newer than its snapshot of the state.
 pub struct Collection<K, V> {
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     codec: Codec<V>,
     key: PhantomData<fn(K) -> K>,
 }

@@ -17,9 +17,6 @@ use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
-use super::definition::{GrainState, Job, Method, Shape, View};
-use super::reads::Reads;
-use super::run::{Queued, Run, ending};
 use crate::call::call_error::{CallError, Never};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
@@ -27,6 +24,9 @@ use crate::call::request_error::RequestError;
 use crate::call::reserved::JOB;
 use crate::call::trace::{CallSpan, Relation, Side, w3c};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, ReplyTo, Running};
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::definition::{GrainState, Job, Method, Shape, View};
+use crate::grain::struct_grain::shared::run::{Queued, Run, ending};
 use crate::grain::{GrainContext, panic_message};
 use crate::request::{GrainRef, Typed};
 use crate::runtime::sync::lock;
@@ -50,12 +50,12 @@ pub(super) async fn send(grain: &GrainRef, message: &Message) -> Result<job::Rep
 }
 
 pub(super) async fn attempt<G: GrainState>(
-    reads: Arc<Reads<G>>,
+    activation: Arc<Activation<G>>,
     call: Arc<StoredCall>,
     run: Arc<Run<G>>,
     queue: UnboundedReceiver<Queued<G>>,
 ) {
-    let GrainContext { cluster, identity, .. } = &reads.context;
+    let GrainContext { cluster, identity, .. } = &activation.context;
     let trace = w3c::join(&*call.traceparent, call.trace.as_ref().map_or("", |trace| &trace.tracestate));
     let is_link = call.trace.as_ref().is_some_and(|trace| trace.is_link);
     let (relation, parent) =
@@ -64,16 +64,16 @@ pub(super) async fn attempt<G: GrainState>(
     let origin = Origin { metadata: Values::stored(call.metadata.clone()), ..Origin::traced(parent) };
     let running = Box::new(Running { origin, span, ..Running::new(Arc::clone(identity), cluster.id()) });
     let function = pin!(async {
-        let Some(end) = run_function(&reads, &call, &run).await else { return };
+        let Some(end) = run_function(&activation, &call, &run).await else { return };
         if let Request::Failed(error) | Request::Rejected(error) = &end {
             let outcome = if matches!(end, Request::Failed(_)) { Outcome::Failed } else { Outcome::Refused };
             Running::with_span(|span: Option<&CallSpan>| {
-                reads.context.record_error(&call.method, span, outcome, error)
+                activation.context.record_error(&call.method, span, outcome, error)
             });
         }
         run.request(end, None).await;
     });
-    let requests = pin!(send_requests(&reads, &run, queue));
+    let requests = pin!(send_requests(&activation, &run, queue));
     // Only a destructor of the user can panic here.
     if running.scope(&call.method, pin!(AssertUnwindSafe(select(function, requests)).catch_unwind())).await.is_err() {
         sleep(RETRY_DELAY).await;
@@ -81,8 +81,12 @@ pub(super) async fn attempt<G: GrainState>(
 }
 
 /// Returns how the attempt has ended, or `None` if another one has to continue.
-async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &Arc<Run<G>>) -> Option<Request> {
-    let Reads { context, driver, services, .. } = reads;
+async fn run_function<G: GrainState>(
+    activation: &Activation<G>,
+    call: &StoredCall,
+    run: &Arc<Run<G>>,
+) -> Option<Request> {
+    let Activation { context, driver, services, .. } = activation;
     let steps = run.lock().position.steps;
     if steps > 0 {
         let range = Journal::rows(context.identity(), &run.id, steps);
@@ -126,8 +130,12 @@ async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &
 }
 
 /// Returns when the job is lost, or this node has stopped.
-async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue: UnboundedReceiver<Queued<G>>) {
-    let grain = own_grain(&reads.context);
+async fn send_requests<G: GrainState>(
+    activation: &Activation<G>,
+    run: &Run<G>,
+    mut queue: UnboundedReceiver<Queued<G>>,
+) {
+    let grain = own_grain(&activation.context);
     while let Some((request, update, done)) = queue.recv().await {
         let is_update = update.is_some();
         let is_step = matches!(request, Request::Record(_) | Request::Update(_));
@@ -162,8 +170,8 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
                 let failure = if error.is_final() { Request::Rejected } else { Request::Failed };
                 break run.halt(Some(failure(error.to_string())));
             }
-            let node = reads.context.cluster.instance();
-            let identity = &reads.context.identity;
+            let node = activation.context.cluster.instance();
+            let identity = &activation.context.identity;
             warn_throttled!(node, %identity, %error, "a job cannot reach its grain; retrying");
             sleep(RETRY_DELAY).await;
         }

@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Poll, ready};
 
 use bytes::Bytes;
@@ -17,44 +17,27 @@ use futures_util::future::select;
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_core::transaction::Snapshot;
 use gristmill_storage::StorageError;
-use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use super::context::abandoned;
-use super::definition::{GrainState, Method, Shape, View};
-use super::state::Current;
 use crate::call::outcome::Outcome;
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Refused, Reply, ReplyTo, Running};
 use crate::grain::stream::Outlet;
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::context::abandoned;
+use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View};
+use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
 use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 use crate::telemetry::warn_throttled;
 
-/// What the reads of an activation share. Its changes use the same driver, services and view.
-pub(super) struct Reads<G: GrainState> {
-    pub(super) context: GrainContext,
-    pub(super) driver: Arc<Driver>,
-    pub(super) services: Arc<G::Services>,
-    /// Set when the state is loaded.
-    pub(super) view: SetOnce<View<G>>,
-    /// A read has arrived since the last sweep.
-    was_used: AtomicBool,
-    in_flight: AtomicUsize,
-}
-
 /// Counts a read while it is in flight.
-struct InFlight<G: GrainState>(Arc<Reads<G>>);
+struct InFlight<G: GrainState>(Arc<Activation<G>>);
 
-impl<G: GrainState> Reads<G> {
-    pub(super) fn new(context: GrainContext, driver: Arc<Driver>, services: Arc<G::Services>) -> Self {
-        let (was_used, in_flight) = Default::default();
-        Self { context, driver, services, view: SetOnce::new(), was_used, in_flight }
-    }
-
+impl<G: GrainState> Activation<G> {
     /// Starts a read, unless `limit` reads are in flight.
-    pub(super) fn deliver(
+    pub(super) fn start_read(
         self: &Arc<Self>,
         envelope: Envelope,
         method: &'static Method,
@@ -63,12 +46,12 @@ impl<G: GrainState> Reads<G> {
         if self.driver.is_closed() || self.driver.is_discarded() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
-        let others = self.in_flight.fetch_add(1, Ordering::Relaxed);
+        let others = self.reads_in_flight.fetch_add(1, Ordering::Relaxed);
         let read = InFlight(Arc::clone(self));
         if others >= limit {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
-        self.was_used.store(true, Ordering::Relaxed);
+        self.was_read.store(true, Ordering::Relaxed);
         if method.is_async || method.shape == Shape::Stream {
             read.spawn(method, envelope);
             return Ok(());
@@ -82,8 +65,8 @@ impl<G: GrainState> Reads<G> {
     }
 
     /// Returns `true` if a read is in flight, or has arrived since the last call of this method.
-    pub(super) fn take_was_used(&self) -> bool {
-        self.was_used.swap(false, Ordering::Relaxed) || self.in_flight.load(Ordering::Relaxed) > 0
+    pub(super) fn take_was_read(&self) -> bool {
+        self.was_read.swap(false, Ordering::Relaxed) || self.reads_in_flight.load(Ordering::Relaxed) > 0
     }
 
     /// Returns the reason why a read must not run any further.
@@ -231,6 +214,6 @@ impl<G: GrainState> InFlight<G> {
 
 impl<G: GrainState> Drop for InFlight<G> {
     fn drop(&mut self) {
-        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
+        self.0.reads_in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -13,7 +13,6 @@ use gristmill_core::transaction::StoredCall;
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 
-use super::definition::View;
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::{self, Value, arguments};
 use crate::call::metadata::{MetadataKey, MetadataValue};
@@ -21,6 +20,7 @@ use crate::call::request_error::RequestError;
 use crate::call::{GrainError, Reply};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{Captured, OutgoingCall, stored_call};
+use crate::grain::struct_grain::shared::definition::View;
 use crate::node::context::ClusterContext;
 use crate::request::stream::EncodedStream;
 use crate::request::{GrainRef, Outgoing};
@@ -96,7 +96,7 @@ enum Progress {
 }
 
 impl<T, E> Request<T, E> {
-    pub(super) fn new(grain: Arc<GrainRef>, method: &'static str, arguments: Result<Payload, String>) -> Self {
+    pub(crate) fn new(grain: Arc<GrainRef>, method: &'static str, arguments: Result<Payload, String>) -> Self {
         let (arguments, progress) = match arguments {
             Ok(json) => (json, Progress::Unsent),
             Err(problem) => (Payload::default(), Progress::Invalid(problem)),
@@ -104,11 +104,11 @@ impl<T, E> Request<T, E> {
         Self { message: JsonCall { method, arguments, is_read: false }, grain, progress, types: PhantomData }
     }
 
-    pub(super) fn without_refusal(self) -> Request<T> {
+    pub(crate) fn without_refusal(self) -> Request<T> {
         Request { message: self.message, grain: self.grain, progress: self.progress, types: PhantomData }
     }
 
-    pub(super) fn into_read(mut self) -> ReadRequest<T, E> {
+    pub(crate) fn into_read(mut self) -> ReadRequest<T, E> {
         self.message.is_read = true;
         ReadRequest(if self.grain.has_key() { self.with_options(|grain| grain.without_key()) } else { self })
     }
@@ -152,7 +152,7 @@ impl<T, E> Request<T, E> {
         Ok(self.grain.tell(JsonCall { arguments, ..self.message }).await?)
     }
 
-    pub(super) fn with_options(mut self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
+    pub(crate) fn with_options(mut self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
         self.grain = Arc::new(set(Arc::unwrap_or_clone(self.grain)));
         self
     }
@@ -218,7 +218,7 @@ impl<T, E> OutgoingCall for Request<T, E> {
 }
 
 /// The hash that calls with equal arguments share, however their JSON is ordered.
-pub(super) fn hash_by_value(call: &StoredCall) -> [u8; 16] {
+pub(crate) fn hash_by_value(call: &StoredCall) -> [u8; 16] {
     StoredCall { message: json::canonical(&call.message).into(), ..call.clone() }.hash()
 }
 

@@ -163,7 +163,7 @@ pub enum Shape {
 
 impl Method {
     /// Whether the grain has a job. Call it in a `const` block.
-    pub(super) const fn has_jobs<G: GrainState>() -> bool {
+    pub(crate) const fn has_jobs<G: GrainState>() -> bool {
         let mut methods = G::__METHODS;
         while let [method, rest @ ..] = methods {
             if matches!(method.shape, Shape::Job) {
@@ -175,7 +175,7 @@ impl Method {
     }
 
     /// Denies the call of another caller if only the grain itself may call this method.
-    pub(super) fn check_caller(&self, is_own: impl FnOnce() -> bool) -> Result<(), GrainError> {
+    pub(crate) fn check_caller(&self, is_own: impl FnOnce() -> bool) -> Result<(), GrainError> {
         if !self.is_self_only || is_own() {
             return Ok(());
         }
@@ -184,7 +184,7 @@ impl Method {
     }
 
     /// Returns the method that handles a message.
-    pub(super) fn find<G: GrainState>(envelope: &Envelope) -> Option<&'static Self> {
+    pub(crate) fn find<G: GrainState>(envelope: &Envelope) -> Option<&'static Self> {
         let named = || G::__METHODS.iter().filter(|method| method.name == &*envelope.message);
         let is_json = json::is_object(&envelope.data);
         // Other prost messages need a method of their own: they have arguments, or their caller would decode the JSON
@@ -198,13 +198,13 @@ impl Method {
 }
 
 /// Only a call that its caller awaits has a deadline. A durable call, a job or a topic message has none.
-pub(super) fn has_waiting_caller(envelope: &Envelope) -> bool {
+pub(crate) fn has_waiting_caller(envelope: &Envelope) -> bool {
     envelope.origin.deadline.is_some()
 }
 
 /// An index in the block of a grain.
 #[derive(Debug)]
-pub struct DeclaredIndex(pub(super) AnyIndex);
+pub struct DeclaredIndex(pub(crate) AnyIndex);
 
 impl DeclaredIndex {
     /// Erases the types of an index.
@@ -238,7 +238,7 @@ fn decode_versions<G: GrainState>(data: &[u8]) -> Vec<Box<dyn Any>> {
 ///
 /// A read runs on a snapshot of the state that is stored and never changes. The rows and tables that it reads through
 /// its view are committed, and may be newer than the snapshot.
-pub struct View<G>(pub(super) Turn<G>);
+pub struct View<G>(pub(crate) Turn<G>);
 
 /// The context of a job: long work that runs concurrently with the calls of its grain, and survives crashes and moves.
 ///
@@ -279,7 +279,7 @@ pub struct View<G>(pub(super) Turn<G>);
 /// if each branch has its own names. A job records at most 10,000 steps and 8 MiB.
 #[doc(alias("workflow", "durable execution", "saga"))]
 pub struct Job<G> {
-    pub(super) view: View<G>,
-    pub(super) run: Arc<Run<G>>,
-    pub(super) method: &'static str,
+    pub(crate) view: View<G>,
+    pub(crate) run: Arc<Run<G>>,
+    pub(crate) method: &'static str,
 }

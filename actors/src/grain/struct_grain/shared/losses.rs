@@ -7,7 +7,7 @@ use gristmill_messages::logging;
 use crate::grain::durable::turn::Scope;
 
 /// Reports unknown fields and variants of `subject`.
-pub(super) fn report_unknown(scope: &Scope, subject: impl Display, unknown: impl IntoIterator<Item = String>) {
+pub(crate) fn report_unknown(scope: &Scope, subject: impl Display, unknown: impl IntoIterator<Item = String>) {
     for part in unknown {
         let warning = format!(
             "{subject} loses {part}, which this version does not know. Unless it was removed on purpose, deploy it to \
@@ -18,7 +18,7 @@ pub(super) fn report_unknown(scope: &Scope, subject: impl Display, unknown: impl
 }
 
 /// Reports fields of `subject` that have different values under two names.
-pub(super) fn report_conflicts(scope: &Scope, subject: impl Display, conflicts: impl IntoIterator<Item = String>) {
+pub(crate) fn report_conflicts(scope: &Scope, subject: impl Display, conflicts: impl IntoIterator<Item = String>) {
     for conflict in conflicts {
         let warning = format!(
             "{subject} has one field under two names: {conflict}. Two versions have written it without seeing each \

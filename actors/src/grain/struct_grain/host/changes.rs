@@ -5,24 +5,24 @@ use std::sync::Arc;
 use gristmill_core::transaction::StoredCall;
 use gristmill_storage::StorageError;
 
-use super::definition::{GrainState, Method, Shape, View};
-use super::reads::Reads;
-use super::state::Current;
-use super::supervisor::JobHost;
 use crate::call::reserved::JOB;
 use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::grain::struct_grain::job::supervisor::JobHost;
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View};
+use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{Grain, GrainContext};
 use crate::persistence::Driver;
 
 pub(super) struct Changes<G: GrainState> {
-    pub(super) reads: Arc<Reads<G>>,
+    pub(super) activation: Arc<Activation<G>>,
     /// `None` if the kind has no jobs.
     pub(super) jobs: Option<Arc<JobHost<G>>>,
 }
 
 impl<G: GrainState> Grain for Changes<G> {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        let Reads { driver, view, .. } = &*self.reads;
+        let Activation { driver, view, .. } = &*self.activation;
         // A struct grain is never reloaded, so this is the only attempt.
         drop(view.set(activate(context, driver).await?));
         if let Some(host) = &self.jobs {
@@ -32,7 +32,7 @@ impl<G: GrainState> Grain for Changes<G> {
     }
 
     async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
-        let Reads { driver, services, view, .. } = &*self.reads;
+        let Activation { driver, services, view, .. } = &*self.activation;
         let (method, view) = match (Method::find::<G>(call.envelope()), view.get(), &self.jobs) {
             (Some(method), Some(view), _) => (method, view),
             (None, Some(view), Some(jobs)) if call.name() == JOB => return jobs.handle(&call, view),
@@ -82,7 +82,7 @@ impl<G: GrainState> Grain for Changes<G> {
 }
 
 /// Parses the grain's name, and hands its stored state to the machine.
-pub(super) async fn activate<G: GrainState>(
+pub(crate) async fn activate<G: GrainState>(
     context: &GrainContext,
     driver: &Arc<Driver>,
 ) -> Result<View<G>, GrainError> {

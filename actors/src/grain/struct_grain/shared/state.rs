@@ -35,12 +35,12 @@ impl<G> Drop for Contained<G> {
 }
 
 /// A state, and what is known about its record.
-pub(super) struct Current<G> {
-    pub(super) state: Arc<G>,
+pub(crate) struct Current<G> {
+    pub(crate) state: Arc<G>,
     /// The number of changes in this activation.
-    pub(super) revision: u64,
+    pub(crate) revision: u64,
     /// `None` if the kind has no jobs.
-    pub(super) jobs: Option<Arc<Jobs>>,
+    pub(crate) jobs: Option<Arc<Jobs>>,
     /// `None` for a memory grain.
     stored: Option<Arc<Stored>>,
 }
@@ -62,25 +62,25 @@ struct Stored {
 }
 
 /// A new record, and the changes of its index entries.
-pub(super) type Save = (NewData, Vec<(Bytes, RowChange)>);
+pub(crate) type Save = (NewData, Vec<(Bytes, RowChange)>);
 
 impl<G: GrainState> Current<G> {
     /// Returns the state of a snapshot that the machine has provided.
-    pub(super) fn of(snapshot: Option<&Snapshot>) -> Result<&Self, GrainError> {
+    pub(crate) fn of(snapshot: Option<&Snapshot>) -> Result<&Self, GrainError> {
         let current = snapshot.and_then(Snapshot::get).and_then(|contained: &Contained<G>| contained.0.as_ref());
         current.ok_or_else(|| StorageError::StaleWriter.into())
     }
 
-    pub(super) fn into_snapshot(self) -> Snapshot {
+    pub(crate) fn into_snapshot(self) -> Snapshot {
         Snapshot::new(Contained(Some(self)))
     }
 
     /// The successor after a turn that does not touch the state.
-    pub(super) fn unchanged(&self) -> Self {
+    pub(crate) fn unchanged(&self) -> Self {
         Self { state: Arc::clone(&self.state), jobs: self.jobs.clone(), stored: self.stored.clone(), ..*self }
     }
 
-    pub(super) async fn load(scope: &Scope) -> Result<Self, GrainError> {
+    pub(crate) async fn load(scope: &Scope) -> Result<Self, GrainError> {
         let (state, stored) = Self::load_state(scope).await?;
         let mut jobs = None;
         if const { Method::has_jobs::<G>() } {
@@ -121,7 +121,7 @@ impl<G: GrainState> Current<G> {
     }
 
     /// Returns the successor with a changed state, and what to save for it, if anything.
-    pub(super) fn change_to(&self, state: G, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
+    pub(crate) fn change_to(&self, state: G, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
         let next = |state, stored| Self {
             state: Arc::new(state),
             revision: self.revision + 1,

@@ -1,0 +1,7 @@
+//! The caller's side of a struct grain: what the methods of a generated client return, and the calls of a gateway.
+
+#[cfg(feature = "contract")]
+pub(super) mod endpoint;
+pub(super) mod job_call;
+pub(super) mod request;
+pub(super) mod stream;

@@ -1,0 +1,34 @@
+//! What the changes, reads and jobs of one activation share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use tokio::sync::SetOnce;
+
+use super::definition::{GrainState, View};
+use crate::grain::GrainContext;
+use crate::persistence::Driver;
+
+pub(crate) struct Activation<G: GrainState> {
+    pub(crate) context: GrainContext,
+    pub(crate) driver: Arc<Driver>,
+    pub(crate) services: Arc<G::Services>,
+    /// Set when the state is loaded.
+    pub(crate) view: SetOnce<View<G>>,
+    /// A read has arrived since the last sweep.
+    pub(crate) was_read: AtomicBool,
+    pub(crate) reads_in_flight: AtomicUsize,
+}
+
+impl<G: GrainState> Activation<G> {
+    pub(crate) fn new(context: GrainContext, driver: Arc<Driver>, services: Arc<G::Services>) -> Self {
+        Self {
+            context,
+            driver,
+            services,
+            view: SetOnce::new(),
+            was_read: AtomicBool::new(false),
+            reads_in_flight: AtomicUsize::new(0),
+        }
+    }
+}
