@@ -14,7 +14,6 @@ use prost::Message as _;
 use tokio::sync::Notify;
 
 use super::dispatcher::{Dispatcher, Exchange, STEP};
-use super::{CONFIG, grain_subscriber};
 use crate::call::reserved::STORED_TOPIC_KIND;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
@@ -23,17 +22,9 @@ use crate::grain::{DeactivationReason, Grain, GrainContext, Kind};
 use crate::persistence::effects::wake;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
-
-/// The methods of the grain. Durable calls store these names.
-pub(super) const SUBSCRIBE: &str = "subscribe";
-pub(super) const UNSUBSCRIBE: &str = "unsubscribe";
-pub(super) const PUBLISH: &str = "publish";
-/// A [`PUBLISH`] from outside a turn.
-pub(super) const ENQUEUE: &str = "enqueue";
-pub(super) const SUBSCRIBERS: &str = "subscribers";
-
-/// The code with which a full topic rejects a subscriber.
-pub(super) const FULL: &str = "RESOURCE_EXHAUSTED";
+use crate::system::topic::CONFIG;
+use crate::system::topic::protocol::{ENQUEUE, FULL, PUBLISH, SUBSCRIBE, SUBSCRIBERS, UNSUBSCRIBE};
+use crate::system::topic::untyped::grain_subscriber;
 
 /// The kind that members with a storage backend host.
 pub(crate) fn kind() -> Kind {
@@ -191,15 +182,4 @@ fn apply(
         _ => return Ok(None),
     }
     Ok(Some(Next::Dispatch))
-}
-
-/// The grain of the typed topic with this name.
-#[cfg(feature = "serde")]
-pub(super) fn typed(name: &str) -> ClusterIdentity {
-    ClusterIdentity::new(STORED_TOPIC_KIND, format!("typed/{name}"))
-}
-
-/// The grain that stores the subscribers of the untyped topic with this name. It has no messages.
-pub(super) fn untyped(name: &str) -> ClusterIdentity {
-    ClusterIdentity::new(STORED_TOPIC_KIND, format!("untyped/{name}"))
 }

@@ -19,13 +19,14 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use super::queue::{DeliveryOutcome, SubscriberQueue, deliver};
+use super::{RESPONSE_TIMEOUT, grains};
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall, Kind};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
-use crate::system::topic::queue::{DeliveryOutcome, SubscriberQueue, deliver};
-use crate::system::topic::{CONFIG, RESPONSE_TIMEOUT, grains};
+use crate::system::topic::CONFIG;
 use crate::telemetry::warn_throttled;
 
 /// The limit on the total size of the publications in flight. A single publication may exceed it.

@@ -32,7 +32,7 @@ const MAX_CALL_BYTES: usize = 32 * 1024;
 const MIN_PROTOCOL: u32 = 5;
 
 /// Publishes an encoded [`PubSubBatchTransport`].
-pub(super) async fn publish(
+pub(in crate::system::topic) async fn publish(
     cluster: &ClusterContext,
     topic: String,
     batch: Vec<u8>,

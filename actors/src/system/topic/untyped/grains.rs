@@ -11,16 +11,16 @@ use gristmill_messages::cluster::Subscribers;
 use gristmill_storage::StorageError;
 use prost::Message as _;
 
-use super::stored::{self, FULL, SUBSCRIBE, SUBSCRIBERS, UNSUBSCRIBE};
 use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ErrorCode, GrainError};
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
+use crate::system::topic::protocol::{self, FULL, SUBSCRIBE, SUBSCRIBERS, UNSUBSCRIBE};
 
 /// The grain that stores the list. `None` if no member could host it.
 fn list_of(cluster: &ClusterContext, topic: &str) -> Option<GrainRef> {
-    let list = stored::untyped(topic);
+    let list = protocol::untyped(topic);
     let exists = list.validate().is_ok() && cluster.node().owner(&list).is_some();
     exists.then(|| cluster.grain(list).idempotent())
 }
@@ -47,7 +47,7 @@ pub(super) async fn store(
 pub(super) async fn load(cluster: &ClusterContext, topic: &str) -> Result<Vec<Subscriber>, GrainError> {
     // Most topics have no list, so a member with a storage backend does not activate its grain.
     if let Some(storage) = cluster.storage() {
-        let rows = match storage.first_rows(subscriber_rows(&stored::untyped(topic)), MAX_SUBSCRIBERS).await {
+        let rows = match storage.first_rows(subscriber_rows(&protocol::untyped(topic)), MAX_SUBSCRIBERS).await {
             Err(StorageError::NoTurns) => Vec::new(),
             rows => rows?,
         };

@@ -15,12 +15,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
 use tokio::time::timeout;
 
+use super::batch::DecodedPublications;
+use super::{RENEWAL_INTERVAL, stream_subscriber};
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::node::{DeliveryMessage, Node, Published, TopicStream, refuse_unknown};
 use crate::runtime::timer::Timer;
-use crate::system::topic::batch::DecodedPublications;
-use crate::system::topic::{RENEWAL_INTERVAL, stream_subscriber};
 
 /// How long a delivery waits for a subscriber to have capacity. The topic's own timeout is longer.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);

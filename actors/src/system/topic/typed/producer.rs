@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout_at};
 
-use super::typed::{Topic, encode};
+use super::topic::{Topic, encode};
 use crate::call::json::Value;
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{JSON, publisher};
+use super::JSON;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::{EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
 use crate::call::{Envelope, Origin, Reply, ReplyTo};
@@ -24,6 +24,7 @@ use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
+use crate::system::topic::untyped::publisher;
 use crate::telemetry::warn_throttled;
 
 /// The call of the dispatcher to its own activation.

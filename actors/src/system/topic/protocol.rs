@@ -1,0 +1,27 @@
+//! The identities and methods of the grain that stores a topic.
+
+use gristmill_messages::ClusterIdentity;
+
+use crate::call::reserved::STORED_TOPIC_KIND;
+
+/// The methods of the grain. Durable calls store these names.
+pub(super) const SUBSCRIBE: &str = "subscribe";
+pub(super) const UNSUBSCRIBE: &str = "unsubscribe";
+pub(super) const PUBLISH: &str = "publish";
+/// A [`PUBLISH`] from outside a turn.
+pub(super) const ENQUEUE: &str = "enqueue";
+pub(super) const SUBSCRIBERS: &str = "subscribers";
+
+/// The code with which a full topic rejects a subscriber.
+pub(super) const FULL: &str = "RESOURCE_EXHAUSTED";
+
+/// The grain of the typed topic with this name.
+#[cfg(feature = "serde")]
+pub(super) fn typed(name: &str) -> ClusterIdentity {
+    ClusterIdentity::new(STORED_TOPIC_KIND, format!("typed/{name}"))
+}
+
+/// The grain that stores the subscribers of the untyped topic with this name. It has no messages.
+pub(super) fn untyped(name: &str) -> ClusterIdentity {
+    ClusterIdentity::new(STORED_TOPIC_KIND, format!("untyped/{name}"))
+}

@@ -1,0 +1,256 @@
+//! Topics with serde messages, which turns publish to and grains subscribe to: [`Topic`].
+
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use gristmill_core::topic::log::{self, Publish, SubscriberKeys};
+use gristmill_core::transaction::StoredCall;
+use gristmill_messages::ClusterIdentity;
+use prost::Message;
+
+use super::JSON;
+use super::dispatcher::streams_of;
+use crate::call::json::{self, Value, round_trip};
+use crate::call::request_error::RequestError;
+use crate::call::{DecodeError, GrainError};
+use crate::grain::durable::outgoing::{Captured, MAX_CALL_BYTES, OutgoingCall, stored_call};
+use crate::grain::durable::turn::Turn;
+use crate::grain::struct_grain::GrainState;
+#[cfg(feature = "contract")]
+use crate::grain::struct_grain::contract::{Declaration, Described, Visitor};
+use crate::grain::struct_grain::support::Handles;
+use crate::node::Published;
+use crate::node::context::ClusterContext;
+use crate::system::topic::protocol::{self, ENQUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE};
+use crate::system::topic::untyped::Subscription;
+
+/// The maximum size of a message's JSON. With its envelope, it fits into a durable call.
+const MAX_MESSAGE_BYTES: usize = MAX_CALL_BYTES - 1024;
+
+/// A topic whose messages have the type `M`. Grains [subscribe](Turn::subscribe) to it, and turns
+/// [publish](Turn::publish) to it with their commit.
+///
+/// ```
+/// use gristmill::Turn;
+/// use gristmill::pubsub::Topic;
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize)]
+/// pub struct Placed {
+///     cents: u64,
+/// }
+///
+/// const ORDERS: Topic<Placed> = Topic::durable("orders");
+///
+/// #[derive(Default, Clone, Serialize, Deserialize)]
+/// pub struct Revenue {
+///     cents: u64,
+/// }
+///
+/// #[gristmill::grain]
+/// impl Revenue {
+///     pub fn start(&mut self, turn: &Turn<Self>) {
+///         turn.subscribe(&ORDERS);
+///     }
+///
+///     #[call(subscriber)]
+///     fn placed(&mut self, order: Placed) {
+///         self.cents += order.cents;
+///     }
+/// }
+/// ```
+///
+/// Its subscribers are stored, so the cluster needs a storage backend with transactions. A message is sent as JSON, of
+/// at most 63 KiB. The name identifies the topic, so do not change it. It is unrelated to the untyped topic of
+/// [`ClusterContext::publish`] with the same name.
+#[doc(alias("pubsub", "event"))]
+pub struct Topic<M> {
+    name: Cow<'static, str>,
+    is_durable: bool,
+    message: PhantomData<fn(M) -> M>,
+}
+
+impl<M: Value> Topic<M> {
+    /// Declares a topic that stores each message until all subscribed grains have handled it. Each handles each message
+    /// once, and all in the same order.
+    ///
+    /// Only what the handler's turn commits happens exactly once. The handler itself may run again after a failure: see
+    /// [`Turn::id`]. It is retried with a backoff, and the later messages for that grain wait. A message becomes a
+    /// [dead letter](ClusterContext::durable_calls) if the handler refuses it, or still fails after a day.
+    #[must_use]
+    pub const fn durable(name: &'static str) -> Self {
+        Self { name: Cow::Borrowed(name), is_durable: true, message: PhantomData }
+    }
+
+    /// Declares a topic that keeps messages only in memory, and **loses** them: a grain misses a message if its handler
+    /// returns an error, if it is too slow or unreachable, or if the topic moves. Subscriptions are not lost.
+    #[must_use]
+    pub const fn at_most_once(name: &'static str) -> Self {
+        Self { name: Cow::Borrowed(name), is_durable: false, message: PhantomData }
+    }
+
+    /// Returns a separate topic of the same kind, such as one for each tenant. Its name is `name/key`.
+    #[must_use]
+    pub fn with_key(&self, key: impl fmt::Display) -> Self {
+        Self { name: format!("{}/{key}", self.name).into(), ..*self }
+    }
+
+    /// Publishes a message from outside a turn, and returns once the topic has accepted it. In a change, use
+    /// [`Turn::publish`], which is undone with it. For many messages, use a [`Producer`](super::Producer).
+    ///
+    /// # Errors
+    /// See [`RequestError`]. If the call [may have run](RequestError::may_have_run), the message may be published.
+    pub fn publish(
+        &self,
+        cluster: &ClusterContext,
+        message: &M,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send + use<M> {
+        let topic = self.clone();
+        let cluster = cluster.clone();
+        let message = encode(message);
+        async move { topic.send(&cluster, vec![message?], rand::random()).await }
+    }
+
+    /// Returns a stream of the messages that are published from now on. Like the stream of an
+    /// [untyped topic](ClusterContext::subscribe), it receives each **at most once**, also if the topic is durable.
+    ///
+    /// # Errors
+    /// Fails if the topic cannot be reached; see [`RequestError`].
+    pub async fn subscribe(&self, cluster: &ClusterContext) -> Result<Subscription<M>, RequestError> {
+        cluster.subscribe_with(streams_of(&self.grain()), decode).await
+    }
+
+    /// Removes a subscriber that cannot [unsubscribe](Turn::unsubscribe) itself, for example because its kind no longer
+    /// exists. The topic then no longer keeps messages for it.
+    ///
+    /// # Errors
+    /// See [`RequestError`]. It is safe to retry.
+    pub async fn remove_subscriber(
+        &self,
+        cluster: &ClusterContext,
+        grain: impl Into<ClusterIdentity>,
+    ) -> Result<(), RequestError> {
+        let request = log::Subscription { grain: grain.into(), ..log::Subscription::default() }.encode_to_vec();
+        cluster.grain(self.grain()).idempotent().request_encoded(UNSUBSCRIBE, request.into()).await.map(drop)
+    }
+}
+
+impl<M> Topic<M> {
+    /// The name of the topic.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Publishes encoded messages, once for each key.
+    pub(super) async fn send(
+        &self,
+        cluster: &ClusterContext,
+        messages: Vec<Bytes>,
+        key: u128,
+    ) -> Result<(), RequestError> {
+        let request = Publish { messages, is_durable: self.is_durable }.encode_to_vec().into();
+        cluster.grain(self.grain()).once(format!("{key:032x}")).request_encoded(ENQUEUE, request).await.map(drop)
+    }
+
+    fn grain(&self) -> ClusterIdentity {
+        protocol::typed(&self.name)
+    }
+}
+
+impl<M> Clone for Topic<M> {
+    fn clone(&self) -> Self {
+        Self { name: self.name.clone(), ..*self }
+    }
+}
+
+impl<M> fmt::Debug for Topic<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Topic").field("name", &self.name).field("is_durable", &self.is_durable).finish()
+    }
+}
+
+#[cfg(feature = "contract")]
+impl<M: Described> Declaration<Topic<M>> {
+    /// Passes the topic to `visitor`.
+    pub fn __describe(&self, visitor: &mut impl Visitor) {
+        visitor.topic::<M>(&self.0.name, self.0.is_durable);
+    }
+}
+
+impl<G> Turn<G> {
+    /// Publishes a message when this turn commits. If the turn fails, no subscriber sees it. The messages of one grain
+    /// keep their order, and their handlers inherit the [metadata](crate::calls::MetadataKey) of this turn.
+    ///
+    /// It counts as one [durable call](Self::send), however many subscribers the topic has.
+    pub fn publish<M: Value>(&self, topic: &Topic<M>, message: &M) {
+        let request = |message| Publish { messages: vec![message], is_durable: topic.is_durable };
+        self.send(self.call(topic, PUBLISH, encode(message).map(request)));
+    }
+
+    fn call<M>(&self, topic: &Topic<M>, method: &str, request: Result<impl Message, RequestError>) -> TopicCall {
+        let call = |request| stored_call(&self.cluster().grain(topic.grain()), method, Bytes::from(request));
+        TopicCall(request.map_err(GrainError::internal).and_then(|request| call(request.encode_to_vec())))
+    }
+}
+
+impl<G: GrainState> Turn<G> {
+    /// Subscribes this grain to a topic when this turn commits. Its method with `#[call(subscriber)]` that takes an `M`
+    /// then handles each message that is published after this commit.
+    ///
+    /// The subscription lasts until the grain [unsubscribes](Self::unsubscribe) or is deleted. Subscribing again keeps
+    /// the grain's position. If the topic has 10,000 subscribers, the request becomes a dead letter.
+    pub fn subscribe<M>(&self, topic: &Topic<M>)
+    where
+        G: Handles<M>,
+    {
+        let grain = self.identity().clone();
+        let method = G::METHOD.into();
+        let argument = G::ARGUMENT.into();
+        self.set_subscribed(topic, true, log::Subscription { grain, method, argument, start: 0 });
+    }
+
+    /// Ends a subscription when this turn commits. The grain handles no further message of the topic, not even one that
+    /// was published before.
+    pub fn unsubscribe<M>(&self, topic: &Topic<M>) {
+        let request = log::Subscription { grain: self.identity().clone(), ..log::Subscription::default() };
+        self.set_subscribed(topic, false, request);
+    }
+
+    fn set_subscribed<M>(&self, topic: &Topic<M>, is_subscribed: bool, request: log::Subscription) {
+        let keys = SubscriberKeys::new(self.identity(), &topic.grain());
+        self.change(|transaction| keys.set_subscribed(is_subscribed, transaction).map_err(GrainError::internal));
+        self.send(self.call(topic, if is_subscribed { SUBSCRIBE } else { UNSUBSCRIBE }, Ok(request)));
+    }
+}
+
+/// A durable call to the grain of a topic.
+struct TopicCall(Result<StoredCall, GrainError>);
+
+impl OutgoingCall for TopicCall {
+    fn __capture(self) -> Captured {
+        Captured { call: self.0, hash: StoredCall::hash }
+    }
+}
+
+pub(super) fn encode<M: Value>(message: &M) -> Result<Bytes, RequestError> {
+    let invalid = |problem| RequestError::InvalidArguments { method: PUBLISH.into(), problem };
+    let json = json::encode(message).map_err(invalid)?;
+    // A handler decodes it inside its arguments, one level closer to the recursion limit.
+    let nested = json::decode(&[b"[", &*json, b"]"].concat()).map(|[decoded]: [M; 1]| decoded);
+    round_trip::check_decoding(message, nested).map_err(invalid)?;
+    if json.len() > MAX_MESSAGE_BYTES {
+        return Err(RequestError::TooLarge { bytes: json.len(), limit: MAX_MESSAGE_BYTES });
+    }
+    Ok(json.into())
+}
+
+fn decode<M: Value>(message: Published) -> Result<M, DecodeError> {
+    if *message.name != *JSON {
+        return Err(DecodeError::OtherMessage { name: message.name.to_string() });
+    }
+    json::decode(&message.data)
+        .map_err(|error| DecodeError::InvalidJson { problem: crate::call::json::describe(&error) })
+}
