@@ -18,7 +18,7 @@ use crate::grain::durable::turn::Turn;
 pub async fn test_view<G: GrainState>(context: &GrainContext) -> Result<View<G>, GrainError> {
     let driver = create_driver(context);
     let view = activate(context, driver).await?;
-    driver.begin_change(true);
+    driver.begin_change();
     Ok(view)
 }
 

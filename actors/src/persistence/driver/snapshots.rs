@@ -105,13 +105,13 @@ impl Driver {
         inner.has_state = true;
     }
 
-    /// Returns the state from which a change starts. Its transactional turn begins now if the method may use it, and
-    /// otherwise only if there is something to save.
-    pub(crate) fn begin_change(&self, needs_turn: bool) -> Option<Snapshot> {
+    /// Begins the transactional turn of a change, and returns the state from which it starts.
+    ///
+    /// A change that cannot use its turn starts from the [latest snapshot](Self::latest_snapshot) instead. Its turn
+    /// begins in [`end_change`](Self::end_change), if there is something to save.
+    pub(crate) fn begin_change(&self) -> Option<Snapshot> {
         let mut inner = self.lock();
-        if needs_turn {
-            inner.turn.get_or_insert_default();
-        }
+        inner.turn.get_or_insert_default();
         inner.machine.snapshot().cloned()
     }
 

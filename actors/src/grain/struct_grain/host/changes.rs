@@ -64,7 +64,8 @@ impl<G: GrainState> Grain for Changes<G> {
             }
         }
         // While a change waits, its open turn lets a draining grain accept reads.
-        let snapshot = driver.begin_change(method.has_context || method.is_async || self.jobs.is_some());
+        let needs_turn = method.has_context || method.is_async || self.jobs.is_some();
+        let snapshot = if needs_turn { driver.begin_change() } else { driver.latest_snapshot() };
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut state = G::clone(&current.state);
         let reply = state.__change(method.id, call, &view.0, services).await?;

@@ -23,7 +23,7 @@ impl<G: GrainState> JobHost<G> {
             let problem = format!("`{name}` is a job, which cannot be called directly: a turn has to send it");
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
-        let snapshot = self.activation.driver.begin_change(true);
+        let snapshot = self.activation.driver.begin_change();
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         self.in_turn(|turn| jobs.start(call, turn))?.map_err(GrainError::internal)?;
@@ -41,7 +41,7 @@ impl<G: GrainState> JobHost<G> {
     /// Handles the message of a runner, or a wake-up.
     pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
         let mut message: Message = call.decode_unnamed()?;
-        let snapshot = self.activation.driver.begin_change(true);
+        let snapshot = self.activation.driver.begin_change();
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         let mut lost = Vec::new();
