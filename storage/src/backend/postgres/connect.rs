@@ -2,6 +2,7 @@
 
 mod address;
 pub(super) mod direct;
+mod endpoint;
 mod environment;
 mod parameters;
 mod syntax;
@@ -23,7 +24,8 @@ use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Config, Error};
 
-use self::address::{Address, Endpoint, Route};
+use self::address::Address;
+use self::endpoint::{Endpoint, Route};
 use self::environment::Environment;
 use self::tls::{Handshake, HandshakeOutcome, TlsMode};
 use super::failure::error_chain;

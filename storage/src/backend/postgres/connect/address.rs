@@ -7,19 +7,17 @@ mod passwords;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslNegotiation, TargetSessionAttrs};
 
+use super::endpoint::{Endpoint, endpoints};
 use super::environment::Environment;
 use super::parameters::Parameters;
 use super::syntax;
 use super::tls::{Tls, TlsMode};
-
-const DEFAULT_PORT: u16 = 5432;
 
 /// The default timeout for connecting to one server. Unlike libpq, there is always one, because failover depends on it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,25 +35,6 @@ pub(super) struct Address {
     config: Config,
     /// `None` if a password is given explicitly.
     password_file: Option<PathBuf>,
-}
-
-/// One element of the list of hosts.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Endpoint {
-    pub(super) route: Route,
-    pub(super) port: u16,
-    /// The name that the certificate must have. Empty if there is only a `hostaddr`.
-    pub(super) host: String,
-    /// The host to look up in the password file.
-    password_host: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Route {
-    Name(String),
-    Ip(IpAddr),
-    /// The directory of a Unix-domain socket.
-    Socket(String),
 }
 
 impl Address {
@@ -77,7 +56,7 @@ impl Address {
         let password_file = parameters.text("passfile").map(PathBuf::from).or_else(|| environment.password_file());
         let shuffle = parameters.choice("load_balance_hosts", &[("disable", false), ("random", true)])?;
         Ok(Self {
-            endpoints: endpoints(&parameters, environment)?,
+            endpoints: endpoints(&parameters, &environment.default_host)?,
             shuffle: shuffle.unwrap_or(false),
             timeout: parameters.positive("connect_timeout")?.map_or(CONNECT_TIMEOUT, seconds),
             settings: environment.session_settings()?,
@@ -175,45 +154,4 @@ fn config(parameters: &Parameters, environment: &Environment, mode: TlsMode) -> 
 
 fn seconds(seconds: u32) -> Duration {
     Duration::from_secs(seconds.into())
-}
-
-fn endpoints(parameters: &Parameters, environment: &Environment) -> Result<Vec<Endpoint>, String> {
-    let list = |keyword| parameters.text(keyword).map(|list| list.split(',').collect::<Vec<_>>()).unwrap_or_default();
-    let [hosts, ips, ports] = ["host", "hostaddr", "port"].map(list);
-    let count = hosts.len().max(ips.len()).max(1);
-    if !hosts.is_empty() && !ips.is_empty() && hosts.len() != ips.len() {
-        return Err(format!("cannot match {} host names to {} hostaddr values", hosts.len(), ips.len()));
-    }
-    if ports.len() > 1 && ports.len() != count {
-        return Err(format!("cannot match {} port numbers to {count} hosts", ports.len()));
-    }
-    let endpoint = |index: usize| {
-        let [host, ip] = [&hosts, &ips].map(|list| list.get(index).copied().unwrap_or_default());
-        let port = match ports.get(index).or(ports.first()).copied().unwrap_or_default() {
-            "" => Some(DEFAULT_PORT),
-            port => port.trim_ascii().parse().ok().filter(|port| *port != 0),
-        };
-        let port = port.ok_or_else(|| format!("{} must be a number from 1 to 65535", parameters.name("port")))?;
-        let host = if host.is_empty() && ip.is_empty() { &environment.default_host } else { host };
-        let route = if !ip.is_empty() {
-            let invalid = |_| format!("{} must be a numeric IPv4 or IPv6 address", parameters.name("hostaddr"));
-            Route::Ip(ip.parse().map_err(invalid)?)
-        } else if Path::new(host).has_root() {
-            if parameters.text("requirepeer").is_some() {
-                return Err(format!("{} is not supported: remove it", parameters.name("requirepeer")));
-            }
-            Route::Socket(host.into())
-        } else if host.contains('@') {
-            return Err("a host contains @: write it as %40 in a password; abstract sockets are not supported".into());
-        } else {
-            Route::Name(host.into())
-        };
-        let password_host = match host {
-            "" => ip,
-            host if host == environment.default_host => "localhost",
-            host => host,
-        };
-        Ok(Endpoint { route, port, host: host.into(), password_host: password_host.into() })
-    };
-    (0..count).map(endpoint).collect()
 }

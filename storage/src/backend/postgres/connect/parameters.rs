@@ -1,7 +1,6 @@
 //! The keywords of libpq and their values. The address overrides the service file, which overrides the environment.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use gristmill_messages::{logging, text_file};
 
@@ -164,16 +163,18 @@ impl Parameters {
 
     fn add_service(&mut self, service: &str, environment: &Environment) -> Result<(), String> {
         for file in environment.service_files() {
-            if self.add_section(service, &file).map_err(|error| format!("service file {}: {error}", file.display()))? {
+            let in_file = |error: String| format!("service file {}: {error}", file.display());
+            let content = std::fs::read(&file).map_err(|error| in_file(error.to_string()))?;
+            if self.add_section(service, &content, &file.to_string_lossy()).map_err(in_file)? {
                 return Ok(());
             }
         }
         Err(format!("{}: {service:?} is not defined: name its file with PGSERVICEFILE", self.name("service")))
     }
 
-    /// Returns whether the file has the section.
-    fn add_section(&mut self, service: &str, file: &Path) -> Result<bool, String> {
-        let content = text_file::decode(&std::fs::read(file).map_err(|error| error.to_string())?);
+    /// Takes defaults from the content of a service file. Returns whether it has the section.
+    pub(super) fn add_section(&mut self, service: &str, content: &[u8], origin: &str) -> Result<bool, String> {
+        let content = text_file::decode(content);
         let header = format!("[{service}]");
         let lines = (1..).zip(content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"));
@@ -186,7 +187,7 @@ impl Parameters {
             let mut parts = line.splitn(2, |byte| *byte == b'=');
             match (parts.next().and_then(|keyword| known(str::from_utf8(keyword).ok()?)), parts.next()) {
                 (Some("service"), _) => return Err(format!("line {number}: nested services are not supported")),
-                (Some(keyword), Some(value)) => self.set_default(keyword, value, &file.to_string_lossy())?,
+                (Some(keyword), Some(value)) => self.set_default(keyword, value, origin)?,
                 _ => return Err(format!("line {number}: expected keyword=value with a known keyword and no spaces")),
             }
         }

@@ -15,6 +15,12 @@ pub(super) fn find(file: &Path, key: [&str; 4]) -> Option<Vec<u8>> {
             return None;
         }
     };
+    find_in(&content, key)
+}
+
+/// Like [`find`], in the content of a file.
+pub(super) fn find_in(content: &[u8], key: [&str; 4]) -> Option<Vec<u8>> {
+    let content = text_file::decode(content);
     let mut lines = content.split(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"#"));
     let rest =
         lines.find_map(|line| key.into_iter().try_fold(line.strip_suffix(b"\r").unwrap_or(line), after_match))?;
@@ -30,7 +36,7 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     if std::os::unix::fs::MetadataExt::mode(&metadata) & 0o077 != 0 {
         return Err(io::Error::other("other users have access to it: set its permissions to 0600"));
     }
-    Ok(text_file::decode(&std::fs::read(file)?))
+    std::fs::read(file)
 }
 
 /// The rest of the line, if its first field matches.

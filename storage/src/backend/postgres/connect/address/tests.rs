@@ -1,6 +1,7 @@
 //! Cases that cannot be compared with `psql`, which would connect to the machine's default server. Nothing connects.
 
 use super::*;
+use crate::backend::postgres::connect::endpoint::Route;
 
 fn read(address: &str, variables: &[(&str, &str)]) -> Result<Address, String> {
     let variables = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
