@@ -1,14 +1,18 @@
-//! The HTTP server for health checks: one request per connection (RFC 9112). Header fields are ignored.
+//! The HTTP server for health checks: one request per connection.
+
+mod message;
 
 use std::io;
 use std::time::Duration;
 
 use gristmill_messages::logging;
 use gristmill_transport::{Listener, Stream};
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::AsyncWriteExt as _;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::message::RequestLine;
 use super::Health;
 use crate::runtime::watchdog::Heartbeat;
 
@@ -24,26 +28,15 @@ const MAX_CONNECTIONS: usize = 64;
 /// The time for a new connection to send its request before it may be evicted.
 const EVICTION_GRACE: Duration = Duration::from_millis(50);
 
-/// A request with a longer head is answered without waiting for the rest.
-const MAX_HEAD_BYTES: u64 = 8 * 1024;
+const UNAVAILABLE: &str = "503 Service Unavailable";
 
 pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health, heartbeat: Heartbeat) {
-    let mut open = JoinSet::new();
-    let mut by_age = Vec::<(Instant, AbortHandle)>::new();
+    let mut connections = Connections::default();
     loop {
         match listener.accept().await {
             Ok(stream) => {
-                while open.try_join_next().is_some() {}
-                if open.len() >= MAX_CONNECTIONS
-                    && let Some((opened, oldest)) = by_age.iter().find(|(_, task)| !task.is_finished())
-                    && timeout_at(*opened + EVICTION_GRACE, open.join_next()).await.is_err()
-                {
-                    oldest.abort();
-                    open.join_next().await;
-                }
-                by_age.retain(|(_, task)| !task.is_finished());
-                let answered = timeout(CHECK_TIMEOUT, answer(stream, health.clone(), heartbeat.clone()));
-                by_age.push((Instant::now(), open.spawn(answered)));
+                connections.make_room().await;
+                connections.spawn(answer(stream, health.clone(), heartbeat.clone()));
             }
             Err(error) => {
                 logging::warn!(%error, "cannot accept health checks");
@@ -53,71 +46,82 @@ pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health, heart
     }
 }
 
+#[derive(Default)]
+struct Connections {
+    /// The oldest is first.
+    by_age: Vec<Connection>,
+    tasks: JoinSet<Result<io::Result<()>, Elapsed>>,
+}
+
+struct Connection {
+    opened: Instant,
+    task: AbortHandle,
+}
+
+impl Connections {
+    /// Forgets the closed connections, and evicts the oldest one if the limit is still reached.
+    async fn make_room(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+        if self.tasks.len() >= MAX_CONNECTIONS {
+            self.evict_oldest().await;
+        }
+        self.by_age.retain(|connection| !connection.task.is_finished());
+    }
+
+    /// Closes the oldest connection at the end of its grace period, unless any connection closes before that.
+    async fn evict_oldest(&mut self) {
+        let Some(oldest) = self.by_age.iter().find(|connection| !connection.task.is_finished()) else { return };
+        let closed = timeout_at(oldest.opened + EVICTION_GRACE, self.tasks.join_next()).await;
+        if closed.is_err() {
+            oldest.task.abort();
+            self.tasks.join_next().await;
+        }
+    }
+
+    fn spawn(&mut self, answer: impl Future<Output = io::Result<()>> + Send + 'static) {
+        let answer = timeout(CHECK_TIMEOUT, answer);
+        self.by_age.push(Connection { opened: Instant::now(), task: self.tasks.spawn(answer) });
+    }
+}
+
 async fn answer(mut stream: Stream, health: Health, heartbeat: Heartbeat) -> io::Result<()> {
-    let request_line = read_head(&mut stream.reader).await?;
-    stream.writer.write_all(response(&health, &heartbeat, &request_line).as_bytes()).await?;
+    let request = RequestLine::read(&mut stream.reader).await?;
+
+    let response = response(&health, &heartbeat, &request);
+    stream.writer.write_all(response.as_bytes()).await?;
     stream.writer.shutdown().await?;
+
     // Closing a socket with unread data resets the connection, and the client may lose the response.
-    tokio::io::copy(&mut stream.reader, &mut tokio::io::sink()).await.map(drop)
+    tokio::io::copy(&mut stream.reader, &mut tokio::io::sink()).await?;
+    Ok(())
 }
 
-/// Returns the request line. Empty lines may precede it, and a line may end with a bare line feed.
-async fn read_head(reader: impl AsyncRead + Unpin) -> io::Result<String> {
-    let mut lines = BufReader::with_capacity(1024, reader.take(MAX_HEAD_BYTES)).split(b'\n');
-    let mut request_line = None;
-    while let Some(line) = lines.next_segment().await? {
-        match (&request_line, line.trim_ascii()) {
-            (Some(_), []) => break,
-            (None, line @ [_, ..]) => request_line = Some(String::from_utf8_lossy(line).into_owned()),
-            _ => {}
-        }
-    }
-    Ok(request_line.unwrap_or_default())
-}
-
-fn response(health: &Health, heartbeat: &Heartbeat, request_line: &str) -> String {
-    let mut words = request_line.split_ascii_whitespace();
-    let method = words.next();
-    let target = words.next();
-    let check = match target.map(path) {
-        None => Err(("400 Bad Request", "this is not an HTTP request")),
-        Some("/livez" | "/alive") => Ok(health.alive()),
+fn response(health: &Health, heartbeat: &Heartbeat, request: &RequestLine) -> String {
+    let check = match request.path() {
+        Some("/livez" | "/alive") => health.alive(),
         Some("/readyz" | "/ready") if heartbeat.is_overdue() => {
-            Err(("503 Service Unavailable", "all worker threads of the runtime are blocked"))
+            return request.response(UNAVAILABLE, "all worker threads of the runtime are blocked");
         }
-        Some("/readyz" | "/ready") => Ok(health.ready()),
-        Some(_) => Err(("404 Not Found", "use /livez or /readyz")),
+        Some("/readyz" | "/ready") => health.ready(),
+        Some(_) => return request.response("404 Not Found", "use /livez or /readyz"),
+        None => return request.response("400 Bad Request", "this is not an HTTP request"),
     };
-    let (status, text) = match check {
-        Err((status, text)) => (status, text.into()),
-        Ok(Ok(())) => {
-            ("200 OK", health.warnings().iter().fold("ok".into(), |all: String, next| all + "\nwarning: " + next))
-        }
-        Ok(Err(reason)) => ("503 Service Unavailable", reason.to_string()),
-    };
-    let body = text + "\n";
-    format!(
-        "HTTP/1.1 {status}\r\nallow: GET, HEAD, OPTIONS\r\ncache-control: no-store\r\n\
-         content-type: text/plain; charset=utf-8\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{}",
-        body.len(),
-        if method == Some("HEAD") { "" } else { &body }
-    )
-}
-
-/// The path of a request target such as `/readyz?x=1` or `http://host/readyz`.
-fn path(target: &str) -> &str {
-    let target = target.split_once('?').map_or(target, |(path, _query)| path);
-    match target.split_once("://") {
-        Some((scheme, rest)) if ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it)) => {
-            rest.trim_start_matches(|it| it != '/')
-        }
-        _ => target,
+    if let Err(reason) = check {
+        return request.response(UNAVAILABLE, &reason.to_string());
     }
+
+    let mut text = String::from("ok");
+    for warning in health.warnings() {
+        text.push_str("\nwarning: ");
+        text.push_str(&warning);
+    }
+    request.response("200 OK", &text)
 }
 
 #[cfg(test)]
 mod tests {
     use gristmill_transport::{MemoryNetwork, Network as _};
+    use tokio::io::AsyncReadExt as _;
 
     use super::*;
 
