@@ -69,15 +69,19 @@ fn read(mut stream: &[u8], limit: usize, lengths: &[usize]) -> Read {
     let mut decoder = Decoder::new(limit);
     let mut frames = Vec::new();
     let mut decoded = Decoded::default();
-    let chunks = lengths.iter().cycle().map_while(|length| stream.split_off(..stream.len().clamp(1, *length)));
-    let end = { chunks }.try_for_each(|chunk| {
-        decoder.buffer().extend_from_slice(chunk);
-        while decoder.next_into(&mut decoded)? {
-            frames.extend(decoded.frame.take());
+    let mut receive = || {
+        for length in lengths.iter().cycle() {
+            let Some(chunk) = stream.split_off(..stream.len().clamp(1, *length)) else { break };
+            decoder.buffer().extend_from_slice(chunk);
+            while decoder.next_into(&mut decoded)? {
+                frames.extend(decoded.frame.take());
+            }
+            assert!(decoder.buffer().len() < limit.saturating_add(PREFIX), "less than one frame is buffered");
         }
-        assert!(decoder.buffer().len() < limit.saturating_add(PREFIX), "less than one frame is buffered");
         Ok(())
-    });
+    };
+    let end = receive();
+
     let last = decoder.last_read().map(|last| (last.small, last.large));
     Read { frames, end, parts: decoder.parts_read(), names: decoded.grains, last }
 }

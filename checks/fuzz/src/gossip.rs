@@ -12,7 +12,7 @@ use gristmill_messages::MemberId;
 use gristmill_messages::cluster::{GossipRequest, GossipResponse};
 use prost::Message;
 
-use crate::script::{read, step, steps};
+use crate::script::{Step, read, step, steps};
 
 const ME: MemberId = MemberId::new(1);
 
@@ -29,7 +29,7 @@ pub fn run(input: &[u8]) {
     let config = Config { max_entries_per_message: NonZeroUsize::new(3).expect("not zero"), ..Config::test() };
     let mut node = Node { gossip: Gossip::new(config, ME, 1), now: Timestamp::ZERO, timer: None };
     node.handle(Input::Start);
-    for (action, number, bytes) in steps(input) {
+    for Step { action, number, bytes } in steps(input) {
         if let Some(input) = node.input(action % 7, number, bytes) {
             node.handle(input);
         }

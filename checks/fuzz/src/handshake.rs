@@ -13,7 +13,7 @@ use gristmill_messages::remote::{ConnectRequest, Frame, Lane, frame::MessageType
 use gristmill_messages::{MemberId, StableHasher};
 use prost::Message;
 
-use crate::script::{step, steps};
+use crate::script::{Step, step, steps};
 
 // The four lower bits are the numbers of two secrets; 0 is none.
 const CERTIFICATE: u8 = 0x10;
@@ -44,10 +44,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         assert_eq!(is_established, fitting.contains(&flags), "{flags:?}");
         seeds.push(seed);
     }
+
     let frame = |message| Frame { message_type: Some(message) };
-    let forged: Vec<_> = frames().into_iter().map(frame).collect();
-    let forged = [1, 1, 0, 0, 0].into_iter().zip(&forged).flat_map(|(to, frame)| step(FORGE, to, frame));
-    seeds.push([1, 1].into_iter().chain(forged).collect());
+    let mut forged = vec![1, 1];
+    for (to, message) in [1, 1, 0, 0, 0].into_iter().zip(frames()) {
+        forged.extend(step(FORGE, to, &frame(message)));
+    }
+    seeds.push(forged);
+
     let lowered = frame(MessageType::ConnectRequest(ConnectRequest { max_version: 4, ..Default::default() }));
     seeds.push([vec![1, 1], step(FORWARD, 1, &lowered), step(FORWARD, 0, &()), step(FORWARD, 1, &())].concat());
     seeds
@@ -69,7 +73,7 @@ fn play(input: &[u8]) -> Vec<Side> {
     let salt = StableHasher::new().field(input).finish();
     let flags = flags.map(|flags| if flags & OLD == 0 { flags } else { flags & (OLD | 3) });
     let mut sides = vec![Side::new(0, flags, salt), Side::new(1, flags, salt)];
-    for (action, number, bytes) in steps(script) {
+    for Step { action, number, bytes } in steps(script) {
         let to = usize::from(number % 2);
         let received = |message_type| {
             let mut frame = Frame { message_type };
@@ -114,7 +118,9 @@ impl Side {
         let [secret, former_secret] = secrets(own).map(|number| Secret::new(&salt.to_be_bytes().repeat(number.into())));
         let mut policy = Policy::default();
         policy.former_secret = former_secret;
-        (policy.has_certificate, policy.requires_encryption) = (own & CERTIFICATE != 0, own & STRICT != 0);
+        policy.has_certificate = own & CERTIFICATE != 0;
+        policy.requires_encryption = own & STRICT != 0;
+
         let member = MemberId::new(index.into());
         let nonce = Nonce::new([index; 16]);
         let expected = Some(MemberId::new(1));
@@ -125,6 +131,7 @@ impl Side {
             (0, _) => Machine::Old(Handshake::initiator(local, Lane::Data, expected, nonce)),
             _ => Machine::Old(Handshake::acceptor(local, nonce)),
         };
+
         let mut side = Self { machine, index, own, other, sent: Vec::new(), in_flight: VecDeque::new(), end: None };
         side.handle(Input::Start);
         side
@@ -142,6 +149,7 @@ impl Side {
                 }
             }
         }
+
         assert!(self.end.is_none() || out.is_empty(), "nothing follows the end");
         for effect in out.drain_effects() {
             match effect {
@@ -184,11 +192,14 @@ impl Side {
         let own = secrets(self.own);
         let other = secrets(self.other);
         let either = self.own | self.other;
-        let (version, is_proven) = match either & OLD {
-            0 => (5, self.is_direct() && own.iter().any(|secret| *secret != 0 && other.contains(secret))),
-            _ => (4, either & STRICT == 0 && own[0] != 0 && own[0] == other[0]),
+        let version = if either & OLD == 0 { 5 } else { 4 };
+        let is_proven = if version == 5 {
+            self.is_direct() && own.iter().any(|secret| *secret != 0 && other.contains(secret))
+        } else {
+            either & STRICT == 0 && own[0] != 0 && own[0] == other[0]
         };
         assert!(is_proven, "{:#x} wrongly authenticated {:#x}", self.own, self.other);
+
         let member = MemberId::new((1 - self.index).into());
         let address = Some("host:1".into());
         assert!(peer.is_none_or(|peer| *peer == Peer { member, address, lane: Lane::Data, version }), "{peer:?}");

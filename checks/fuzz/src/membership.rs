@@ -16,7 +16,7 @@ use gristmill_core::{Address, Member, Outbox, RequestId, Timestamp};
 use gristmill_messages::membership::{JoinRequest, JoinResponse, MembershipMessage};
 use gristmill_messages::{Incarnation, MemberId};
 
-use crate::script::{read, step, steps};
+use crate::script::{Step, read, step, steps};
 
 const MESSAGE: u8 = 0;
 /// A message with the node's own digest, which a fuzzer is unlikely to guess.
@@ -34,15 +34,17 @@ pub fn run(input: &[u8]) {
         config.downing = Downing::Off;
     }
     if start & 8 != 0 {
-        (config.max_members, config.max_quarantined) = (5, 2);
+        config.max_members = 5;
+        config.max_quarantined = 2;
     }
+
     let mut node = Node { membership: Membership::new(config, member(1), 1), now: Timestamp::ZERO, timer: None };
     node.handle(match start % 4 {
         1 => Input::Start { seeds: vec![address(2)] },
         2 => Input::Return { through: vec![address(2)], was: id(0), members: vec![id(0), id(2), id(3)] },
         _ => Input::Start { seeds: Vec::new() },
     });
-    for (action, number, bytes) in steps(script) {
+    for Step { action, number, bytes } in steps(script) {
         node.step(action % 8, number, bytes);
     }
     drop(node.membership.topology_after(&Topology::default(), node.now));
@@ -55,6 +57,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let updates = records.iter().cloned().map(Arc::new).collect();
         step(action, from, &MembershipMessage::from(&Message { updates, digest: TableDigest::new(1), body }))
     };
+
     let sequence = ProbeSequence::new(1);
     let target = id(3);
     let wait = step(WAIT, 12, &());
@@ -74,6 +77,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         step(LEAVE, 0, &()),
     ];
     let mut seeds = middles.map(|middle| [&[0][..], &greetings, &wait, &middle, &wait, &wait].concat()).to_vec();
+
     for answer in [
         JoinAnswer::Accepted { records: [2, 3, 4].map(up).map(Arc::new).into() },
         JoinAnswer::CutOff { was: id(2), view: 1 },
