@@ -250,7 +250,8 @@ impl GrainContext {
     /// Calls from the task inherit no deadline, metadata or trace context. The returned handle can
     /// [abort](AbortHandle::abort) the task.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-        let (mut background, runtime) = (lock(&self.background), &self.cluster.node().runtime);
+        let mut background = lock(&self.background);
+        let runtime = &self.cluster.node().runtime;
         if background.ended {
             return runtime.spawn(async {}).abort_handle();
         }
@@ -315,7 +316,9 @@ impl GrainContext {
     /// Records an error of this grain in the telemetry and in the span.
     fn record_error(&self, method: &str, span: Option<&CallSpan>, outcome: Outcome, error: &dyn Display) {
         self.cluster.instance().telemetry.failure(&self.identity, method, outcome, error);
-        span.inspect(|span| span.failed(outcome, error));
+        if let Some(span) = span {
+            span.failed(outcome, error);
+        }
     }
 
     /// Returns the driver, creating it on first use. `None` if the member has no storage backend.

@@ -98,11 +98,19 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
+    /// Creates a message without an origin or a caller.
+    pub(crate) fn new(message: SmolStr, data: Payload) -> Self {
+        Self { message, data, origin: Origin::default(), reply: ReplyTo::default() }
+    }
+
     /// Creates a placeholder that holds the position of durable calls in a mailbox.
     pub(crate) fn ticket() -> Self {
-        let data = Payload::default();
-        let origin = Origin::default();
-        Self { message: SmolStr::new_static(TICKET), data, origin, reply: ReplyTo::default() }
+        Self::new(SmolStr::new_static(TICKET), Payload::default())
+    }
+
+    /// Copies the message and its origin for another reply channel.
+    pub(crate) fn copy_for(&self, reply: ReplyTo) -> Self {
+        Self { message: self.message.clone(), data: self.data.clone(), origin: self.origin.clone(), reply }
     }
 
     /// Moves the metadata of an arriving call into its origin. A malformed call stays as it is, and is rejected.
@@ -110,10 +118,12 @@ impl Envelope {
     pub(crate) fn unwrap_metadata(&mut self) {
         #[cold]
         fn unwrap(this: &mut Envelope) {
-            if let Some((metadata, method, message)) =
-                (this.message == WITH).then(|| Values::unwrap(&this.data)).flatten()
+            if this.message == WITH
+                && let Some(call) = Values::unwrap(&this.data)
             {
-                (this.origin.metadata, this.message, this.data) = (metadata, method.into(), message.into());
+                this.origin.metadata = call.metadata;
+                this.message = call.method.into();
+                this.data = call.message.into();
             }
         }
         if self.is_reserved() {
@@ -123,9 +133,10 @@ impl Envelope {
 
     /// The name and the data with which the message is forwarded to another member.
     pub(crate) fn wrapped(&self) -> (SmolStr, Payload) {
-        match self.origin.metadata.is_none() {
-            true => (self.message.clone(), self.data.clone()),
-            false => (SmolStr::new_static(WITH), self.origin.metadata.wrap(&self.message, &self.data)),
+        if self.origin.metadata.is_none() {
+            (self.message.clone(), self.data.clone())
+        } else {
+            (SmolStr::new_static(WITH), self.origin.metadata.wrap(&self.message, &self.data))
         }
     }
 

@@ -140,6 +140,13 @@ struct WithMetadata {
     is_own: bool,
 }
 
+/// The parts of a [wrapped](Values::wrap) call.
+pub(crate) struct UnwrappedCall {
+    pub(crate) metadata: Values,
+    pub(crate) method: String,
+    pub(crate) message: Bytes,
+}
+
 impl Values {
     /// The metadata of a durable call.
     pub(crate) fn stored(entries: BTreeMap<String, String>) -> Self {
@@ -183,7 +190,9 @@ impl Values {
                 entries.insert(key.name.into(), text);
                 entries.extend(notation.map(|notation| notation.entry(key.name)));
             }
-            Err(problem) => drop(invalid.insert(key.name, problem)),
+            Err(problem) => {
+                invalid.insert(key.name, problem);
+            }
         }
     }
 
@@ -239,10 +248,11 @@ impl Values {
         Payload::encode(&WithMetadata { entries, method: method.into(), message: message.into(), is_own })
     }
 
-    /// Returns the metadata, method and message of a [wrapped](Self::wrap) call.
-    pub(crate) fn unwrap(wrapped: &Payload) -> Option<(Self, String, Bytes)> {
+    /// Decodes a [wrapped](Self::wrap) call.
+    pub(crate) fn unwrap(wrapped: &Payload) -> Option<UnwrappedCall> {
         let WithMetadata { entries, method, message, is_own } = wrapped.decode().ok()?;
-        Some((Self(Some(Arc::new(Contents { entries, is_own, ..Contents::default() }))), method, message))
+        let metadata = Self(Some(Arc::new(Contents { entries, is_own, ..Contents::default() })));
+        Some(UnwrappedCall { metadata, method, message })
     }
 }
 

@@ -5,6 +5,8 @@
 //!
 //! Local calls need no timer of their own. While a caller is waiting, the placement actor tracks the cell's earliest
 //! deadline and calls [`expire`](ActivationHandle::expire) when it passes.
+//!
+//! Lock order: `work`, then `inner`.
 
 mod mailbox;
 mod published;
@@ -52,7 +54,7 @@ pub(super) struct Cell<G> {
     context: GrainContext,
     settings: Arc<KindSettings>,
     /// The messages that the task has dequeued; `None` while the grain is cold or activating. The task dequeues all
-    /// messages at once, so that it rarely contends with senders for `inner`. Lock order: `work`, then `inner`.
+    /// messages at once, so that it rarely contends with senders for `inner`.
     work: Mutex<Option<Box<WorkBatch>>>,
 }
 
@@ -122,6 +124,16 @@ impl<G: Grain> Cell<G> {
         }
     }
 
+    /// Fails the local calls that have expired while they wait for a commit, and returns the next deadline.
+    fn expire_unsaved(&self, now: Instant) -> Option<Instant> {
+        let mut expired = Vec::new();
+        let next = self.context.known_driver()?.expire(now, &mut expired);
+        for caller in expired {
+            caller.fail(Failure::DeadlinePassed { sent: true });
+        }
+        next
+    }
+
     /// Lists the running turn in reports if it takes long. Its own task cannot, since the turn may block its thread.
     fn register_long_turn(&self) {
         if let Some(WorkBatch { method, running_since: Some(since), registration: registration @ None, .. }) =
@@ -134,14 +146,20 @@ impl<G: Grain> Cell<G> {
 
     /// Stops accepting messages, and fails all waiting calls.
     fn close(&self) -> MutexGuard<'_, CellState<G>> {
-        let (mut slot, mut inner) = (lock(&self.work), self.lock());
+        let mut slot = lock(&self.work);
+        let mut inner = self.lock();
         self.stopped.store(true, Ordering::Release);
+
         let mut work = slot.take();
         let taken = work.as_mut().map(|work| std::mem::take(&mut work.queue)).unwrap_or_default();
         let mailbox = std::mem::take(&mut inner.mailbox);
         let calls = self.give_back(taken.into_iter().chain(mailbox));
-        drop((inner, slot));
-        drop((work, calls));
+        drop(inner);
+        drop(slot);
+
+        // Dropping these notifies their callers.
+        drop(work);
+        drop(calls);
         self.lock()
     }
 
@@ -150,7 +168,10 @@ impl<G: Grain> Cell<G> {
         let mailbox = std::mem::take(&mut inner.mailbox);
         let calls = self.give_back(mailbox.into_iter());
         drop(inner);
-        calls.into_iter().for_each(|mut envelope| envelope.reply.take().fail(failure.clone()));
+
+        for mut envelope in calls {
+            envelope.reply.take().fail(failure.clone());
+        }
     }
 
     /// Hands the one-way messages over to the next activation, and returns the calls, which the caller must fail.
@@ -172,6 +193,7 @@ impl<G: Grain> Cell<G> {
             drop(inner);
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
+
         let queue = &mut inner.mailbox;
         if queue.len() >= limit {
             queue.retain(|envelope| !envelope.reply.is_cancelled());
@@ -184,7 +206,10 @@ impl<G: Grain> Cell<G> {
             // Most grains never have more than one message waiting.
             queue.reserve_exact(1);
         }
-        if let Some(driver) = self.context.known_driver().filter(|_| envelope.origin.deadline.is_some()) {
+
+        if let Some(driver) = self.context.known_driver()
+            && envelope.origin.deadline.is_some()
+        {
             driver.raise_priority();
         }
         let deadline = envelope.local_deadline();
@@ -217,7 +242,9 @@ impl<G: Grain> Cell<G> {
 fn unpark<G>(mut inner: MutexGuard<'_, CellState<G>>) {
     let waker = if std::mem::take(&mut inner.parked) { inner.waker.clone() } else { None };
     drop(inner);
-    waker.into_iter().for_each(Waker::wake);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
 }
 
 impl<G> CellState<G> {
@@ -236,12 +263,16 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     }
 
     fn status(&self) -> ActivationStatus {
-        let (work, inner, context) = (lock(&self.work), self.lock(), &self.context);
-        let waiting = work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len();
-        let mailbox = self.settings.mailbox;
-        let is_busy = inner.is_busy();
-        let running = work.as_ref().and_then(|work| Some((work.method.clone(), work.running_since?)));
-        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy, running }
+        let work = lock(&self.work);
+        let inner = self.lock();
+        ActivationStatus {
+            since: self.context.since,
+            epoch: self.context.epoch,
+            waiting: work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len(),
+            mailbox: self.settings.mailbox,
+            is_busy: inner.is_busy(),
+            running: work.as_ref().and_then(|work| Some((work.method.clone(), work.running_since?))),
+        }
     }
 
     fn begin(&self) {
@@ -278,7 +309,8 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     }
 
     fn discard(&self) {
-        let (mut work, mut inner) = (lock(&self.work), self.lock());
+        let mut work = lock(&self.work);
+        let mut inner = self.lock();
         inner.drain = Some(DeactivationReason::Discarded);
         // The task checks for a discard only when it refills its batch.
         while let Some(envelope) = work.as_mut().and_then(|work| work.queue.pop_back()) {
@@ -287,10 +319,11 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     }
 
     fn expire(&self, now: Instant) -> Option<Instant> {
-        let mut unsaved = Vec::new();
-        let next_unsaved = self.context.known_driver().and_then(|driver| driver.expire(now, &mut unsaved));
-        unsaved.into_iter().for_each(|caller| caller.fail(Failure::DeadlinePassed { sent: true }));
-        let (mut work, mut inner, mut expired) = (lock(&self.work), self.lock(), Vec::new());
+        let next_unsaved = self.expire_unsaved(now);
+
+        let mut work = lock(&self.work);
+        let mut inner = self.lock();
+        let mut expired = Vec::new();
         let mut next = expire(&mut inner.mailbox, now, &mut expired);
         next = next.into_iter().chain(next_unsaved).min();
         let mut running = None;
@@ -300,19 +333,26 @@ impl<G: Grain> ActivationHandle for Cell<G> {
             next = others.into_iter().flatten().min();
         }
         inner.expires = next;
-        let failure = match inner.activated {
-            true => Failure::NotDelivered(NotDeliveredReason::Expired, String::new()),
-            false => Failure::DeadlinePassed { sent: false },
+        let failure = if inner.activated {
+            Failure::NotDelivered(NotDeliveredReason::Expired, String::new())
+        } else {
+            Failure::DeadlinePassed { sent: false }
         };
-        drop((inner, work));
-        running.into_iter().for_each(|caller| caller.fail(Failure::DeadlinePassed { sent: true }));
-        expired.into_iter().for_each(|caller| caller.fail(failure.clone()));
+        drop(inner);
+        drop(work);
+
+        if let Some(caller) = running {
+            caller.fail(Failure::DeadlinePassed { sent: true });
+        }
+        for caller in expired {
+            caller.fail(failure.clone());
+        }
         next
     }
 
     #[cfg(feature = "serde")]
     fn is_caller_gone(&self) -> bool {
-        lock(&self.work).as_ref().is_none_or(|work| work.caller.is_none() || work.caller.is_cancelled())
+        lock(&self.work).as_ref().is_none_or(|work| work.is_caller_gone())
     }
 
     fn sweep(&self, every: Duration) -> bool {
@@ -328,6 +368,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
             }
             return false;
         }
+
         inner.idle_sweeps = inner.idle_sweeps.saturating_add(1);
         let is_idle = self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
         if is_idle {

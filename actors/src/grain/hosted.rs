@@ -15,6 +15,7 @@ use gristmill_messages::{ClusterIdentity, logging};
 use gristmill_storage::StorageError;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, SpawnErr, SupervisionEvent};
 use smol_str::SmolStr;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::call::outcome::Outcome;
@@ -79,11 +80,14 @@ struct Unhandled {
 
 /// A slot in a mailbox, and its sequence number.
 #[derive(Debug)]
-struct MailboxSlot(Mailbox, u64);
+struct MailboxSlot {
+    mailbox: Mailbox,
+    sequence: u64,
+}
 
 impl Drop for MailboxSlot {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.mailbox.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -94,12 +98,12 @@ impl HostedCall {
         // Only this method and `drop` take the contents.
         let Some((mut envelope, slot)) = this.0.take() else { unreachable!("a call is opened once") };
         let method = envelope.message.clone();
-        let span = slot.0.context.span(&envelope);
+        let span = slot.mailbox.context.span(&envelope);
         let _entered = span.as_deref().map(CallSpan::enter);
         let reply = envelope.reply.take();
-        let begun = slot.0.context.begin_call(Instant::now());
-        let answer = Answer { reply, mailbox: Arc::clone(&slot.0), method, begun, span };
-        slot.0.context.apply_deferred_stop();
+        let begun = slot.mailbox.context.begin_call(Instant::now());
+        let answer = Answer { reply, mailbox: Arc::clone(&slot.mailbox), method, begun, span };
+        slot.mailbox.context.apply_deferred_stop();
         drop(slot);
         handle(Call::new(&envelope), answer)
     }
@@ -109,13 +113,13 @@ impl Drop for HostedCall {
     /// Hands a one-way message that a stopping actor has not handled over to the next activation.
     fn drop(&mut self) {
         let Some((envelope, slot)) = self.0.take() else { return };
-        let MailboxState { ending, left, context, .. } = &*slot.0;
+        let MailboxState { ending, left, context, .. } = &*slot.mailbox;
         if !envelope.is_one_way() {
             return;
         }
         if let Some(Unhandled { actor, messages }) = &mut *lock(left) {
             if ending.has_begun() || actor.get_status() >= ActorStatus::Stopping {
-                messages.insert(slot.1, envelope);
+                messages.insert(slot.sequence, envelope);
             }
             return;
         }
@@ -161,6 +165,8 @@ pub(super) struct HostedHandle<A: Actor> {
 }
 
 /// The reason why the actor is stopping. Once it is set, no more messages are admitted.
+///
+/// Lock order: `admission`, then `reason`.
 #[derive(Debug, Default)]
 struct StopState {
     reason: Mutex<Option<DeactivationReason>>,
@@ -174,7 +180,8 @@ struct StopState {
 impl StopState {
     /// Returns `None` if the actor is stopping.
     fn admit(&self) -> Option<MutexGuard<'_, ()>> {
-        Some(lock(&self.admission)).filter(|_| !self.has_begun())
+        let admission = lock(&self.admission);
+        if self.has_begun() { None } else { Some(admission) }
     }
 
     fn has_begun(&self) -> bool {
@@ -215,37 +222,13 @@ where
             // This fails only if the name is already registered.
             Err(error) => unreachable!("failed to spawn an unnamed actor: {error}"),
         };
-        let left =
-            SharedUnhandled::new(Mutex::new(Some(Unhandled { actor: actor.get_cell(), messages: BTreeMap::new() })));
-        let ends = ending.clone();
-        let leaves = Arc::clone(&left);
-        let this = Arc::clone(&context);
-        tokio::spawn(async move {
-            let cluster = &context.cluster;
-            let started = started.await.map_err(|error| Unresolved::ActivationFailed(error.to_string()));
-            let ended = match started.and_then(|started| started.map_err(activation_error)) {
-                Ok(running) => {
-                    context.activated();
-                    // Ractor catches panics, so an actor that panics exits like any other.
-                    let _ = running.await;
-                    Ended::Deactivated(context.activation, ends.begin(DeactivationReason::Stopped))
-                }
-                Err(refusal) => {
-                    ends.begin(DeactivationReason::Stopped);
-                    Ended::NotActivated(context.activation, refusal)
-                }
-            };
-            context.shut_down_tasks().await;
-            // Hand them over in one batch, before the next activation can receive later messages.
-            let left = lock(&leaves).take().map(|left| left.messages).unwrap_or_default();
-            cluster.instance().backlog.give_back(&context.identity, left.into_values());
-            cluster.ended(ended);
-            serve_backlog(cluster.instance(), &context.identity);
-        });
-        let waiting = AtomicUsize::new(0);
-        let taken = AtomicU64::new(0);
-        let mail = MailboxState { waiting, taken, ending, left, context: this };
-        Arc::new(Self { actor, settings, mailbox: Arc::new(mail), idle_sweeps: AtomicU32::new(0) })
+
+        let unhandled = Unhandled { actor: actor.get_cell(), messages: BTreeMap::new() };
+        let left = Arc::new(Mutex::new(Some(unhandled)));
+        tokio::spawn(report_lifecycle(started, Arc::clone(&context), Arc::clone(&ending), Arc::clone(&left)));
+
+        let mailbox = MailboxState { waiting: AtomicUsize::new(0), taken: AtomicU64::new(0), ending, left, context };
+        Arc::new(Self { actor, settings, mailbox: Arc::new(mailbox), idle_sweeps: AtomicU32::new(0) })
     }
 
     /// Enqueues a message unless the mailbox has reached the limit.
@@ -259,7 +242,8 @@ where
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         };
         let waiting = self.mailbox.waiting.fetch_add(1, Ordering::Relaxed);
-        let slot = MailboxSlot(Arc::clone(&self.mailbox), self.mailbox.taken.fetch_add(1, Ordering::Relaxed));
+        let sequence = self.mailbox.taken.fetch_add(1, Ordering::Relaxed);
+        let slot = MailboxSlot { mailbox: Arc::clone(&self.mailbox), sequence };
         if waiting >= limit {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
@@ -285,9 +269,14 @@ where
     fn status(&self) -> ActivationStatus {
         let MailboxState { waiting, context, .. } = &*self.mailbox;
         let is_busy = Arc::strong_count(&self.mailbox) > 1;
-        let waiting = waiting.load(Ordering::Relaxed);
-        let mailbox = self.settings.mailbox;
-        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy, running: None }
+        ActivationStatus {
+            since: context.since,
+            epoch: context.epoch,
+            waiting: waiting.load(Ordering::Relaxed),
+            mailbox: self.settings.mailbox,
+            is_busy,
+            running: None,
+        }
     }
 
     fn needs_timers(&self) -> bool {
@@ -334,6 +323,36 @@ where
         }
         self.settings.is_idle(idle_sweeps, every) && !self.mailbox.context.has_tasks()
     }
+}
+
+/// Reports the start and the end of an actor to placement, and hands its unhandled messages over.
+async fn report_lifecycle(
+    started: JoinHandle<Result<JoinHandle<()>, SpawnErr>>,
+    context: Arc<GrainContext>,
+    ending: Arc<StopState>,
+    left: SharedUnhandled,
+) {
+    let cluster = &context.cluster;
+    let started = started.await.map_err(|error| Unresolved::ActivationFailed(error.to_string()));
+    let ended = match started.and_then(|started| started.map_err(activation_error)) {
+        Ok(running) => {
+            context.activated();
+            // Ractor catches panics, so an actor that panics exits like any other.
+            let _ = running.await;
+            Ended::Deactivated(context.activation, ending.begin(DeactivationReason::Stopped))
+        }
+        Err(refusal) => {
+            ending.begin(DeactivationReason::Stopped);
+            Ended::NotActivated(context.activation, refusal)
+        }
+    };
+    context.shut_down_tasks().await;
+
+    // Hand them over in one batch, before the next activation can receive later messages.
+    let messages = lock(&left).take().map(|left| left.messages).unwrap_or_default();
+    cluster.instance().backlog.give_back(&context.identity, messages.into_values());
+    cluster.ended(ended);
+    serve_backlog(cluster.instance(), &context.identity);
 }
 
 /// Converts a spawn failure into the error for callers, which says whether a retry may succeed, as for other grains.

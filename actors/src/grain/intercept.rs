@@ -64,6 +64,7 @@ impl Intercepted {
         if is_internal || envelope.origin.metadata.is_own() {
             return Some(envelope);
         }
+
         let identity = &**self.identity();
         let method = keyed.as_ref().map_or(&*envelope.message, |call| &call.method);
         let call = IncomingCall { identity, method, metadata: &envelope.origin.metadata };
@@ -74,6 +75,7 @@ impl Intercepted {
             Ok(Err(error)) => error.into_denial(),
             Err(_) => GrainError::new(ErrorCode::Panicked, "an interceptor panicked"),
         };
+
         let node = self.cluster.instance();
         node.telemetry.failure(identity, method, Outcome::of(&error), &error);
         if envelope.is_one_way() {

@@ -49,9 +49,7 @@ impl Kind {
     #[must_use]
     pub fn new<G: Grain>(name: impl Into<KindName>, factory: impl Fn() -> G + Send + Sync + 'static) -> Self {
         let make: GrainFactory<G> = Arc::new(factory);
-        Self::with_handle_factory(name.into(), false, move |settings, context| {
-            Cell::new(settings, context, Arc::clone(&make))
-        })
+        Self::with_handle_factory(name.into(), move |settings, context| Cell::new(settings, context, Arc::clone(&make)))
     }
 
     /// Creates a kind whose activations are ractor actors, constructed by `factory`. Each actor takes the
@@ -69,14 +67,15 @@ impl Kind {
         A: ractor::Actor<Arguments = Arc<GrainContext>>,
         A::Msg: From<HostedCall>,
     {
-        Self::with_handle_factory(name.into(), true, move |settings, context| {
+        let mut kind = Self::with_handle_factory(name.into(), move |settings, context| {
             HostedHandle::start(settings, context, factory())
-        })
+        });
+        Arc::make_mut(&mut kind.settings).hosted = true;
+        kind
     }
 
     pub(super) fn with_handle_factory<D: ActivationHandle + 'static>(
         name: KindName,
-        hosted: bool,
         open: impl Fn(Arc<KindSettings>, GrainContext) -> Arc<D> + Send + Sync + 'static,
     ) -> Self {
         let settings = KindSettings {
@@ -85,7 +84,7 @@ impl Kind {
             idle_after: Some(Duration::from_secs(60)),
             activation_timeout: Some(Duration::from_secs(60)),
             turn_timeout: None,
-            hosted,
+            hosted: false,
         };
         Self {
             name,

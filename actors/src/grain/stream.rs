@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::{FutureExt as _, Stream};
+use gristmill_core::Timestamp;
 use gristmill_core::stream::{End, Producer, Pull};
 use gristmill_messages::{ClusterIdentity, MemberId, Payload};
 use smol_str::SmolStr;
@@ -34,12 +35,36 @@ pub(super) type Streams = Mutex<HashMap<u64, Arc<Mutex<Inbox>>>>;
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     /// The pull with the highest number. Others are delayed duplicates.
-    pull: Option<(u64, ReplyTo)>,
+    pull: Option<WaitingPull>,
     is_renewed: bool,
     is_closed: bool,
     /// The method has returned its stream.
     has_begun: bool,
     waker: Option<Waker>,
+}
+
+#[derive(Debug)]
+struct WaitingPull {
+    number: u64,
+    caller: ReplyTo,
+}
+
+impl Inbox {
+    /// Passes a renewal and a pull to the producer.
+    fn pass_to(&mut self, producer: &mut Producer<ReplyTo>, now: Timestamp) {
+        if std::mem::take(&mut self.is_renewed) {
+            producer.renew(now);
+        }
+        if let Some(WaitingPull { number, caller }) = self.pull.take() {
+            producer.pull(now, number, caller);
+        }
+    }
+
+    fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
 }
 
 /// Connects the stream of a method to its reader.
@@ -72,9 +97,14 @@ impl Outlet {
         let id = rand::random();
         let inbox = Arc::default();
         lock(&streams).insert(id, Arc::clone(&inbox));
-        let node = Arc::clone(node);
-        let identity = Arc::clone(&context.identity);
-        Ok(Self { id, inbox, streams, node, identity, _counted: counted })
+        Ok(Self {
+            id,
+            inbox,
+            streams,
+            node: Arc::clone(node),
+            identity: Arc::clone(&context.identity),
+            _counted: counted,
+        })
     }
 
     pub(crate) fn opening(&self) -> Opening {
@@ -90,6 +120,7 @@ impl Outlet {
         lock(&self.inbox).has_begun = true;
         // The stream must not be polled with the deadline of the call that opens it.
         tokio::task::yield_now().await;
+
         let mut stream = pin!(Some(stream));
         let mut producer = Serving(Producer::new(self.node.clock.now(), self.node.peers.local().config().frame_limit));
         let mut timer = pin!(sleep_until(self.node.clock.instant(producer.0.deadline())));
@@ -99,14 +130,12 @@ impl Outlet {
             {
                 let mut inbox = lock(&self.inbox);
                 inbox.waker = Some(cx.waker().clone());
-                if std::mem::take(&mut inbox.is_renewed) {
-                    producer.renew(now);
-                }
-                inbox.pull.take().into_iter().for_each(|(number, caller)| producer.pull(now, number, caller));
+                inbox.pass_to(producer, now);
                 if inbox.is_closed || producer.has_expired(now) {
                     return Poll::Ready(());
                 }
             }
+
             fill(producer, stream.as_mut(), &encode, &self, cx);
             // The stream may have ended only because its grain, or a task that feeds it, was dropped just now.
             if stream.is_none() && lock(&self.inbox).is_closed {
@@ -117,6 +146,7 @@ impl Outlet {
                 // Yields before it fills the next batch, so that the connection's task sends this one first.
                 cx.waker().wake_by_ref();
             }
+
             timer.as_mut().reset(self.node.clock.instant(producer.deadline()));
             if timer.as_mut().poll(cx).is_ready() {
                 cx.waker().wake_by_ref();
@@ -139,35 +169,40 @@ fn fill<S: Stream>(
         return;
     }
     let polled = catch_unwind(AssertUnwindSafe(|| {
-        while let Some(stream) = stream.as_mut().as_pin_mut().filter(|_| producer.has_room()) {
+        while let Some(stream) = stream.as_mut().as_pin_mut()
+            && producer.has_room()
+        {
             match stream.poll_next(cx) {
                 Poll::Ready(Some(item)) => producer.push(|to| encode(item, to))?,
-                Poll::Ready(None) => return Ok(true),
+                Poll::Ready(None) => return Ok(Poll::Ready(())),
                 Poll::Pending => break,
             }
         }
-        Ok(false)
+        Ok(Poll::Pending)
     }));
-    let polled = match polled {
-        Ok(polled) => polled.inspect_err(|error| node.telemetry.failure(identity, "", Outcome::of(error), error)),
+    let end = match polled {
+        Ok(Ok(Poll::Pending)) => return,
+        Ok(Ok(Poll::Ready(()))) => End::default(),
+        Ok(Err(error)) => {
+            node.telemetry.failure(identity, "", Outcome::of(&error), &error);
+            end_with(error)
+        }
         Err(panic) => {
             // Operators can see its message, but callers cannot.
             let error = format!("a stream panicked: {}", panic_message(&*panic));
             warn_throttled!(node, %identity, "a stream panicked");
             node.telemetry.failure(identity, "", Outcome::Failed, &error);
-            Err(GrainError::new(ErrorCode::Panicked, "the stream panicked"))
+            end_with(GrainError::new(ErrorCode::Panicked, "the stream panicked"))
         }
     };
-    match polled {
-        Ok(false) => return,
-        Ok(true) => producer.end(End::default()),
-        Err(GrainError { code, message, details }) => {
-            // An empty code would mean that the stream is complete.
-            let code = if code.as_str().is_empty() { ErrorCode::Unknown } else { code };
-            producer.end(End { code: code.as_str().into(), message, details });
-        }
-    }
+    producer.end(end);
     stream.set(None);
+}
+
+fn end_with(GrainError { code, message, details }: GrainError) -> End {
+    // An empty code would mean that the stream is complete.
+    let code = if code.as_str().is_empty() { ErrorCode::Unknown } else { code };
+    End { code: code.as_str().into(), message, details }
 }
 
 /// Tells a waiting reader at once that its stream has ended.
@@ -175,7 +210,9 @@ struct Serving(Producer<ReplyTo>);
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        self.0.take_caller().into_iter().for_each(|caller| caller.answer(Err(gone())));
+        if let Some(caller) = self.0.take_caller() {
+            caller.answer(Err(gone()));
+        }
     }
 }
 
@@ -208,11 +245,12 @@ impl Opening {
 impl GrainContext {
     /// Interrupts all streams. Call it before the grain or its tasks are dropped.
     pub(super) fn interrupt_streams(&self) {
-        let streams = lock(&self.background).streams.clone();
-        for inbox in streams.iter().flat_map(|streams| lock(streams).values().cloned().collect::<Vec<_>>()) {
+        let Some(streams) = lock(&self.background).streams.clone() else { return };
+        let inboxes: Vec<_> = lock(&streams).values().cloned().collect();
+        for inbox in inboxes {
             let mut inbox = lock(&inbox);
             inbox.is_closed = true;
-            inbox.waker.take().into_iter().for_each(Waker::wake);
+            inbox.wake();
         }
     }
 
@@ -227,18 +265,21 @@ impl GrainContext {
         let streams = lock(&self.background).streams.clone();
         let Some(inbox) = streams.and_then(|streams| lock(&streams).get(&stream).cloned()) else {
             // Placement may have left the start of a new activation to this message.
-            self.cluster.activation_handle(self.activation).inspect(|handle| handle.begin());
+            if let Some(handle) = self.cluster.activation_handle(self.activation) {
+                handle.begin();
+            }
             caller.answer(Err(gone()));
             return true;
         };
         let mut inbox = lock(&inbox);
         if number == 0 {
-            (inbox.is_renewed, inbox.is_closed) = (true, inbox.is_closed || envelope.message == CLOSE);
+            inbox.is_renewed = true;
+            inbox.is_closed |= envelope.message == CLOSE;
             caller.answer(Reply::empty());
-        } else if inbox.pull.as_ref().is_none_or(|(waiting, _)| *waiting <= number) {
-            inbox.pull = Some((number, caller));
+        } else if inbox.pull.as_ref().is_none_or(|waiting| waiting.number <= number) {
+            inbox.pull = Some(WaitingPull { number, caller });
         }
-        inbox.waker.take().into_iter().for_each(Waker::wake);
+        inbox.wake();
         true
     }
 }

@@ -31,6 +31,7 @@ impl GrainContext {
             loop {
                 sleep(period.max(Duration::from_millis(1))).await;
                 let Some(handle) = cluster.activation_handle(activation) else { return };
+
                 let (caller, answer) = oneshot::channel();
                 let data = Payload::encode(&new_reminder(method, Duration::ZERO, period));
                 let message = SmolStr::new_static(method);
@@ -38,6 +39,7 @@ impl GrainContext {
                 let span = cluster.span(Side::Producer, &identity, method, Relation::ChildOf(""));
                 let mut origin = Origin::traced(span.as_ref().map_or("", |span| &span.context));
                 origin.metadata.set_own();
+
                 // If the mailbox is full, this tick is skipped.
                 let _ = handle.deliver(Envelope { message, data, origin, reply });
                 if let Ok(Err(unanswered)) = answer.await

@@ -23,6 +23,13 @@ pub(super) struct WorkBatch {
     pub(super) registration: Option<Box<Registration>>,
 }
 
+/// The caller of a turn.
+#[derive(Default)]
+pub(super) struct Caller {
+    pub(super) reply: ReplyTo,
+    pub(super) deadline: Option<Deadline>,
+}
+
 impl WorkBatch {
     /// Drops expired and cancelled messages, and takes the caller of the first remaining one. That message stays at the
     /// front, so that the task moves it only once. Returns `false` if no message remains.
@@ -30,8 +37,10 @@ impl WorkBatch {
     pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder) -> bool {
         while let Some(envelope) = self.queue.front_mut() {
             if !envelope.reply.is_cancelled() && overload.is_in_time(envelope, now) {
-                (self.caller, self.deadline) = (envelope.reply.take(), envelope.origin.deadline);
-                (self.method, self.running_since) = (envelope.message.clone(), Some(now));
+                self.caller = envelope.reply.take();
+                self.deadline = envelope.origin.deadline;
+                self.method = envelope.message.clone();
+                self.running_since = Some(now);
                 return true;
             }
             envelope.reply.take().not_delivered(NotDeliveredReason::Expired);
@@ -48,19 +57,25 @@ impl WorkBatch {
         }
     }
 
+    /// Whether no caller waits for the running turn.
+    #[inline]
+    pub(super) fn is_caller_gone(&self) -> bool {
+        self.caller.is_none() || self.caller.is_cancelled()
+    }
+
     /// The deadline of the running turn's caller, if it is local.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadline.filter(|_| self.caller.is_local()).map(|deadline| deadline.end)
     }
 
     #[inline]
-    pub(super) fn take_caller(&mut self) -> (ReplyTo, Option<Deadline>) {
-        (self.caller.take(), self.deadline)
+    pub(super) fn take_caller(&mut self) -> Caller {
+        Caller { reply: self.caller.take(), deadline: self.deadline }
     }
 
     /// Takes the caller, if its deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) -> Option<ReplyTo> {
-        self.deadline().filter(|deadline| *deadline <= now).map(|_| self.caller.take())
+        if self.deadline()? <= now { Some(self.caller.take()) } else { None }
     }
 }
 

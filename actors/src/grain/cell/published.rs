@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gristmill_core::topic::log::Published;
 
 use super::Cell;
-use super::transactions::InternalStep;
+use super::transactions::{CallSource, InternalStep};
 use crate::call::storage_error::changed_nothing;
 use crate::call::{Call, Envelope, GrainError};
 use crate::grain::Grain;
@@ -19,15 +19,14 @@ impl<G: Grain> Cell<G> {
         message: &Envelope,
     ) -> Result<InternalStep, GrainError> {
         let published: Published = Call::new(message).decode_unnamed()?;
-        let position = self
-            .run("read a subscription", None, &mut self.running(false), || driver.position_in(&published.topic))
-            .await;
+        let position =
+            self.run("read a subscription", None, &mut self.running(), || driver.position_in(&published.topic)).await;
         let position = position.map_err(GrainError::internal)?.map_err(changed_nothing)?;
         if !self.may_resume(message).await {
             return Ok(InternalStep::Done);
         }
         Ok(match driver.begin_published(published, position) {
-            Ok(call) => InternalStep::Call(Box::new(call), true),
+            Ok(call) => InternalStep::Call(Box::new(call), CallSource::Durable),
             Err(answer) => {
                 // The answer may depend on pending commits, so it waits for them like that of any turn.
                 self.end_turn(answer);

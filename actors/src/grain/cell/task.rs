@@ -12,17 +12,16 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::Failure;
 use tokio::time::Instant;
 
-use super::mailbox::LoadShedder;
-use super::transactions::InternalStep;
+use super::mailbox::{Caller, LoadShedder};
+use super::transactions::{CallSource, InternalStep};
 use super::{Cell, CellState, MAX_BURSTS, TaskStart};
 use crate::call::outcome::Outcome;
-use crate::call::{
-    ActivationHandle as _, Call, Deadline, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running,
-};
+use crate::call::{ActivationHandle as _, Call, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running};
 use crate::grain::settings::OnPanic;
 use crate::grain::{Grain, panic_message};
 use crate::persistence::TurnEnd;
@@ -46,6 +45,25 @@ struct TurnState<G> {
     /// The start of the turn.
     begun: Instant,
 }
+
+impl<G> TurnState<G> {
+    #[inline]
+    fn new(grain: Box<G>, begun: Instant) -> Self {
+        Self { grain: Some(grain), message: None, overload: LoadShedder::default(), lease: None, begun }
+    }
+}
+
+/// The result of [`Cell::poll_turn`].
+#[derive(PartialEq, Eq)]
+enum NextStep {
+    /// The [`TurnState`] says whether to run a turn, to go cold or to deactivate.
+    Proceed,
+    /// No turn may start, because the node's lease has expired.
+    AwaitLease,
+}
+
+/// The answer of a turn, unless it was interrupted.
+type Handled = Result<Result<Reply, GrainError>, Interruption>;
 
 /// The reason why a task exits.
 enum TaskExit {
@@ -87,9 +105,11 @@ impl<G: Grain> Cell<G> {
             let end = {
                 let stopped = &task.cell.stopped;
                 let mut main_loop = pin!(task.cell.main_loop(start));
-                poll_fn(move |cx| match stopped.load(Ordering::Acquire) {
-                    true => Poll::Ready(TaskExit::Deactivated(DeactivationReason::Unresponsive)),
-                    false => main_loop.as_mut().poll(cx),
+                poll_fn(move |cx| {
+                    if stopped.load(Ordering::Acquire) {
+                        return Poll::Ready(TaskExit::Deactivated(DeactivationReason::Unresponsive));
+                    }
+                    main_loop.as_mut().poll(cx)
                 })
                 .await
             };
@@ -101,19 +121,18 @@ impl<G: Grain> Cell<G> {
         });
     }
 
+    /// Its future is the memory of a warm grain. The steps of a turn are therefore inlined functions instead of nested
+    /// futures, and rare paths are boxed.
     async fn main_loop(&self, start: TaskStart<G>) -> TaskExit {
         let grain = match start {
             TaskStart::Resume(grain) => grain,
-            // Rare paths are boxed, so that they do not enlarge every task's future.
             TaskStart::Activate => match Box::pin(self.activate()).await {
                 Ok(grain) => grain,
                 Err(refusal) => return TaskExit::NotActivated(refusal),
             },
         };
-        let mut running = self.running(false);
-        let overload = LoadShedder::default();
-        let begun = self.context.since;
-        let mut turn = TurnState { grain: Some(grain), message: None, overload, lease: None, begun };
+        let mut running = self.running();
+        let mut turn = TurnState::new(grain, self.context.since);
         let mut is_first = true;
         let mut budget = TURN_BUDGET;
         loop {
@@ -122,12 +141,13 @@ impl<G: Grain> Cell<G> {
                 budget = TURN_BUDGET;
                 tokio::task::yield_now().await;
             }
-            if !poll_fn(|_| self.poll_turn(&mut turn)).await {
+            if poll_fn(|_| self.poll_turn(&mut turn)).await == NextStep::AwaitLease {
                 self.await_lease().await;
                 continue;
             }
             let Some(grain) = &mut turn.grain else { return TaskExit::Cold };
             let Some(mut message) = turn.message.as_ref() else { return Box::pin(self.deactivate(grain)).await };
+
             // Before a reserved message begins its turn, which cannot be put back.
             if let Some(driver) = self.context.known_driver().filter(|driver| driver.is_full()) {
                 Box::pin(self.await_commits(driver)).await;
@@ -135,34 +155,19 @@ impl<G: Grain> Cell<G> {
                     continue;
                 }
             }
+
             let unwrapped;
-            let mut is_durable = false;
+            let mut source = CallSource::Direct;
             if message.is_reserved() {
-                match Box::pin(self.handle_internal(message)).await {
-                    InternalStep::Call(call, durable) => {
-                        (unwrapped, is_durable) = (call, durable);
-                        (message, turn.begun) = (&unwrapped, Instant::now());
-                        if let Some(work) = &mut *lock(&self.work) {
-                            work.end_running();
-                            (work.method, work.running_since) = (message.message.clone(), Some(turn.begun));
-                        }
-                    }
-                    InternalStep::Done => continue,
-                }
+                let InternalStep::Call(call, from) = Box::pin(self.handle_internal(message)).await else { continue };
+                unwrapped = call;
+                message = &unwrapped;
+                source = from;
+                turn.begun = self.begin_unwrapped(message);
             }
+
             budget -= 1;
-            let driver = self.context.known_driver();
-            let earlier = driver.and_then(|driver| driver.earlier());
-            if let Some(running) = &mut running {
-                if let Some(driver) = driver {
-                    running.background = is_durable.then(|| Arc::clone(driver.priority()));
-                }
-                running.origin.clone_from(&message.origin);
-                running.earlier = earlier;
-                if let Some(span) = self.context.span(message) {
-                    running.span = Some(span);
-                }
-            }
+            self.set_call_context(message, source, &mut running);
             // The block keeps the reply out of the task's future.
             let slow_path = {
                 let limit = self.settings.turn_timeout;
@@ -170,37 +175,81 @@ impl<G: Grain> Cell<G> {
                 let name = &message.message;
                 let handled =
                     self.run(name, limit, &mut running, || grain.receive(Call::new(message), &self.context)).await;
-                match &handled {
-                    Ok(answer) => self.context.count_call(&message.message, begun, answer.as_ref().err()),
-                    Err(interruption) => self.count_interrupted(message, begun, *interruption),
-                }
-                if let Some(running) = running.as_mut().filter(|it| it.span.is_some() || !matches!(handled, Ok(Ok(_))))
-                {
-                    self.record(message, running, &handled);
-                }
+                self.observe_turn(message, begun, &mut running, &handled);
                 if std::mem::take(&mut is_first) {
                     self.context.apply_deferred_stop();
                 }
-                match (handled, self.context.known_driver().filter(|driver| driver.is_exclusive())) {
-                    (Ok(answer), None) => match self.end_turn(answer) {
-                        false => continue,
-                        true => self.reload(&mut turn.grain).boxed(),
-                    },
-                    (Ok(answer), Some(driver)) => {
-                        let grain = &mut turn.grain;
-                        async move {
-                            self.end_exclusive_turn(driver, answer).await;
-                            self.reload(grain).await
-                        }
-                        .boxed()
-                    }
-                    (Err(interruption), _) => self.end_interrupted_turn(message, interruption, &mut turn.grain).boxed(),
-                }
+                let Some(slow_path) = self.finish_turn(message, handled, &mut turn.grain) else { continue };
+                slow_path
             };
             if let Break(reason) = slow_path.await {
                 self.context.interrupt_streams();
                 return TaskExit::Deactivated(reason);
             }
+        }
+    }
+
+    /// Reports the call within a reserved message as the running turn, and returns its start.
+    #[inline]
+    fn begin_unwrapped(&self, call: &Envelope) -> Instant {
+        let now = Instant::now();
+        if let Some(work) = &mut *lock(&self.work) {
+            work.end_running();
+            work.method = call.message.clone();
+            work.running_since = Some(now);
+        }
+        now
+    }
+
+    /// Sets what the calls and storage operations of a turn inherit.
+    #[inline(always)]
+    fn set_call_context(&self, message: &Envelope, source: CallSource, running: &mut Option<Box<Running>>) {
+        let driver = self.context.known_driver();
+        let earlier = driver.and_then(|driver| driver.earlier());
+        let Some(running) = running else { return };
+        if let Some(driver) = driver {
+            running.background = (source == CallSource::Durable).then(|| Arc::clone(driver.priority()));
+        }
+        running.origin.clone_from(&message.origin);
+        running.earlier = earlier;
+        if let Some(span) = self.context.span(message) {
+            running.span = Some(span);
+        }
+    }
+
+    /// Counts a turn, and records its span and its error.
+    #[inline(always)]
+    fn observe_turn(&self, message: &Envelope, begun: Begun, running: &mut Option<Box<Running>>, handled: &Handled) {
+        match handled {
+            Ok(answer) => self.context.count_call(&message.message, begun, answer.as_ref().err()),
+            Err(interruption) => self.count_interrupted(message, begun, *interruption),
+        }
+        if let Some(running) = running
+            && (running.span.is_some() || !matches!(handled, Ok(Ok(_))))
+        {
+            self.record(message, running, handled);
+        }
+    }
+
+    /// Ends a turn. If a part of that has to wait, returns it as a future, which must complete before the next turn.
+    #[inline(always)]
+    fn finish_turn<'a>(
+        &'a self,
+        message: &'a Envelope,
+        handled: Handled,
+        grain: &'a mut Option<Box<G>>,
+    ) -> Option<BoxFuture<'a, ControlFlow<DeactivationReason>>> {
+        let exclusive = self.context.known_driver().filter(|driver| driver.is_exclusive());
+        match (handled, exclusive) {
+            (Ok(answer), None) => {
+                let must_reload = self.end_turn(answer);
+                if must_reload { Some(self.reload(grain).boxed()) } else { None }
+            }
+            (Ok(answer), Some(driver)) => Some(Box::pin(async move {
+                self.end_exclusive_turn(driver, answer).await;
+                self.reload(grain).await
+            })),
+            (Err(interruption), _) => Some(self.end_interrupted_turn(message, interruption, grain).boxed()),
         }
     }
 
@@ -219,9 +268,11 @@ impl<G: Grain> Cell<G> {
         );
         let error = Err(interruption.error());
         if interruption == Interruption::Panicked && self.settings.on_panic == OnPanic::Keep {
-            return if self.end_turn(error) { self.reload(grain).await } else { Continue(()) };
+            let must_reload = self.end_turn(error);
+            return if must_reload { self.reload(grain).await } else { Continue(()) };
         }
-        let (caller, _) = self.take_caller();
+
+        let caller = self.take_caller().reply;
         let reason = match interruption {
             Interruption::Panicked => {
                 caller.answer(error.clone());
@@ -248,12 +299,7 @@ impl<G: Grain> Cell<G> {
 
     /// Ends the span of a turn, and records its error.
     #[cold]
-    fn record(
-        &self,
-        call: &Envelope,
-        running: &mut Running,
-        handled: &Result<Result<Reply, GrainError>, Interruption>,
-    ) {
+    fn record(&self, call: &Envelope, running: &mut Running, handled: &Handled) {
         let span = running.span.take();
         let failed = |outcome, error: &dyn fmt::Display| {
             self.context.record_error(&call.message, span.as_deref(), outcome, error)
@@ -268,9 +314,9 @@ impl<G: Grain> Cell<G> {
         }
     }
 
-    /// The caller of the running turn, and its deadline.
+    /// Takes the caller of the running turn.
     #[inline]
-    pub(super) fn take_caller(&self) -> (ReplyTo, Option<Deadline>) {
+    pub(super) fn take_caller(&self) -> Caller {
         let mut work = lock(&self.work);
         work.as_mut().map(|work| work.take_caller()).unwrap_or_default()
     }
@@ -279,7 +325,7 @@ impl<G: Grain> Cell<G> {
     /// reloaded.
     #[inline(always)]
     pub(super) fn end_turn(&self, answer: Result<Reply, GrainError>) -> bool {
-        let (caller, deadline) = self.take_caller();
+        let Caller { reply: caller, deadline } = self.take_caller();
         let Some(driver) = self.context.known_driver() else {
             caller.answer(answer);
             return false;
@@ -299,7 +345,11 @@ impl<G: Grain> Cell<G> {
             let mut grain = Box::new((self.make)());
             grain.on_activate(&self.context).await.map(|()| grain)
         };
-        self.run("on_activate", self.settings.activation_timeout, &mut self.running(true), || activation).await
+        let mut running = self.running();
+        if let Some(running) = &mut running {
+            running.activates = true;
+        }
+        self.run("on_activate", self.settings.activation_timeout, &mut running, || activation).await
     }
 
     async fn activate(&self) -> Result<Box<G>, Unresolved> {
@@ -315,7 +365,9 @@ impl<G: Grain> Cell<G> {
         };
         let failure = Failure::Unresolved(refusal.clone());
         self.fail_queue(&failure);
-        self.context.known_driver().inspect(|driver| driver.end_reads(failure));
+        if let Some(driver) = self.context.known_driver() {
+            driver.end_reads(failure);
+        }
         Err(refusal)
     }
 
@@ -328,9 +380,10 @@ impl<G: Grain> Cell<G> {
                 return TaskExit::Deactivated(DeactivationReason::Stopped);
             }
         }
+
         self.await_lease().await;
         let reason = self.lock().drain.unwrap_or(DeactivationReason::Stopped);
-        let mut running = self.running(false);
+        let mut running = self.running();
         let ended = self.run("on_deactivate", None, &mut running, || grain.on_deactivate(reason, &self.context));
         if reason != DeactivationReason::Discarded && ended.await.is_err() {
             warn_throttled!(
@@ -367,17 +420,14 @@ impl<G: Grain> Cell<G> {
         if !self.lock().is_discarded() {
             return true;
         }
-        let Envelope { message, data, origin, .. } = message;
-        let reply = self.take_caller().0;
-        let unhandled = Envelope { message: message.clone(), data: data.clone(), origin: origin.clone(), reply };
+        let unhandled = message.copy_for(self.take_caller().reply);
         self.lock().mailbox.push_front(unhandled);
         false
     }
 
-    pub(super) fn running(&self, activates: bool) -> Option<Box<Running>> {
-        let grain = Arc::clone(&self.context.identity);
-        let member = self.context.cluster.id();
-        Some(Box::new(Running { activates, ..Running::new(grain, member) }))
+    /// Creates the context for [`run`](Self::run), which moves it out of the `Option` during each poll.
+    pub(super) fn running(&self) -> Option<Box<Running>> {
+        Some(Box::new(Running::new(Arc::clone(&self.context.identity), self.context.cluster.id())))
     }
 
     /// Runs user code with an optional timeout, and catches its panics.
@@ -389,29 +439,28 @@ impl<G: Grain> Cell<G> {
         code: impl FnOnce() -> F,
     ) -> Result<F::Output, Interruption> {
         let mut code = pin!(AssertUnwindSafe(async { code().await }).catch_unwind());
-        let mut waits = false;
+        let mut has_waited = false;
         let mut timer = None;
         poll_fn(|cx| {
-            if let Some(running) = running.as_mut().filter(|running| waits && running.has_callers())
-                && lock(&self.work).as_ref().is_some_and(|work| work.caller.is_none() || work.caller.is_cancelled())
+            if has_waited
+                && let Some(running) = running.as_mut()
+                && running.has_callers()
+                && lock(&self.work).as_ref().is_some_and(|work| work.is_caller_gone())
             {
                 running.forget_callers();
             }
+
             if let Poll::Ready(done) = Running::run(running, method, || code.as_mut().poll(cx)) {
                 if let (Err(panic), Some(running)) = (&done, &mut *running) {
                     running.panic = panic_message(&**panic).into();
                 }
                 return Poll::Ready(done.map_err(|_| Interruption::Panicked));
             }
-            if !std::mem::replace(&mut waits, true) {
+
+            if !has_waited {
+                has_waited = true;
                 timer = limit.map(|limit| (Box::pin(tokio::time::sleep(limit)), limit));
-                let (mut work, mut inner) = (lock(&self.work), self.lock());
-                let deadline = match &mut *work {
-                    Some(work) => work.deadline(),
-                    // The grain is activating for the first queued message.
-                    None => inner.mailbox.front().and_then(Envelope::local_deadline),
-                };
-                self.expire_at(&mut inner, deadline);
+                self.watch_caller_deadline();
             }
             match &mut timer {
                 Some((timer, limit)) => timer.as_mut().poll(cx).map(|()| Err(Interruption::TimedOut(*limit))),
@@ -421,34 +470,49 @@ impl<G: Grain> Cell<G> {
         .await
     }
 
+    /// Has the placement actor enforce the deadline of a local caller, once user code has to wait.
+    #[inline]
+    fn watch_caller_deadline(&self) {
+        let mut work = lock(&self.work);
+        let mut inner = self.lock();
+        let deadline = match &mut *work {
+            Some(work) => work.deadline(),
+            // The grain is activating for the first queued message.
+            None => inner.mailbox.front().and_then(Envelope::local_deadline),
+        };
+        self.expire_at(&mut inner, deadline);
+    }
+
     /// Takes the next message. If there is none, the task parks, or the grain goes cold or is to be deactivated.
-    /// Returns `false` if no turn may start because the node's lease has expired.
-    fn poll_turn(&self, turn: &mut TurnState<G>) -> Poll<bool> {
+    fn poll_turn(&self, turn: &mut TurnState<G>) -> Poll<NextStep> {
         turn.message = None;
         let mut slot = lock(&self.work);
         let work = slot.get_or_insert_default();
         work.end_running();
         if self.context.known_driver().is_some_and(|driver| driver.is_closed()) {
-            return Poll::Ready(true);
+            return Poll::Ready(NextStep::Proceed);
         }
         loop {
             if !work.queue.is_empty() {
                 let now = Instant::now();
                 if !self.context.cluster.lease().holds(now, &mut turn.lease) {
-                    return Poll::Ready(false);
+                    return Poll::Ready(NextStep::AwaitLease);
                 }
                 if work.begin_next(now, &mut turn.overload) {
-                    (turn.message, turn.begun) = (work.queue.pop_front(), now);
-                    return Poll::Ready(true);
+                    turn.message = work.queue.pop_front();
+                    turn.begun = now;
+                    return Poll::Ready(NextStep::Proceed);
                 }
             }
+
+            // The batch is used up, so the mailbox becomes the next one.
             let mut inner = self.lock();
             if self.stopped.load(Ordering::Relaxed) {
                 // `stop` has woken the task, which exits when it is polled again.
                 return Poll::Pending;
             }
             if inner.is_discarded() {
-                return Poll::Ready(true);
+                return Poll::Ready(NextStep::Proceed);
             }
             if inner.mailbox.is_empty() {
                 turn.overload = LoadShedder::default();
@@ -470,9 +534,9 @@ impl<G: Grain> Cell<G> {
 
 impl<G> CellState<G> {
     /// Parks or ends a task that has no work.
-    fn park_or_exit(&mut self, turn: &mut TurnState<G>) -> Poll<bool> {
+    fn park_or_exit(&mut self, turn: &mut TurnState<G>) -> Poll<NextStep> {
         if self.drain.is_some() {
-            return Poll::Ready(true);
+            return Poll::Ready(NextStep::Proceed);
         }
         if self.bursts > 0 {
             self.idle_sweeps = 0;
@@ -484,7 +548,7 @@ impl<G> CellState<G> {
         self.mailbox = VecDeque::new();
         self.waker = None;
         self.cold = turn.grain.take().map(TaskStart::Resume);
-        Poll::Ready(true)
+        Poll::Ready(NextStep::Proceed)
     }
 }
 
@@ -499,7 +563,7 @@ struct CellTask<G: Grain> {
 impl<G: Grain> Drop for CellTask<G> {
     fn drop(&mut self) {
         let cell = &self.cell;
-        let activation = self.cell.context.activation;
+        let activation = cell.context.activation;
         if !matches!(self.end, TaskExit::Cold)
             && let Some(driver) = cell.context.known_driver()
         {

@@ -24,9 +24,17 @@ const LOOKUP_BATCH: usize = 256;
 
 /// The result of handling an internal message.
 pub(super) enum InternalStep {
-    /// This call is to run as a turn. The flag is set for a durable call.
-    Call(Box<Envelope>, bool),
+    /// This call is to run as a turn.
+    Call(Box<Envelope>, CallSource),
     Done,
+}
+
+/// Where the call of a turn comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallSource {
+    Direct,
+    /// A durable call, or a message of a stored topic. Its storage operations have background priority.
+    Durable,
 }
 
 impl<G: Grain> Cell<G> {
@@ -43,13 +51,7 @@ impl<G: Grain> Cell<G> {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
             }
-            JOB => {
-                let Envelope { message, data, origin, .. } = message;
-                let message = message.clone();
-                let data = data.clone();
-                let origin = origin.clone();
-                InternalStep::Call(Box::new(Envelope { message, data, origin, reply: ReplyTo::default() }), false)
-            }
+            JOB => InternalStep::Call(Box::new(message.copy_for(ReplyTo::default())), CallSource::Direct),
             DELETE => {
                 driver.begin_deletion();
                 Box::pin(self.end_exclusive_turn(driver, Reply::empty())).await;
@@ -76,14 +78,14 @@ impl<G: Grain> Cell<G> {
             driver.restore_reminders(reminders).await;
         };
         // Run like a turn, so that callers time out if their deadline passes in the meantime.
-        if let Err(interruption) = self.run("end a turn", None, &mut self.running(false), ended).await {
+        if let Err(interruption) = self.run("end a turn", None, &mut self.running(), ended).await {
             self.end_turn(Err(GrainError::internal(format!("the storage backend {interruption}"))));
         }
     }
 
     /// Waits until no commit is pending. Callers time out if their deadline passes in the meantime.
     pub(super) async fn await_commits(&self, driver: &Driver) {
-        let _ = self.run("await commits", None, &mut self.running(false), || driver.settled()).await;
+        let _ = self.run("await commits", None, &mut self.running(), || driver.settled()).await;
     }
 
     /// Recreates the grain if it holds changes in memory that were rolled back.
@@ -109,25 +111,27 @@ impl<G: Grain> Cell<G> {
 
     async fn handle_change(&self, driver: &Driver, message: &Envelope) -> InternalStep {
         let change = || async { driver.change(&message.data.decode().map_err(GrainError::internal)?).await };
-        let changed = self.run("change calls", None, &mut self.running(false), change).await;
-        self.take_caller().0.answer(changed.map_err(GrainError::internal).flatten());
+        let changed = self.run("change calls", None, &mut self.running(), change).await;
+        self.take_caller().reply.answer(changed.map_err(GrainError::internal).flatten());
         InternalStep::Done
     }
 
     async fn handle_ticket(&self, driver: &Arc<Driver>) -> InternalStep {
         let callers_wait = || {
-            let (work, inner) = (lock(&self.work), self.lock());
+            let work = lock(&self.work);
+            let inner = self.lock();
             let taken = work.iter().flat_map(|work| &work.queue);
             taken.chain(&inner.mailbox).any(|message| message.origin.deadline.is_some())
         };
         let Some(call) = driver.begin_durable(callers_wait).await else { return InternalStep::Done };
         self.await_lease().await;
+
         let mut work = lock(&self.work);
         if self.lock().is_discarded() {
             return InternalStep::Done;
         }
         work.get_or_insert_default().queue.push_front(Envelope::ticket());
-        InternalStep::Call(Box::new(call), true)
+        InternalStep::Call(Box::new(call), CallSource::Durable)
     }
 
     /// Handles a call with an idempotency key. Waits for the key lookup, so that no later message overtakes the call.
@@ -137,17 +141,20 @@ impl<G: Grain> Cell<G> {
         let key = driver.key_of(&call)?;
         let deadline = message.origin.deadline.map(|deadline| deadline.end);
         loop {
-            let (mut caller, _) = self.take_caller();
+            let mut caller = self.take_caller().reply;
             let local = deadline.filter(|_| caller.is_local());
-            let runs = driver.begin_keyed(&key, &mut caller, deadline);
+            let step = driver.begin_keyed(&key, &mut caller, deadline);
             lock(&self.work).get_or_insert_default().caller = caller;
-            match runs {
+
+            match step {
                 KeyedStep::Runs => {
-                    let name = SmolStr::new(call.method);
-                    let data = Payload::from(call.original.unwrap_or(call.message));
-                    let call =
-                        Envelope { message: name, data, origin: message.origin.clone(), reply: ReplyTo::default() };
-                    return Ok(InternalStep::Call(Box::new(call), false));
+                    let call = Envelope {
+                        message: SmolStr::new(call.method),
+                        data: Payload::from(call.original.unwrap_or(call.message)),
+                        origin: message.origin.clone(),
+                        reply: ReplyTo::default(),
+                    };
+                    return Ok(InternalStep::Call(Box::new(call), CallSource::Direct));
                 }
                 KeyedStep::Duplicate => {
                     self.expire_at(&mut self.lock(), local);
@@ -155,12 +162,13 @@ impl<G: Grain> Cell<G> {
                 }
                 KeyedStep::NeedsLookup => Box::pin(self.look_up(driver, message, key.clone())).await?,
             }
+
             if !Box::pin(self.may_resume(message)).await {
                 return Ok(InternalStep::Done);
             }
             let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
             if is_late || lock(&self.work).as_ref().is_some_and(|work| work.caller.is_cancelled()) {
-                self.take_caller().0.not_delivered(NotDeliveredReason::Expired);
+                self.take_caller().reply.not_delivered(NotDeliveredReason::Expired);
                 return Ok(InternalStep::Done);
             }
         }
@@ -169,25 +177,29 @@ impl<G: Grain> Cell<G> {
     /// Looks up a key in one batch with the keys of the calls queued behind it.
     async fn look_up(&self, driver: &Arc<Driver>, message: &Envelope, key: IdempotencyKey) -> Result<(), GrainError> {
         let behind: Vec<_> = {
-            let (work, inner) = (lock(&self.work), self.lock());
+            let work = lock(&self.work);
+            let inner = self.lock();
             let waiting = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).take(LOOKUP_BATCH - 1);
             waiting.filter(|other| other.message == KEYED).map(|other| other.data.clone()).collect()
         };
         let behind = behind.iter().filter_map(|data| driver.key_of(&data.decode().ok()?).ok());
         let looked_up = driver.look_up([key].into_iter().chain(behind).collect());
+
         let in_time = || async {
             match message.origin.deadline {
                 Some(deadline) => timeout_at(deadline.end, looked_up).await.unwrap_or(Ok(())),
                 None => looked_up.await,
             }
         };
-        let mut running = self.running(false);
-        running.iter_mut().for_each(|running| running.origin.clone_from(&message.origin));
+        let mut running = self.running();
+        if let Some(running) = &mut running {
+            running.origin.clone_from(&message.origin);
+        }
         Ok(self.run("look up a reply", None, &mut running, in_time).await.map_err(GrainError::internal)??)
     }
 
     fn refuse(&self, error: GrainError) -> InternalStep {
-        self.take_caller().0.answer(Err(error));
+        self.take_caller().reply.answer(Err(error));
         InternalStep::Done
     }
 }

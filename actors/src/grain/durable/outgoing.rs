@@ -52,9 +52,11 @@ pin_project! {
 }
 
 thread_local! {
-    /// `Some` while the next call is to be captured instead of sent. The inner value is the captured call.
-    static CAPTURE: RefCell<Option<Option<Result<StoredCall, GrainError>>>> = const { RefCell::new(None) };
+    static CAPTURE: RefCell<Option<CaptureSlot>> = const { RefCell::new(None) };
 }
+
+/// Exists while the next call is to be captured instead of sent, and receives that call.
+type CaptureSlot = Option<Result<StoredCall, GrainError>>;
 
 impl<F> GrainCall<F> {
     pub(crate) const fn new(call: F) -> Self {

@@ -54,9 +54,16 @@ pub(crate) const MAX_ROW_KEY_BYTES: usize = 1_000;
 /// Changes commit with their [`Turn`]. Reads see them immediately, without waiting for the commit.
 #[doc(alias = "collection")]
 pub struct Rows<K, M> {
-    /// The driver and the prefix of all keys. `None` until the collection is opened.
-    binding: Option<(Arc<Driver>, Bytes)>,
+    /// `None` until the collection is opened.
+    binding: Option<RowsBinding>,
     types: PhantomData<fn(K, M)>,
+}
+
+/// Connects an open collection to its stored rows.
+struct RowsBinding {
+    driver: Arc<Driver>,
+    /// The prefix of all keys.
+    prefix: Bytes,
 }
 
 impl<K: Key, M: Message + Default> Rows<K, M> {
@@ -72,7 +79,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         }
         let driver = context.driver().ok_or(StorageError::NoStorage)?;
         let prefix = driver.open_collection(name).await.map_err(read_error)?;
-        Ok(Self { binding: Some((Arc::clone(driver), prefix)), types: PhantomData })
+        Ok(Self { binding: Some(RowsBinding { driver: Arc::clone(driver), prefix }), types: PhantomData })
     }
 
     /// Inserts a row, replacing any row with this key. The turn fails if the key is longer than about 1,000 bytes.
@@ -109,25 +116,27 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         self.read(self.span(&keys)?, Order::Descending, limit).await
     }
 
-    fn binding(&self) -> Result<&(Arc<Driver>, Bytes), StorageError> {
+    fn binding(&self) -> Result<&RowsBinding, StorageError> {
         let problem = "the collection is not open: call Rows::open in on_activate";
         self.binding.as_ref().ok_or_else(|| StorageError::Invalid(problem.into()))
     }
 
     fn span(&self, keys: &impl RangeBounds<K>) -> Result<Range<Bytes>, StorageError> {
-        Ok(span(&self.binding()?.1, keys, bytes_of))
+        Ok(span(&self.binding()?.prefix, keys, bytes_of))
     }
 
     fn change(&self, turn: &Turn, key: &K, change: RowChange) {
-        change_row(turn, self.binding().map(|(_, prefix)| (prefix, change)).map_err(GrainError::from), key);
+        let change = self.binding().map(|binding| (&binding.prefix, change));
+        change_row(turn, change.map_err(GrainError::from), key);
     }
 
     async fn read(&self, keys: Range<Bytes>, order: Order, limit: usize) -> Result<Vec<(K, M)>, StorageError> {
-        let (driver, prefix) = self.binding()?;
+        let RowsBinding { driver, prefix } = self.binding()?;
         let decode = |(key, message): (Bytes, Bytes)| {
             Ok((decode_key(prefix, &key)?, M::decode(message).map_err(StorageError::Malformed)?))
         };
-        driver.read_rows(keys, order, limit).await.map_err(read_error)?.into_iter().map(decode).collect()
+        let rows = driver.read_rows(keys, order, limit).await.map_err(read_error)?;
+        rows.into_iter().map(decode).collect()
     }
 }
 

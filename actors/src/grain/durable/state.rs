@@ -12,7 +12,7 @@ use gristmill_storage::internal::state_too_large;
 use gristmill_storage::{Record, StorageError};
 use prost::Message;
 
-use crate::call::storage_error::read_error;
+use crate::call::storage_error::{changed_nothing, read_error};
 use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
 use crate::node::index;
@@ -108,14 +108,16 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
         if driver.has_state() {
             return Err(StorageError::LoadedTwice);
         }
-        let cluster = context.cluster.clone();
-        let limit = context.cluster.instance().config.max_state_size;
-        let mut binding =
-            StateBinding { driver, cluster, is_saved: false, schema: SCHEMA, limit, entries: BTreeSet::new() };
-        let value = binding.load(READS).await.map_err(|error| match error {
-            StorageError::Failed(failure) => StorageError::Unavailable(failure),
-            other => other,
-        })?;
+
+        let mut binding = StateBinding {
+            driver,
+            cluster: context.cluster.clone(),
+            is_saved: false,
+            schema: SCHEMA,
+            limit: context.cluster.instance().config.max_state_size,
+            entries: BTreeSet::new(),
+        };
+        let value = binding.load(READS).await.map_err(changed_nothing)?;
         Ok(Self { value, binding: Some(binding) })
     }
 
@@ -138,11 +140,14 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
     /// See [`StorageError`].
     pub async fn save(&mut self, change: impl FnOnce(&mut T)) -> Result<(), StorageError> {
         let binding = self.binding.as_mut().ok_or(StorageError::NotLoaded)?;
-        if binding.driver.turn(|turn| turn.transaction.touch()).is_some() {
+        let is_in_turn = binding.driver.turn(|turn| turn.transaction.touch()).is_some();
+        if is_in_turn {
             change(&mut self.value);
             let record = binding.encode(&self.value);
-            let record = record.inspect_err(|error| _ = binding.driver.turn(|turn| turn.fail(error.clone().into())))?;
-            binding.save_with_turn(Some(record));
+            if let Err(error) = &record {
+                binding.driver.turn(|turn| turn.fail(error.clone().into()));
+            }
+            binding.save_with_turn(Some(record?));
             return Ok(());
         }
         let mut value = self.value.clone();
@@ -187,6 +192,7 @@ impl StateBinding {
         if let Some(AnyIndex { id, state, .. }) = self.indexes().find(|index| index.state != own) {
             return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
         }
+
         outdate_unknown(self.cluster.instance(), self.driver.storage()).await?;
         let record = self.driver.load().await?;
         let value = match &record {
@@ -196,9 +202,12 @@ impl StateBinding {
             }
             Some(Record { data, .. }) => T::decode(data.clone()).map_err(StorageError::Malformed)?,
         };
-        (self.entries, self.is_saved) = (self.entries_of(record.as_ref()), record.iter().any(has_state));
+
+        self.entries = self.entries_of(record.as_ref());
+        self.is_saved = record.as_ref().is_some_and(has_state);
         if let Some(Record { schema, data, .. }) = record {
-            (self.schema, self.limit) = (self.schema.max(schema), self.limit.max(data.len()));
+            self.schema = self.schema.max(schema);
+            self.limit = self.limit.max(data.len());
         }
         self.driver.set_has_state();
         Ok(value)
@@ -216,16 +225,18 @@ impl StateBinding {
     fn save_with_turn(&mut self, record: Option<Record>) {
         let entries = self.entries_of(record.as_ref());
         let rows = index::changes(&self.driver.grain().identity, &self.entries, &entries);
-        (self.entries, self.is_saved) = (entries, record.iter().any(has_state));
+        self.entries = entries;
+        self.is_saved = record.as_ref().is_some_and(has_state);
         self.driver.turn(|turn| turn.transaction.save(new_data(record), rows));
     }
 
     async fn save(&mut self, record: Option<Record>) -> Result<(), StorageError> {
         let entries = self.entries_of(record.as_ref());
-        let is_saved = record.iter().any(has_state);
+        let is_saved = record.as_ref().is_some_and(has_state);
         let rows = index::changes(&self.driver.grain().identity, &self.entries, &entries);
         self.driver.save(new_data(record), rows).await?;
-        (self.entries, self.is_saved) = (entries, is_saved);
+        self.entries = entries;
+        self.is_saved = is_saved;
         Ok(())
     }
 }

@@ -123,7 +123,8 @@ impl<G> Turn<G> {
     /// The turn fails if it sends more than 1,000 calls, or a call larger than 64 KiB.
     #[doc(alias("durable call", "outbox"))]
     pub fn send<C: OutgoingCall>(&self, call: C) -> Sent<'_> {
-        self.scope.add(call.__capture().checked().map(|(call, _)| Outgoing::Send(self.scope.sent(call))))
+        let checked = call.__capture().checked();
+        self.scope.add(checked.map(|(call, _)| Outgoing::Send(self.scope.sent(call))))
     }
 
     /// Schedules a call for the given time. It runs at most about a second late. If an equal call (the same grain,
@@ -143,7 +144,8 @@ impl<G> Turn<G> {
     /// Cancels an equal call that this grain has [scheduled](Self::at) without a name, and its equal jobs. If there is
     /// none, the miss is logged and counted in the metric `missed_cancellations`.
     pub fn cancel<C: OutgoingCall>(&self, call: C) {
-        self.scope.add(call.__capture().checked().map(|(call, hash)| Outgoing::Cancel(hash(&call), call.method)));
+        let checked = call.__capture().checked();
+        self.scope.add(checked.map(|(call, hash)| Outgoing::Cancel(hash(&call), call.method)));
     }
 
     /// Like [`cancel`](Self::cancel), for the scheduled call and the jobs of this grain that have this
@@ -187,7 +189,9 @@ impl<G> Turn<G> {
         self.scope.driver.turn(|turn| {
             // The grain's fields may mirror the change, so a rollback must reload the grain.
             turn.transaction.touch();
-            change(&mut turn.transaction).unwrap_or_else(|problem| turn.fail(problem));
+            if let Err(problem) = change(&mut turn.transaction) {
+                turn.fail(problem);
+            }
         });
     }
 
@@ -229,8 +233,13 @@ impl Scope {
 
     fn add(&self, call: Result<Outgoing, GrainError>) -> Sent<'_> {
         let position = self.driver.turn(|turn| {
-            let position = call.and_then(|call| turn.transaction.push(call).map_err(GrainError::internal));
-            position.map_err(|problem| turn.fail(problem)).ok()
+            match call.and_then(|call| turn.transaction.push(call).map_err(GrainError::internal)) {
+                Ok(position) => Some(position),
+                Err(problem) => {
+                    turn.fail(problem);
+                    None
+                }
+            }
         });
         Sent { driver: &self.driver, position: position.flatten() }
     }
@@ -269,7 +278,9 @@ impl<'a> Later<'a> {
         let schedule = |(mut call, hash): (StoredCall, Hash)| {
             let id = self.id.unwrap_or_else(|| hash(&call));
             // A job can still be cancelled by this id once it has begun.
-            call.job.iter_mut().for_each(|job| job.label = id.to_vec().into());
+            if let Some(job) = &mut call.job {
+                job.label = id.to_vec().into();
+            }
             Outgoing::Schedule(id, self.turn.sent(StoredCall { due, ..call }))
         };
         self.turn.add(call.__capture().checked().map(schedule))

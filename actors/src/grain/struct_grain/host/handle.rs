@@ -37,7 +37,7 @@ impl Kind {
     pub fn with<G: GrainState>(services: G::Services) -> Self {
         let services = Arc::new(services);
         let open = move |settings, context| StructHandle::<G>::new(settings, context, Arc::clone(&services));
-        let mut kind = Self::with_handle_factory(G::Client::KIND.into(), false, open).on_panic(OnPanic::Keep);
+        let mut kind = Self::with_handle_factory(G::Client::KIND.into(), open).on_panic(OnPanic::Keep);
         kind.indexes = G::__indexes().into_iter().map(|index| index.0).collect();
         (kind.declared_indexes, kind.needs_storage) = (Some(kind.indexes.len()), G::__FORMAT.is_some());
         kind
