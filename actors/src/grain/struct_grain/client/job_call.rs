@@ -41,8 +41,11 @@ impl OutgoingCall for JobCall {
             let label = self.name.unwrap_or_else(|| hash(&call)).to_vec().into();
             StoredCall { job: Some(Box::new(StoredJob { label, steps: 0 })), ..call }
         };
-        let label =
-            |call: &StoredCall| call.job.as_ref().and_then(|job| job.label.first_chunk().copied()).unwrap_or_default();
-        Captured { call: call.map(labelled), hash: label }
+        Captured { call: call.map(labelled), hash: label_of }
     }
+}
+
+/// The id by which a job is replaced or cancelled.
+fn label_of(call: &StoredCall) -> [u8; 16] {
+    call.job.as_ref().and_then(|job| job.label.first_chunk().copied()).unwrap_or_default()
 }

@@ -278,9 +278,10 @@ impl Outgoing for JsonCall {
 
 impl<T, E> fmt::Debug for Request<T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let grain = self.grain.identity();
-        let method = &self.message.method;
-        f.debug_struct("Request").field("grain", grain).field("method", method).finish_non_exhaustive()
+        f.debug_struct("Request")
+            .field("grain", self.grain.identity())
+            .field("method", &self.message.method)
+            .finish_non_exhaustive()
     }
 }
 

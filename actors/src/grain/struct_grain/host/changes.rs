@@ -26,7 +26,10 @@ impl<G: GrainState> Grain for Changes<G> {
         // A struct grain is never reloaded, so this is the only attempt.
         drop(view.set(activate(context, driver).await?));
         if let Some(host) = &self.jobs {
-            Current::<G>::of(driver.latest_snapshot().as_ref())?.jobs.iter().for_each(|jobs| host.changed(jobs));
+            let snapshot = driver.latest_snapshot();
+            if let Some(jobs) = &Current::<G>::of(snapshot.as_ref())?.jobs {
+                host.changed(jobs);
+            }
         }
         Ok(())
     }
@@ -37,15 +40,13 @@ impl<G: GrainState> Grain for Changes<G> {
             (Some(method), Some(view), _) => (method, view),
             (None, Some(view), Some(jobs)) if call.name() == JOB => return jobs.handle(&call, view),
             _ => {
-                return Err(GrainError::unknown_call(
-                    context.identity(),
-                    context.cluster().address().as_str(),
-                    call.name(),
-                ));
+                let member = context.cluster().address().as_str();
+                return Err(GrainError::unknown_call(context.identity(), member, call.name()));
             }
         };
         let is_own = |sent: &StoredCall| sent.sender.as_ref() == Some(context.identity());
         method.check_caller(|| driver.running_call(is_own).unwrap_or(call.envelope().origin.metadata.is_own()))?;
+
         match (method.shape, &self.jobs) {
             (Shape::Change, _) => {}
             (Shape::Job, Some(jobs)) => return jobs.start(method.name),
@@ -63,12 +64,14 @@ impl<G: GrainState> Grain for Changes<G> {
                 return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
             }
         }
+
         // While a change waits, its open turn lets a draining grain accept reads.
         let needs_turn = method.has_context || method.is_async || self.jobs.is_some();
         let snapshot = if needs_turn { driver.begin_change() } else { driver.latest_snapshot() };
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut state = G::clone(&current.state);
         let reply = state.__change(method.id, call, &view.0, services).await?;
+
         let (next, save) = current.change_to(state, &view.0.scope)?;
         if let Some(jobs) = &self.jobs {
             return jobs.end_change(next, save).map(|()| reply);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::changes::Changes;
 use crate::call::reserved::JOB;
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, KEYED, KeyedCall, Refused};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KEYED, KeyedCall, Refused};
 use crate::grain::GrainContext;
 use crate::grain::cell::Cell;
 use crate::grain::kind::Kind;
@@ -39,7 +39,8 @@ impl Kind {
         let open = move |settings, context| StructHandle::<G>::new(settings, context, Arc::clone(&services));
         let mut kind = Self::with_handle_factory(G::Client::KIND.into(), open).on_panic(OnPanic::Keep);
         kind.indexes = G::__indexes().into_iter().map(|index| index.0).collect();
-        (kind.declared_indexes, kind.needs_storage) = (Some(kind.indexes.len()), G::__FORMAT.is_some());
+        kind.declared_indexes = Some(kind.indexes.len());
+        kind.needs_storage = G::__FORMAT.is_some();
         kind
     }
 }
@@ -84,9 +85,12 @@ impl<G: GrainState> StructHandle<G> {
         let driver = Arc::clone(create_driver(&context));
         let activation = Arc::new(Activation::new(context.for_turn(), driver, services));
         let jobs = const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&activation)));
-        let shared = (Arc::clone(&activation), jobs.clone());
+        let make = {
+            let activation = Arc::clone(&activation);
+            let jobs = jobs.clone();
+            move || Changes { activation: Arc::clone(&activation), jobs: jobs.clone() }
+        };
         let max_reads = settings.mailbox;
-        let make = move || Changes { activation: Arc::clone(&shared.0), jobs: shared.1.clone() };
         Arc::new(Self {
             cell: Cell::new(settings, context, Arc::new(make)),
             activation,
@@ -111,19 +115,31 @@ impl<G: GrainState> StructHandle<G> {
         if !envelope.is_reserved() {
             return true;
         }
-        self.jobs.iter().filter(|_| envelope.message == JOB).for_each(|jobs| jobs.arrived(envelope));
-        // Otherwise another caller would get the stored reply for the grain's own key, or store its denial.
-        let mut guarded = G::__METHODS.iter().filter(|method| method.is_self_only).peekable();
-        let keyed =
-            guarded.peek().filter(|_| envelope.message == KEYED).and_then(|_| envelope.data.decode::<KeyedCall>().ok());
-        let method = keyed.and_then(|call| guarded.find(|method| method.name == call.method));
-        let Some(Err(denial)) = method.map(|method| method.check_caller(|| envelope.origin.metadata.is_own())) else {
-            return true;
-        };
+        if let Some(jobs) = &self.jobs
+            && envelope.message == JOB
+        {
+            jobs.arrived(envelope);
+        }
+        let Err(denial) = Self::check_keyed_caller(envelope) else { return true };
         // Placement may have left the start of the activation to this message.
         self.cell.begin();
         envelope.reply.take().answer(Err(denial));
         false
+    }
+
+    /// Checks the caller of a `self_only` method before its idempotency key is looked up. Otherwise another caller
+    /// would get the stored reply for the grain's own key, or store its denial.
+    #[inline]
+    fn check_keyed_caller(envelope: &Envelope) -> Result<(), GrainError> {
+        let mut guarded = G::__METHODS.iter().filter(|method| method.is_self_only).peekable();
+        if guarded.peek().is_some()
+            && envelope.message == KEYED
+            && let Ok(call) = envelope.data.decode::<KeyedCall>()
+            && let Some(method) = guarded.find(|method| method.name == call.method)
+        {
+            return method.check_caller(|| envelope.origin.metadata.is_own());
+        }
+        Ok(())
     }
 
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::call::outcome::Outcome;
 use crate::call::trace::{Relation, Side};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Refused, Reply, ReplyTo, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Reply, Running};
 use crate::grain::stream::Outlet;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
@@ -52,6 +52,7 @@ impl<G: GrainState> Activation<G> {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.was_read.store(true, Ordering::Relaxed);
+
         if method.is_async || method.shape == Shape::Stream {
             read.spawn(method, envelope);
             return Ok(());
@@ -86,7 +87,10 @@ impl<G: GrainState> Activation<G> {
         let view = self.view.get()?;
         let now = Instant::now();
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
-        let snapshot = self.driver.stored_snapshot().filter(|_| may_begin && self.failure(envelope, now).is_none())?;
+        let snapshot = self.driver.stored_snapshot()?;
+        if !may_begin || self.failure(envelope, now).is_some() {
+            return None;
+        }
         self.run(method, envelope, now, self.read(view, &snapshot, method, envelope)).now_or_never()
     }
 
@@ -95,7 +99,8 @@ impl<G: GrainState> Activation<G> {
         let begun = Instant::now();
         let mut registration = None;
         let mut read = pin!(async {
-            let (view, snapshot) = (self.view.wait().await, self.driver.readable_snapshot().await?);
+            let view = self.view.wait().await;
+            let snapshot = self.driver.readable_snapshot().await?;
             Some(match method.shape {
                 Shape::Stream => {
                     self.run(method, envelope, begun, Box::pin(self.open_stream(snapshot, method, envelope))).await
@@ -103,6 +108,7 @@ impl<G: GrainState> Activation<G> {
                 _ => self.run(method, envelope, begun, self.read(view, &snapshot, method, envelope)).await,
             })
         });
+
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
         let ended = pin!(self.driver.reads_ended());
         let gone = pin!(abandoned(deadline, || envelope.reply.is_cancelled()));
@@ -110,10 +116,7 @@ impl<G: GrainState> Activation<G> {
         poll_fn(|cx| {
             let now = Instant::now();
             if let Some(failure) = self.failure(envelope, now) {
-                if envelope.origin.deadline.is_some_and(|deadline| deadline.end <= now) {
-                    let timeout = GrainError::new(ErrorCode::Unknown, "the read has timed out");
-                    self.context.count_call(&envelope.message, self.context.begin_call(begun), Some(&timeout));
-                }
+                self.count_if_timed_out(envelope, begun, now);
                 return Poll::Ready(Err(failure));
             }
             // `abandoned` wakes this task periodically.
@@ -129,6 +132,13 @@ impl<G: GrainState> Activation<G> {
         .await
     }
 
+    fn count_if_timed_out(&self, envelope: &Envelope, begun: Instant, now: Instant) {
+        if envelope.origin.deadline.is_some_and(|deadline| deadline.end <= now) {
+            let timeout = GrainError::new(ErrorCode::Unknown, "the read has timed out");
+            self.context.count_call(&envelope.message, self.context.begin_call(begun), Some(&timeout));
+        }
+    }
+
     async fn read(&self, view: &View<G>, snapshot: &Snapshot, method: &Method, envelope: &Envelope) -> Answer {
         Current::<G>::of(Some(snapshot))?.state.__read(method.id, Call::new(envelope), view, &self.services).await
     }
@@ -139,12 +149,11 @@ impl<G: GrainState> Activation<G> {
         let state = Arc::clone(&Current::<G>::of(Some(&snapshot))?.state);
         let outlet = Outlet::new(&self.context)?;
         let opening = outlet.opening();
+
         let this = Arc::clone(self);
         let id = method.id;
         // A copy, which does not keep the buffer of the connection alive.
-        let message = envelope.message.clone();
-        let data = Bytes::copy_from_slice(&envelope.data).into();
-        let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
+        let envelope = Envelope::new(envelope.message.clone(), Bytes::copy_from_slice(&envelope.data).into());
         let mut serve = Box::pin(async move {
             let view = this.view.get().ok_or(StorageError::StaleWriter)?;
             state.__stream(id, Call::new(&envelope), view, &this.services, outlet).await
@@ -167,6 +176,7 @@ impl<G: GrainState> Activation<G> {
     ) -> Answer {
         let begun = self.context.begin_call(since);
         method.check_caller(|| envelope.origin.metadata.is_own())?;
+
         let GrainContext { cluster, identity, .. } = &self.context;
         let name = &*envelope.message;
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
@@ -175,10 +185,14 @@ impl<G: GrainState> Activation<G> {
             Some(Box::new(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }));
         let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
         let ended = poll_fn(|cx| Running::run(&mut running, method.name, || code.as_mut().poll(cx))).await;
+
         let span = running.and_then(|running| running.span);
         let answer = match ended {
             Ok(answer) => {
-                answer.inspect_err(|error| self.context.record_error(name, span.as_deref(), Outcome::of(error), error))
+                if let Err(error) = &answer {
+                    self.context.record_error(name, span.as_deref(), Outcome::of(error), error);
+                }
+                answer
             }
             Err(panic) => {
                 warn_throttled!(cluster.instance(), %identity, message = name, "a grain panicked");

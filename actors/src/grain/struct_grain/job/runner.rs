@@ -3,6 +3,7 @@
 //! The requests are ordinary calls, so they reach the next activation if this one has ended.
 
 use std::future::poll_fn;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,16 +24,16 @@ use crate::call::outcome::Outcome;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::JOB;
 use crate::call::trace::{CallSpan, Relation, Side, w3c};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, ReplyTo, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Running};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{GrainState, Job, Method, Shape, View};
-use crate::grain::struct_grain::shared::run::{Queued, Run, ending};
+use crate::grain::struct_grain::shared::run::{PendingUpdate, QueuedRequest, Run, ending};
 use crate::grain::{GrainContext, panic_message};
 use crate::request::{GrainRef, Typed};
 use crate::runtime::sync::lock;
 use crate::telemetry::warn_throttled;
 
-/// The pause after the grain or its storage could not be reached.
+/// The backoff after the grain or its storage could not be reached.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The deadline of a request, which may have to wait for slow changes.
@@ -53,24 +54,12 @@ pub(super) async fn attempt<G: GrainState>(
     activation: Arc<Activation<G>>,
     call: Arc<StoredCall>,
     run: Arc<Run<G>>,
-    queue: UnboundedReceiver<Queued<G>>,
+    queue: UnboundedReceiver<QueuedRequest<G>>,
 ) {
-    let GrainContext { cluster, identity, .. } = &activation.context;
-    let trace = w3c::join(&*call.traceparent, call.trace.as_ref().map_or("", |trace| &trace.tracestate));
-    let is_link = call.trace.as_ref().is_some_and(|trace| trace.is_link);
-    let (relation, parent) =
-        if is_link { (Relation::LinkedTo(&trace), "") } else { (Relation::ChildOf(&trace), &*trace) };
-    let span = cluster.span(Side::Consumer, identity, &call.method, relation);
-    let origin = Origin { metadata: Values::stored(call.metadata.clone()), ..Origin::traced(parent) };
-    let running = Box::new(Running { origin, span, ..Running::new(Arc::clone(identity), cluster.id()) });
+    let running = call_context(&activation.context, &call);
     let function = pin!(async {
         let Some(end) = run_function(&activation, &call, &run).await else { return };
-        if let Request::Failed(error) | Request::Rejected(error) = &end {
-            let outcome = if matches!(end, Request::Failed(_)) { Outcome::Failed } else { Outcome::Refused };
-            Running::with_span(|span: Option<&CallSpan>| {
-                activation.context.record_error(&call.method, span, outcome, error)
-            });
-        }
+        record_failure(&activation.context, &call.method, &end);
         run.request(end, None).await;
     });
     let requests = pin!(send_requests(&activation, &run, queue));
@@ -80,6 +69,28 @@ pub(super) async fn attempt<G: GrainState>(
     }
 }
 
+/// The trace and the metadata that the calls of a job inherit.
+fn call_context(GrainContext { cluster, identity, .. }: &GrainContext, call: &StoredCall) -> Box<Running> {
+    let trace = w3c::join(&*call.traceparent, call.trace.as_ref().map_or("", |trace| &trace.tracestate));
+    let is_link = call.trace.as_ref().is_some_and(|trace| trace.is_link);
+    let relation = if is_link { Relation::LinkedTo(&trace) } else { Relation::ChildOf(&trace) };
+    let span = cluster.span(Side::Consumer, identity, &call.method, relation);
+
+    let parent = if is_link { "" } else { &*trace };
+    let origin = Origin { metadata: Values::stored(call.metadata.clone()), ..Origin::traced(parent) };
+    Box::new(Running { origin, span, ..Running::new(Arc::clone(identity), cluster.id()) })
+}
+
+/// Records the error with which an attempt ends, if there is one.
+fn record_failure(context: &GrainContext, method: &str, end: &Request) {
+    let (outcome, error) = match end {
+        Request::Failed(error) => (Outcome::Failed, error),
+        Request::Rejected(error) => (Outcome::Refused, error),
+        _ => return,
+    };
+    Running::with_span(|span: Option<&CallSpan>| context.record_error(method, span, outcome, error));
+}
+
 /// Returns how the attempt has ended, or `None` if another one has to continue.
 async fn run_function<G: GrainState>(
     activation: &Activation<G>,
@@ -87,31 +98,16 @@ async fn run_function<G: GrainState>(
     run: &Arc<Run<G>>,
 ) -> Option<Request> {
     let Activation { context, driver, services, .. } = activation;
-    let steps = run.lock().position.steps;
-    if steps > 0 {
-        let range = Journal::rows(context.identity(), &run.id, steps);
-        let rows = driver.storage().scan(&range.start..&range.end, Order::Ascending, steps as usize).await;
-        match rows.map(|rows| (rows.len(), Journal::new(rows))) {
-            // They would all run again.
-            Ok((found, _)) if found != steps as usize => {
-                return Some(Request::Rejected("its steps were deleted".into()));
-            }
-            Ok((_, Ok(journal))) => run.lock().journal = journal,
-            Ok((_, Err(error))) => return Some(Request::Failed(format!("a recorded step is damaged: {error}"))),
-            Err(error) => {
-                warn_throttled!(context.cluster.instance(), identity = %context.identity, %error, "failed to load a job");
-                sleep(RETRY_DELAY).await;
-                return None;
-            }
-        }
+    if let Break(end) = load_journal(activation, run).await {
+        return end;
     }
-    let message = call.method.as_str().into();
-    let data = call.message.clone().into();
-    let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
+
+    let envelope = Envelope::new(call.method.as_str().into(), call.message.clone().into());
     let Some(method) = Method::find::<G>(&envelope).filter(|method| method.shape == Shape::Job) else {
         let member = context.cluster.address().as_str();
         return Some(ending(&GrainError::unknown_call(context.identity(), member, &call.method)));
     };
+
     let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name };
     let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
     let mut stalled = pin!(run.stalled());
@@ -129,52 +125,113 @@ async fn run_function<G: GrainState>(
     .await
 }
 
+/// Loads the recorded steps. If that fails, it breaks with the result for [`run_function`].
+async fn load_journal<G: GrainState>(activation: &Activation<G>, run: &Run<G>) -> ControlFlow<Option<Request>> {
+    let Activation { context, driver, .. } = activation;
+    let steps = run.lock().position.steps;
+    if steps == 0 {
+        return Continue(());
+    }
+
+    let range = Journal::rows(context.identity(), &run.id, steps);
+    let scanned = driver.storage().scan(&range.start..&range.end, Order::Ascending, steps as usize).await;
+    let rows = match scanned {
+        Ok(rows) => rows,
+        Err(error) => {
+            warn_throttled!(context.cluster.instance(), identity = %context.identity, %error, "failed to load a job");
+            sleep(RETRY_DELAY).await;
+            return Break(None);
+        }
+    };
+    if rows.len() != steps as usize {
+        // They would all run again.
+        return Break(Some(Request::Rejected("its steps were deleted".into())));
+    }
+
+    match Journal::new(rows) {
+        Ok(journal) => {
+            run.lock().journal = journal;
+            Continue(())
+        }
+        Err(error) => Break(Some(Request::Failed(format!("a recorded step is damaged: {error}")))),
+    }
+}
+
 /// Returns when the job is lost, or this node has stopped.
 async fn send_requests<G: GrainState>(
     activation: &Activation<G>,
     run: &Run<G>,
-    mut queue: UnboundedReceiver<Queued<G>>,
+    mut queue: UnboundedReceiver<QueuedRequest<G>>,
 ) {
     let grain = own_grain(&activation.context);
-    while let Some((request, update, done)) = queue.recv().await {
-        let is_update = update.is_some();
+    while let Some(QueuedRequest { request, update, done }) = queue.recv().await {
+        *lock(&run.update) = match (&request, update) {
+            (Request::Update(step), Some(apply)) => Some(PendingUpdate { step: step.clone(), apply }),
+            _ => None,
+        };
+
         let is_step = matches!(request, Request::Record(_) | Request::Update(_));
-        *lock(&run.update) =
-            if let Request::Update(step) = &request { update.map(|it| (step.clone(), it)) } else { None };
-        let has_run = || is_update && lock(&run.update).is_none();
         let position = run.lock().position;
         let has_failed = matches!(request, Request::Failed(_));
         let failed_steps = if has_failed { run.lock().unfinished.iter().copied().collect() } else { Vec::new() };
         let message = Message { runner: run.me, job: run.id.clone(), position, request: Some(request), failed_steps };
-        loop {
-            let error = match send(&grain, &message).await {
-                Ok(reply) if reply.lost.is_empty() => {
-                    if is_step {
-                        run.lock().position = Position { steps: position.steps + 1, failures: 0 };
-                    }
-                    drop(done.send(std::mem::take(&mut *lock(&run.updated))));
-                    break;
+
+        match send_with_retries(&activation.context, &grain, run, &message).await {
+            RequestOutcome::Accepted => {
+                if is_step {
+                    run.lock().position = Position { steps: position.steps + 1, failures: 0 };
                 }
-                // The job was cancelled, or has another runner.
-                Ok(_) if !is_update => return,
-                // The grain has moved, but other steps can still be recorded.
-                Ok(_) if !has_run() => break run.halt(None),
-                Ok(_) => break run.halt(Some(Request::Failed("the commit of an update has failed".into()))),
-                Err(RequestError::NotRunning) => return sleep(RETRY_DELAY).await,
-                // The grain's new member repeats the step, and needs no frame to record it.
-                Err(RequestError::TooLarge { .. }) => break run.halt(None),
-                Err(error) => CallError::<Never>::Failed(error),
-            };
-            // Without its closure, an update that was undone cannot be repeated in this attempt.
-            if has_run() && !error.may_have_committed() {
-                let failure = if error.is_final() { Request::Rejected } else { Request::Failed };
-                break run.halt(Some(failure(error.to_string())));
+                drop(done.send(std::mem::take(&mut *lock(&run.updated))));
             }
-            let node = activation.context.cluster.instance();
-            let identity = &activation.context.identity;
-            warn_throttled!(node, %identity, %error, "a job cannot reach its grain; retrying");
-            sleep(RETRY_DELAY).await;
+            RequestOutcome::Halt(failure) => run.halt(failure),
+            RequestOutcome::JobLost => return,
+            RequestOutcome::NodeStopped => {
+                sleep(RETRY_DELAY).await;
+                return;
+            }
         }
         run.lock().requests -= 1;
+    }
+}
+
+/// What a request means for its attempt.
+enum RequestOutcome {
+    Accepted,
+    /// The attempt has to [halt](Run::halt), with this failure if there is one.
+    Halt(Option<Request>),
+    /// The job was cancelled, or has another runner.
+    JobLost,
+    NodeStopped,
+}
+
+async fn send_with_retries<G>(
+    context: &GrainContext,
+    grain: &GrainRef,
+    run: &Run<G>,
+    message: &Message,
+) -> RequestOutcome {
+    let is_update = matches!(message.request, Some(Request::Update(_)));
+    let has_run = || is_update && lock(&run.update).is_none();
+    loop {
+        let error = match send(grain, message).await {
+            Ok(reply) if reply.lost.is_empty() => return RequestOutcome::Accepted,
+            Ok(_) if !is_update => return RequestOutcome::JobLost,
+            // The grain has moved, but other steps can still be recorded.
+            Ok(_) if !has_run() => return RequestOutcome::Halt(None),
+            Ok(_) => return RequestOutcome::Halt(Some(Request::Failed("the commit of an update has failed".into()))),
+            Err(RequestError::NotRunning) => return RequestOutcome::NodeStopped,
+            // The grain's new member repeats the step, and needs no frame to record it.
+            Err(RequestError::TooLarge { .. }) => return RequestOutcome::Halt(None),
+            Err(error) => CallError::<Never>::Failed(error),
+        };
+        // Without its closure, an update that was undone cannot be repeated in this attempt.
+        if has_run() && !error.may_have_committed() {
+            let failure = if error.is_final() { Request::Rejected } else { Request::Failed };
+            return RequestOutcome::Halt(Some(failure(error.to_string())));
+        }
+
+        let identity = &context.identity;
+        warn_throttled!(context.cluster.instance(), %identity, %error, "a job cannot reach its grain; retrying");
+        sleep(RETRY_DELAY).await;
     }
 }

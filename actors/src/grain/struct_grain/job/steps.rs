@@ -65,11 +65,13 @@ impl<G: GrainState> Job<G> {
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
+
         let busy = self.begin().await;
         let key = format!("{:032x}", step.key(&self.run.id));
         let id = step.id(&self.run.id);
         let failures = self.run.lock().failures.as_ref().map_or(0, |failures| failures.of_step(id));
         self.run.lock().unfinished.insert(id);
+
         let work = async {
             let _running = self.view.0.register_running(self.method, RunningWork::Step(name), Instant::now());
             work(StepContext { key, failures }).await
@@ -178,15 +180,16 @@ impl<G: GrainState> Job<G> {
         let mut end: Option<u64> = self.recorded(&deadline).await;
         loop {
             // Another wait of this job must not make it look idle until a later deadline.
-            let looking = self.run.wait(Wait { end: 0, revision: 0 });
+            let checking = self.run.wait(Wait { end: 0, revision: 0 });
             let snapshot = driver.readable_snapshot().await;
-            drop(looking);
+            drop(checking);
             let Some((snapshot, Ok(current))) = snapshot.as_ref().map(|it| (it, Current::<G>::of(Some(it)))) else {
                 return self.halt(None, None).await;
             };
             if let Some(found) = condition(&current.state) {
                 return Some(found);
             }
+
             let now = wall_clock();
             match end {
                 Some(end) if end <= now => return None,
@@ -249,7 +252,8 @@ impl<G: GrainState> Job<G> {
     /// Waits until the work of a step may begin: a stored snapshot shows that this runner has claimed the job. The
     /// reply to the last request is not enough, because its commit may also have cancelled the job.
     async fn begin(&self) -> Busy<'_, G> {
-        let (busy, run) = (self.enter().await, &self.run);
+        let busy = self.enter().await;
+        let run = &self.run;
         loop {
             let snapshot = self.view.0.scope.driver.readable_snapshot().await.filter(|_| !run.is_halted());
             let jobs = Current::<G>::of(snapshot.as_ref()).ok().and_then(|current| current.jobs.as_deref());

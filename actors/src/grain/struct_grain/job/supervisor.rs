@@ -23,6 +23,7 @@ use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::run::Run;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::JobPhase;
+use crate::request::GrainRef;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
@@ -30,6 +31,8 @@ use crate::runtime::sync::lock;
 const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
 
 /// What the turns of an activation share with its supervisor.
+///
+/// Lock order: `runners`, `runs`, the driver, and then the state of a [`Run`].
 pub(crate) struct JobHost<G: GrainState> {
     pub(super) activation: Arc<Activation<G>>,
     pub(super) me: Runner,
@@ -51,8 +54,14 @@ impl<G: GrainState> JobHost<G> {
     pub(crate) fn new(activation: Arc<Activation<G>>) -> Arc<Self> {
         let me = Runner::new(activation.context.cluster.instance().me.id, activation.context.activation.get());
         let runners = Mutex::new(Runners::new(me, wall_clock()));
-        let (runs, has_claims, is_supervised) = Default::default();
-        Arc::new(Self { activation, me, runners, runs, has_claims, is_supervised })
+        Arc::new(Self {
+            activation,
+            me,
+            runners,
+            runs: Mutex::default(),
+            has_claims: AtomicBool::new(false),
+            is_supervised: AtomicBool::new(false),
+        })
     }
 
     /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
@@ -61,30 +70,17 @@ impl<G: GrainState> JobHost<G> {
         if jobs.is_empty() || self.is_supervised.swap(true, Ordering::SeqCst) {
             return;
         }
+
         let context = &self.activation.context;
         let counted = context.cluster.instance().jobs.running.enter(context.identity.kind.clone(), usize::MAX);
         let host = Arc::clone(self);
-        let tasks = JoinSet::new();
-        let handles = BTreeMap::new();
         context.cluster.instance().runtime.spawn(async move {
-            let mut supervisor = Supervisor { host: Arc::clone(&host), tasks, handles };
-            let run = async {
-                tokio::select! {
-                    biased;
-                    () = host.phase(JobPhase::Finishing) => {}
-                    () = host.activation.driver.reads_ended() => {}
-                    () = supervisor.supervise() => {}
-                }
-                supervisor.hand_over().await;
-                tokio::select! {
-                    () = host.phase(JobPhase::Aborting) => {}
-                    () = host.await_other_runners() => {}
-                }
-            };
+            let mut supervisor =
+                Supervisor { host: Arc::clone(&host), tasks: JoinSet::new(), handles: BTreeMap::new() };
             tokio::select! {
                 biased;
                 () = host.phase(JobPhase::Stopped) => {}
-                () = run => {}
+                () = supervisor.run() => {}
             }
             lock(&host.runs).clear();
             drop(counted);
@@ -116,6 +112,22 @@ impl<G: GrainState> JobHost<G> {
 }
 
 impl<G: GrainState> Supervisor<G> {
+    /// Supervises the jobs until the activation or the node ends, and then hands them over.
+    async fn run(&mut self) {
+        let host = Arc::clone(&self.host);
+        tokio::select! {
+            biased;
+            () = host.phase(JobPhase::Finishing) => {}
+            () = host.activation.driver.reads_ended() => {}
+            () = self.supervise() => {}
+        }
+        self.hand_over().await;
+        tokio::select! {
+            () = host.phase(JobPhase::Aborting) => {}
+            () = host.await_other_runners() => {}
+        }
+    }
+
     /// Returns when the activation is ending.
     async fn supervise(&mut self) {
         let host = Arc::clone(&self.host);
@@ -127,8 +139,11 @@ impl<G: GrainState> Supervisor<G> {
             let running = self.handles.keys().cloned().collect();
             let now = wall_clock();
             let plan = lock(&host.runners).plan(jobs, &running, now, &|member| context.cluster.is_alive(member));
+
             self.abort(&plan.abort);
-            plan.start.into_iter().for_each(|job| self.start(job, jobs));
+            for job in plan.start {
+                self.start(job, jobs);
+            }
             if plan.needs_wake_up && send(&grain, &Message::default()).await.is_ok() {
                 continue;
             }
@@ -141,56 +156,70 @@ impl<G: GrainState> Supervisor<G> {
     }
 
     async fn hand_over(&mut self) {
-        let host = Arc::clone(&self.host);
-        lock(&host.runs).values().for_each(|run| run.halt(None));
+        let host = &self.host;
+        for run in lock(&host.runs).values() {
+            run.halt(None);
+        }
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
-        let is_needed = host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
+        let needs_heartbeats =
+            host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
         if host.activation.driver.is_broken() {
             // The heartbeat activates the grain again, whose next commit may fail too.
             sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
         }
+        self.finish_steps(needs_heartbeats).await;
+    }
+
+    /// Waits for the halted attempts to end, and for the grain to receive the heartbeat that says so.
+    async fn finish_steps(&mut self, needs_heartbeats: bool) {
+        let host = Arc::clone(&self.host);
         let grain = own_grain(&host.activation.context);
-        let heartbeat = async |running: Vec<JobId>| {
-            let is_last = running.is_empty();
-            let request = Some(Request::Heartbeat(Heartbeat { running }));
-            (is_last, send(&grain, &Message { runner: host.me, request, ..Message::default() }).await)
-        };
         // A heartbeat that is lost, or waits behind a slow change, must not delay the next.
         let mut heartbeats = FuturesUnordered::new();
         let mut next = Instant::now();
         let mut reached = Instant::now();
-        while is_needed || !self.handles.is_empty() {
+        while needs_heartbeats || !self.handles.is_empty() {
             tokio::select! {
                 Some(ended) = self.tasks.join_next_with_id() => {
                     self.forget(ended);
                     next = Instant::now();
                 }
                 () = host.phase(JobPhase::Aborting), if !self.handles.is_empty() => {
-                    let (identity, jobs) = (&host.activation.context.identity, self.handles.len());
-                    logging::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
-                    self.tasks.shutdown().await;
-                    self.handles.clear();
+                    self.abort_all().await;
                     next = Instant::now();
                 }
-                () = sleep_until(next), if is_needed => {
-                    // The last heartbeat only saves the next activation from waiting for its timeout.
-                    let limit = if self.handles.is_empty() { Duration::from_millis(HEARTBEAT_TIMEOUT) } else { MAX_UNREACHABLE };
-                    if reached.elapsed() > limit {
+                () = sleep_until(next), if needs_heartbeats => {
+                    if reached.elapsed() > self.unreachable_timeout() {
                         return;
                     }
-                    heartbeats.push(heartbeat(self.handles.keys().cloned().collect()));
+                    heartbeats.push(send_heartbeat(&grain, host.me, self.handles.keys().cloned().collect()));
                     next = Instant::now() + Duration::from_millis(HEARTBEAT_INTERVAL);
                 }
                 Some(answered) = heartbeats.next() => match answered {
-                    (true, Ok(_)) => return,
-                    (false, Ok(reply)) => {
+                    HeartbeatOutcome::HandedOver => return,
+                    HeartbeatOutcome::Received { lost } => {
                         reached = Instant::now();
-                        self.abort(&reply.lost);
+                        self.abort(&lost);
                     }
-                    (_, Err(_)) => {}
+                    HeartbeatOutcome::Failed => {}
                 },
             }
         }
+    }
+
+    /// Aborts the running steps at the end of the grace period.
+    async fn abort_all(&mut self) {
+        let identity = &self.host.activation.context.identity;
+        let jobs = self.handles.len();
+        logging::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
+        self.tasks.shutdown().await;
+        self.handles.clear();
+    }
+
+    /// How long heartbeats are sent to a grain that does not answer.
+    fn unreachable_timeout(&self) -> Duration {
+        // The last heartbeat only saves the next activation from waiting for its timeout.
+        if self.handles.is_empty() { Duration::from_millis(HEARTBEAT_TIMEOUT) } else { MAX_UNREACHABLE }
     }
 
     fn start(&mut self, job: JobId, jobs: &Jobs) {
@@ -199,12 +228,15 @@ impl<G: GrainState> Supervisor<G> {
         run.lock().failures = jobs.failures(&job).cloned();
         let run = Arc::new(run);
         lock(&self.host.runs).insert(job.clone(), Arc::clone(&run));
-        self.handles
-            .insert(job, self.tasks.spawn(attempt(Arc::clone(&self.host.activation), Arc::clone(call), run, queue)));
+
+        let task = self.tasks.spawn(attempt(Arc::clone(&self.host.activation), Arc::clone(call), run, queue));
+        self.handles.insert(job, task);
     }
 
     fn abort(&self, jobs: &[JobId]) {
-        jobs.iter().filter_map(|job| self.handles.get(job)).for_each(AbortHandle::abort);
+        for task in jobs.iter().filter_map(|job| self.handles.get(job)) {
+            task.abort();
+        }
     }
 
     /// Forgets an attempt that has ended, and any others that have.
@@ -216,5 +248,24 @@ impl<G: GrainState> Supervisor<G> {
             let run = lock(&self.host.runs).remove(&job);
             drop(run);
         }
+    }
+}
+
+enum HeartbeatOutcome {
+    /// The grain knows that no attempt is running here.
+    HandedOver,
+    /// The `lost` jobs were cancelled, or have another runner.
+    Received { lost: Vec<JobId> },
+    /// The grain could not be reached.
+    Failed,
+}
+
+async fn send_heartbeat(grain: &GrainRef, runner: Runner, running: Vec<JobId>) -> HeartbeatOutcome {
+    let is_last = running.is_empty();
+    let request = Some(Request::Heartbeat(Heartbeat { running }));
+    match send(grain, &Message { runner, request, ..Message::default() }).await {
+        Ok(_) if is_last => HeartbeatOutcome::HandedOver,
+        Ok(reply) => HeartbeatOutcome::Received { lost: reply.lost },
+        Err(_) => HeartbeatOutcome::Failed,
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{self, Admission, JobTurn, Jobs, Message, Request};
+use gristmill_core::transaction::job::{self, Admission, JobId, JobTurn, Jobs, Message, Request, Step};
 use gristmill_messages::Payload;
 use gristmill_storage::{Sql, StorageError};
 use smol_str::SmolStr;
@@ -41,64 +41,86 @@ impl<G: GrainState> JobHost<G> {
     /// Handles the message of a runner, or a wake-up.
     pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
         let mut message: Message = call.decode_unnamed()?;
+
         let snapshot = self.activation.driver.begin_change();
         let current = Current::<G>::of(snapshot.as_ref())?;
+
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
-        let mut lost = Vec::new();
-        let (admission, mut state) = (jobs.admit(&message, self.me), None);
+        let admission = jobs.admit(&message, self.me);
         let is_discarded = (message.request == Some(Request::Discard(()))).then_some(admission == Admission::New);
-        let reply =
-            |lost| Reply { message: SmolStr::default(), data: Payload::encode(&job::Reply { lost, is_discarded }) };
+
+        let mut lost = Vec::new();
+        let mut updated = None;
         match &mut message.request {
-            // A wake-up.
-            None => {
-                let scheduled = self.activation.driver.running_call(StoredCall::clone);
-                let (runners, runs, cluster) =
-                    (lock(&self.runners), lock(&self.runs), &self.activation.context.cluster);
-                let waits_until = |job: &_| runs.get(job)?.waits_until(current.revision);
-                self.in_turn(|turn| {
-                    if let Some(call) = &scheduled {
-                        jobs.woken(call, turn);
-                    }
-                    runners.wake_up(&mut jobs, waits_until, &|member| cluster.is_alive(member), turn);
-                })?;
-            }
+            None => self.wake_up(&mut jobs, current.revision)?,
             Some(Request::Heartbeat(heartbeat)) => {
                 lost.extend(heartbeat.running.iter().filter(|job| !jobs.is_claimed(job, message.runner)).cloned());
             }
-            Some(_) if admission == Admission::Duplicate => return Ok(reply(lost)),
-            Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job])),
-            Some(Request::Update(step)) => {
-                let run = lock(&self.runs).get(&message.job).cloned();
-                let update = run.as_ref().and_then(|run| lock(&run.update).take_if(|(own, _)| own == step));
-                let Some((run, (_, update))) = run.zip(update) else {
-                    return Err(GrainError::internal(format_args!("the update `{}` was undone", step.name)));
-                };
-                step.value = update(state.insert(G::clone(&current.state)), &view.0)?;
-                if !run.lock().journal.reserve(step) {
-                    return Err(journal_is_full());
-                }
-                lock(&run.updated).clone_from(&step.value);
-            }
+            Some(_) if admission == Admission::Duplicate => return Ok(reply(Vec::new(), is_discarded)),
+            Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job], is_discarded)),
+            Some(Request::Update(step)) => updated = Some(self.run_update(&message.job, step, &current.state, view)?),
             Some(_) => {}
         }
         self.in_turn(|turn| jobs.apply(message, turn))?;
-        match state {
-            Some(state) => {
-                let (mut next, save) = current.change_to(state, &view.0.scope)?;
-                self.changed(&jobs);
-                next.jobs = Some(Arc::new(jobs));
-                self.end_change(next, save)?;
-            }
+
+        match updated {
+            Some(state) => self.end_update(current, state, jobs, view)?,
             None => self.end_turn(current.unchanged(), Some(jobs), None),
         }
-        Ok(reply(lost))
+        Ok(reply(lost, is_discarded))
+    }
+
+    /// Handles a wake-up, which is a scheduled call or comes from the supervisor.
+    fn wake_up(&self, jobs: &mut Jobs, revision: u64) -> Result<(), GrainError> {
+        let scheduled = self.activation.driver.running_call(StoredCall::clone);
+        let cluster = &self.activation.context.cluster;
+
+        let runners = lock(&self.runners);
+        let runs = lock(&self.runs);
+        let waits_until = |job: &_| runs.get(job)?.waits_until(revision);
+        self.in_turn(|turn| {
+            if let Some(call) = &scheduled {
+                jobs.woken(call, turn);
+            }
+            runners.wake_up(jobs, waits_until, &|member| cluster.is_alive(member), turn);
+        })
+    }
+
+    /// Runs the closure of an update on a clone of the state, and returns that clone. `step` receives the result.
+    fn run_update(&self, job: &JobId, step: &mut Step, state: &G, view: &View<G>) -> Result<G, GrainError> {
+        let undone = || GrainError::internal(format_args!("the update `{}` was undone", step.name));
+        let run = lock(&self.runs).get(job).cloned().ok_or_else(undone)?;
+        let update = lock(&run.update).take_if(|pending| pending.step == *step).ok_or_else(undone)?;
+
+        let mut state = state.clone();
+        step.value = (update.apply)(&mut state, &view.0)?;
+
+        if !run.lock().journal.reserve(step) {
+            return Err(journal_is_full());
+        }
+        lock(&run.updated).clone_from(&step.value);
+        Ok(state)
+    }
+
+    fn end_update(
+        self: &Arc<Self>,
+        current: &Current<G>,
+        state: G,
+        jobs: Jobs,
+        view: &View<G>,
+    ) -> Result<(), GrainError> {
+        let (mut next, save) = current.change_to(state, &view.0.scope)?;
+        self.changed(&jobs);
+        next.jobs = Some(Arc::new(jobs));
+        self.end_change(next, save)
     }
 
     /// Ends a turn in which the user's code has run, and may have started or cancelled jobs.
     pub(crate) fn end_change(self: &Arc<Self>, next: Current<G>, save: Option<Save>) -> Result<(), GrainError> {
-        let changed =
-            self.in_turn(|turn| next.jobs.as_ref().map_or(Ok(None), |jobs| jobs.end_turn(save.is_some(), turn)))?;
+        let changed = self.in_turn(|turn| match &next.jobs {
+            Some(jobs) => jobs.end_turn(save.is_some(), turn),
+            None => Ok(None),
+        })?;
         self.end_turn(next, changed.map_err(GrainError::internal)?, save);
         Ok(())
     }
@@ -113,12 +135,21 @@ impl<G: GrainState> JobHost<G> {
 
     fn in_turn<T>(&self, change: impl FnOnce(&mut JobTurn<'_, Sql>) -> T) -> Result<T, GrainError> {
         let driver = &self.activation.driver;
-        let me = self.me;
         let may_run = self.may_run();
         let now = wall_clock();
-        let grain = driver.grain();
-        let changed =
-            driver.turn(|turn| change(&mut JobTurn { grain, me, may_run, now, transaction: &mut turn.transaction }));
+        let changed = driver.turn(|turn| {
+            change(&mut JobTurn {
+                grain: driver.grain(),
+                me: self.me,
+                may_run,
+                now,
+                transaction: &mut turn.transaction,
+            })
+        });
         Ok(changed.ok_or(StorageError::StaleWriter)?)
     }
+}
+
+fn reply(lost: Vec<JobId>, is_discarded: Option<bool>) -> Reply {
+    Reply { message: SmolStr::default(), data: Payload::encode(&job::Reply { lost, is_discarded }) }
 }

@@ -31,6 +31,14 @@ pub struct Codec<T> {
     to_prost: Option<fn(&T) -> Vec<u8>>,
 }
 
+/// The form in which a value is stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Encoding {
+    /// prost with `writes_prost`, and otherwise JSON.
+    AsDeclared,
+    Json,
+}
+
 type FromJson<T> = fn(&[u8]) -> serde_json::Result<T>;
 type FromProst<T> = fn(&[u8]) -> Result<T, prost::DecodeError>;
 
@@ -72,13 +80,14 @@ impl<T> Codec<T> {
     }
 
     /// Returns the bytes to store for a value with this JSON, and the value that they decode to.
-    pub(super) fn encode(&self, value: &T, json: Bytes, may_be_prost: bool) -> Result<(Bytes, T), String> {
-        let to_prost = self.to_prost.filter(|_| may_be_prost);
+    pub(super) fn encode(&self, value: &T, json: Bytes, encoding: Encoding) -> Result<(Bytes, T), String> {
+        let to_prost = self.to_prost.filter(|_| encoding == Encoding::AsDeclared);
         let stored = match to_prost {
             Some(to_prost) => to_prost(value).into(),
             None if self.is_prost(&json) => [&[JSON_FOLLOWS], &*json].concat().into(),
             None => json.clone(),
         };
+
         let decoded = self.decode_strictly(&stored).map_err(|error| format!("it would not load again: {error}"))?;
         if to_prost.is_none() {
             (self.check_round_trip)(value, &decoded)?;

@@ -10,7 +10,7 @@ use gristmill_core::transaction::keys;
 use gristmill_storage::{Order, RowChange};
 use prost::Message;
 
-use super::codec::Codec;
+use super::codec::{Codec, Encoding};
 use super::definition::{GrainState, View};
 use super::losses;
 use crate::call::GrainError;
@@ -124,7 +124,7 @@ impl<K: Key, V> Collection<K, V> {
     /// Inserts a row, replacing any row with this key. The turn fails if the key is longer than about 1,000 bytes, or
     /// if the value would not load again.
     pub fn insert<G: GrainState>(&self, turn: &Turn<G>, key: &K, value: &V) {
-        let encoded = self.codec.json(value).and_then(|json| self.codec.encode(value, json, true));
+        let encoded = self.codec.json(value).and_then(|json| self.codec.encode(value, json, Encoding::AsDeclared));
         let not_saved = |error| GrainError::internal(format!("a row of `{}` was not saved: {error}", self.name));
         self.change(turn, key, encoded.map(|(stored, _)| RowChange::Set(stored)).map_err(not_saved));
     }
@@ -179,7 +179,8 @@ impl<K: Key, V> Collection<K, V> {
 
     fn change<G: GrainState>(&self, turn: &Turn<G>, key: &K, change: Result<RowChange, GrainError>) {
         let prefix = self.prefix(&turn.__source());
-        change_row(turn, prefix.as_ref().map_err(Clone::clone).and_then(|prefix| Ok((prefix, change?))), key);
+        let change = prefix.as_ref().map_err(Clone::clone).and_then(|prefix| Ok((prefix, change?)));
+        change_row(turn, change, key);
     }
 
     async fn read(
@@ -192,11 +193,13 @@ impl<K: Key, V> Collection<K, V> {
         let prefix = self.prefix(&source)?;
         let driver = &source.scope.driver;
         let keys = span(&prefix, &keys, bytes_of);
-        let rows = match source.is_turn {
-            true => driver.read_rows(keys, order, limit).await.map_err(read_error),
+        let rows = if source.is_turn {
+            driver.read_rows(keys, order, limit).await.map_err(read_error)
+        } else {
             // A read can be repeated, so its caller retries.
-            false => driver.storage().scan(&keys.start..&keys.end, order, limit).await.map_err(changed_nothing),
+            driver.storage().scan(&keys.start..&keys.end, order, limit).await.map_err(changed_nothing)
         };
+
         let malformed = |error| CallError::failed(format_args!("stored row of `{}`: {error}", self.name));
         let decode = |(key, value): (Bytes, Bytes)| {
             Ok((decode_key(&prefix, &key)?, self.decode(&source, &value).map_err(malformed)?))

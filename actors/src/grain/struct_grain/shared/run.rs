@@ -27,9 +27,9 @@ pub(crate) struct Run<G> {
     state: Mutex<RunState>,
     /// Each running step has at most one request. The runner sends them, so that a step which is dropped or no longer
     /// polled cannot leave the position in doubt.
-    requests: mpsc::UnboundedSender<Queued<G>>,
+    requests: mpsc::UnboundedSender<QueuedRequest<G>>,
     /// The update that is being sent, until its turn takes it. A delayed copy of an earlier one must not take it.
-    pub(crate) update: Mutex<Option<(Step, Update<G>)>>,
+    pub(crate) update: Mutex<Option<PendingUpdate<G>>>,
     /// The result of that closure.
     pub(crate) updated: Mutex<Bytes>,
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).
@@ -70,25 +70,49 @@ pub(crate) struct Wait {
     pub(crate) revision: u64,
 }
 
-/// A request that waits for the runner. The sender receives the result of an update, or is dropped if the attempt
-/// halts.
-pub(crate) type Queued<G> = (Request, Option<Update<G>>, oneshot::Sender<Bytes>);
+/// A request that waits for the runner.
+pub(crate) struct QueuedRequest<G> {
+    pub(crate) request: Request,
+    pub(crate) update: Option<Update<G>>,
+    /// Receives the result of an update, or is dropped if the attempt halts.
+    pub(crate) done: oneshot::Sender<Bytes>,
+}
+
+/// An update that waits for its turn.
+pub(crate) struct PendingUpdate<G> {
+    pub(crate) step: Step,
+    pub(crate) apply: Update<G>,
+}
 
 /// Counts a running step, for which a halted attempt waits.
 pub(crate) struct Busy<'a, G>(&'a Run<G>);
 
 /// Reserves the name of a step until the step returns.
-pub(crate) struct Named<'a, G>(&'a Run<G>, &'a str);
+pub(crate) struct Named<'a, G> {
+    run: &'a Run<G>,
+    name: &'a str,
+}
 
 /// Counts a wait.
-pub(crate) struct Waiting<'a, G>(&'a Run<G>, Wait);
+pub(crate) struct Waiting<'a, G> {
+    run: &'a Run<G>,
+    wait: Wait,
+}
 
 impl<G> Run<G> {
-    pub(crate) fn new(id: JobId, me: Runner, position: Position) -> (Self, mpsc::UnboundedReceiver<Queued<G>>) {
+    pub(crate) fn new(id: JobId, me: Runner, position: Position) -> (Self, mpsc::UnboundedReceiver<QueuedRequest<G>>) {
         let (requests, queue) = mpsc::unbounded_channel();
-        let state = RunState { position, ..RunState::default() };
-        let (update, updated, probe, halted) = Default::default();
-        (Self { id, me, state: Mutex::new(state), requests, update, updated, probe, halted }, queue)
+        let run = Self {
+            id,
+            me,
+            state: Mutex::new(RunState { position, ..RunState::default() }),
+            requests,
+            update: Mutex::default(),
+            updated: Mutex::default(),
+            probe: Notify::new(),
+            halted: SetOnce::new(),
+        };
+        (run, queue)
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, RunState> {
@@ -98,30 +122,35 @@ impl<G> Run<G> {
     /// Numbers the next step with this name. Returns `None` while another one has the name.
     pub(crate) fn next<'a>(&'a self, name: &'a str) -> Option<(Step, Named<'a, G>)> {
         let mut state = self.lock();
-        state.names.insert(name.into()).then(|| (state.journal.next(name), Named(self, name)))
+        if !state.names.insert(name.into()) {
+            return None;
+        }
+        Some((state.journal.next(name), Named { run: self, name }))
     }
 
     /// Begins a step, unless the attempt has halted.
     pub(crate) fn enter(&self) -> Option<Busy<'_, G>> {
         let mut state = self.lock();
-        (!self.is_halted()).then(|| {
-            (state.busy, state.idle) = (state.busy + 1, None);
-            Busy(self)
-        })
+        if self.is_halted() {
+            return None;
+        }
+        state.busy += 1;
+        state.idle = None;
+        Some(Busy(self))
     }
 
     pub(crate) fn wait(&self, wait: Wait) -> Waiting<'_, G> {
         let mut state = self.lock();
         state.waits.push(wait);
         state.idle = None;
-        Waiting(self, wait)
+        Waiting { run: self, wait }
     }
 
     /// Has the runner send a request. Returns `None` if it was not accepted, in which case the attempt has halted.
     pub(crate) async fn request(&self, request: Request, update: Option<Update<G>>) -> Option<Bytes> {
         let (done, accepted) = oneshot::channel();
         self.lock().requests += 1;
-        self.requests.send((request, update, done)).ok()?;
+        self.requests.send(QueuedRequest { request, update, done }).ok()?;
         accepted.await.ok()
     }
 
@@ -164,7 +193,8 @@ impl<G> Run<G> {
             self.lock().is_working = true;
             let polled = work.as_mut().poll(cx);
             let mut state = self.lock();
-            (state.is_working, state.has_worked) = (false, true);
+            state.is_working = false;
+            state.has_worked = true;
             polled
         })
         .await
@@ -211,14 +241,14 @@ impl<G> Drop for Busy<'_, G> {
 
 impl<G> Drop for Named<'_, G> {
     fn drop(&mut self) {
-        self.0.lock().names.remove(self.1);
+        self.run.lock().names.remove(self.name);
     }
 }
 
 impl<G> Drop for Waiting<'_, G> {
     fn drop(&mut self) {
-        let waits = &mut self.0.lock().waits;
-        if let Some(index) = waits.iter().position(|wait| *wait == self.1) {
+        let waits = &mut self.run.lock().waits;
+        if let Some(index) = waits.iter().position(|wait| *wait == self.wait) {
             waits.swap_remove(index);
         }
     }

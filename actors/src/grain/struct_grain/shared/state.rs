@@ -11,7 +11,7 @@ use gristmill_core::transaction::{NewData, Snapshot};
 use gristmill_storage::internal::{has_state, state_too_large};
 use gristmill_storage::{Record, RowChange, StorageError};
 
-use super::codec::Codec;
+use super::codec::{Codec, Encoding};
 use super::definition::{Format, GrainState, Method};
 use super::losses;
 use crate::call::GrainError;
@@ -51,8 +51,8 @@ struct Stored {
     json: Bytes,
     /// What another version has written, and this one does not know.
     retained: Option<Box<Retained>>,
-    /// The record is not JSON yet. Once it is, it may have fields that the prost message lacks.
-    may_be_prost: bool,
+    /// A record that is JSON stays JSON, because it may have fields that the prost message lacks.
+    encoding: Encoding,
     entries: BTreeSet<Bytes>,
     /// If two versions have indexed different values, the entries that may or may not exist.
     uncertain_entries: Box<[Bytes]>,
@@ -85,7 +85,7 @@ impl<G: GrainState> Current<G> {
         let mut jobs = None;
         if const { Method::has_jobs::<G>() } {
             let grain = scope.driver.grain();
-            let (range, limit) = Jobs::rows(scope.driver.grain());
+            let (range, limit) = Jobs::rows(grain);
             let rows = scope.driver.storage().first_rows(range, limit).await.map_err(changed_nothing)?;
             jobs = Some(Arc::new(Jobs::load(grain, rows).map_err(GrainError::internal)?));
         }
@@ -100,6 +100,7 @@ impl<G: GrainState> Current<G> {
         let driver = &scope.driver;
         outdate_unknown(node, driver.storage()).await.map_err(changed_nothing)?;
         let record = driver.load().await.map_err(changed_nothing)?.filter(has_state);
+
         let mut stored = Stored::empty(schema, node.config.max_state_size);
         let Some(record) = record else {
             let state = G::default();
@@ -108,6 +109,7 @@ impl<G: GrainState> Current<G> {
             stored.json = codec.json(&state).ok().filter(|json| json == "null" && schema == 1).unwrap_or_default();
             return Ok((state, Some(Arc::new(stored))));
         };
+
         check_schema(record.schema, reads_schema, &driver.grain().kind)?;
         let (state, repaired) =
             codec.decode(&record.data).map_err(|error| GrainError::internal(format!("stored state: {error}")))?;
@@ -137,32 +139,33 @@ impl<G: GrainState> Current<G> {
         if json == old.json && (codec.check_round_trip)(&state, &self.state).is_ok() {
             return Ok((next(state, Some(Arc::clone(old))), None));
         }
+
         let mut retained = old.retained.clone();
         let encoded = match &mut retained {
             Some(retained) => encode_with(retained, codec, &state, &json, old.limit),
-            None => codec.encode(&state, json.clone(), old.may_be_prost),
+            None => codec.encode(&state, json.clone(), old.encoding),
         };
         let (data, decoded) = encoded.map_err(not_saved)?;
-        if data.len() > old.limit {
-            let mut error = GrainError::from(state_too_large(data.len(), old.limit));
-            error.message.push_str(BLOB_ADVICE);
-            return Err(error);
-        }
+        check_size(data.len(), old.limit)?;
+
         // The index builder sees only what is stored, so skipped fields must not count here either.
         let grain = &scope.driver.grain().identity;
         let entries = index::entries_of_state(indexes(scope), grain, &decoded);
-        let mut rows = index::changes(grain, &old.entries, &entries);
-        let outdated = old.uncertain_entries.iter().filter(|entry| !entries.contains(*entry));
-        rows.extend(outdated.map(|entry| (entry.clone(), RowChange::Clear)));
+        let rows = old.index_changes(grain, &entries);
 
         if let Some(retained) = &mut retained {
             losses::report_unknown(scope, format_args!("a state `{}`", type_name::<G>()), retained.take_lost());
         }
-        let retained = retained.filter(|retained| !retained.is_empty());
-        let may_be_prost = codec.is_prost(&data);
-        let uncertain_entries = Box::default();
-        let stored = Some(Arc::new(Stored { json, retained, may_be_prost, entries, uncertain_entries, ..**old }));
-        Ok((next(state, stored), Some((NewData::Saved { schema: old.schema, data }, rows))))
+        let stored = Arc::new(Stored {
+            json,
+            retained: retained.filter(|retained| !retained.is_empty()),
+            encoding: encoding_after(codec, &data),
+            entries,
+            uncertain_entries: Box::default(),
+            ..**old
+        });
+        let record = NewData::Saved { schema: old.schema, data };
+        Ok((next(state, Some(stored)), Some((record, rows))))
     }
 }
 
@@ -171,7 +174,7 @@ impl Stored {
         Self {
             json: Bytes::new(),
             retained: None,
-            may_be_prost: true,
+            encoding: Encoding::AsDeclared,
             entries: BTreeSet::new(),
             uncertain_entries: Box::default(),
             schema,
@@ -193,9 +196,18 @@ impl Stored {
         if complete == record.data && record.schema >= self.schema {
             self.json = json;
         }
-        self.may_be_prost = codec.is_prost(&record.data);
+        self.encoding = encoding_after(codec, &record.data);
         self.schema = self.schema.max(record.schema);
         self.limit = self.limit.max(record.data.len()).max(complete.len());
+    }
+
+    /// The changes after which the index has exactly these entries for the grain.
+    #[inline]
+    fn index_changes(&self, grain: &str, entries: &BTreeSet<Bytes>) -> Vec<(Bytes, RowChange)> {
+        let mut rows = index::changes(grain, &self.entries, entries);
+        let outdated = self.uncertain_entries.iter().filter(|entry| !entries.contains(*entry));
+        rows.extend(outdated.map(|entry| (entry.clone(), RowChange::Clear)));
+        rows
     }
 
     /// Two versions have written `record`, and the index may have the entries of either.
@@ -204,6 +216,21 @@ impl Stored {
         entries.extend(index::entries_of_versions(indexes(scope), &scope.driver.grain().identity, Some(record)));
         self.uncertain_entries = entries.into_iter().collect();
     }
+}
+
+/// The encoding of the record that replaces `stored`.
+fn encoding_after<G>(codec: Codec<G>, stored: &[u8]) -> Encoding {
+    if codec.is_prost(stored) { Encoding::AsDeclared } else { Encoding::Json }
+}
+
+#[inline]
+fn check_size(bytes: usize, limit: usize) -> Result<(), GrainError> {
+    if bytes <= limit {
+        return Ok(());
+    }
+    let mut error = GrainError::from(state_too_large(bytes, limit));
+    error.message.push_str(BLOB_ADVICE);
+    Err(error)
 }
 
 fn check_schema(stored: u32, reads_schema: u32, kind: &str) -> Result<(), GrainError> {
@@ -230,8 +257,10 @@ fn encode_with<G>(
     json: &Bytes,
     limit: usize,
 ) -> Result<(Bytes, G), String> {
-    let encode =
-        |retained: &mut Retained| codec.encode(state, retained.add_to(json, &|json| codec.reencode(json)), false);
+    let encode = |retained: &mut Retained| {
+        let complete = retained.add_to(json, &|json| codec.reencode(json));
+        codec.encode(state, complete, Encoding::Json)
+    };
     let is_intact = |(data, decoded): &(Bytes, G)| {
         data.len() <= limit && codec.json(decoded).is_ok_and(|again| is_same_unordered(&again, json))
     };
