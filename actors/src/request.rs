@@ -31,7 +31,6 @@ use prost::Message;
 use smol_str::SmolStr;
 use tokio::sync::watch;
 
-use self::attempt::Expect;
 pub(crate) use self::flush::{flush_connections, reject_or_flush};
 pub(crate) use self::message::{Encoded, Outgoing, Typed};
 pub(crate) use self::redeliver::serve_backlog;
@@ -39,9 +38,11 @@ use crate::call::metadata::{MetadataKey, MetadataValue, Values};
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::trace::w3c;
-use crate::call::{EarlierCommits, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running};
+use crate::call::{
+    CallMode, EarlierCommits, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running,
+};
 use crate::node::context::ClusterContext;
-use crate::node::{CachedPid, Pid};
+use crate::node::{CachedPid, Node, Pid};
 use crate::runtime::timer::deadline_in;
 
 impl ClusterContext {
@@ -239,7 +240,8 @@ impl GrainRef {
         R: NamedMessage + Default,
     {
         let keyed = self.canonical(full_name::<M>(), || into_canonical(&mut message));
-        let reply = self.call(keyed.as_deref().unwrap_or(&Typed(full_name::<M>(), &message)), false).await?;
+        let reply = self.call(keyed.as_deref().unwrap_or(&Typed(full_name::<M>(), &message))).await?;
+
         let unexpected = |problem| RequestError::UnexpectedReply { expected: full_name::<R>().into(), problem };
         if reply.message != full_name::<R>() {
             return Err(unexpected(format!("it is {}", reply.message)));
@@ -253,7 +255,7 @@ impl GrainRef {
     /// See [`RequestError`]. Each variant states whether the grain may have run.
     pub async fn request_encoded(&self, name: impl AsRef<str>, data: Bytes) -> Result<Reply, RequestError> {
         let message = Encoded(SmolStr::new(name), Payload::from(data));
-        self.call(&message, false).await
+        self.call(&message).await
     }
 
     /// Sends a one-way `message` to the grain. See [`ClusterContext::notify`].
@@ -294,6 +296,7 @@ impl GrainRef {
             parts.directory.deactivate(node, &self.identity);
             return Ok(());
         }
+
         let request = DeactivationRequest { cluster_identity: Some((*self.identity).clone()) };
         let deadline = deadline_in(self.timeout.unwrap_or(node.config.request_timeout));
         let asked = node.peers.ask(&owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
@@ -348,7 +351,7 @@ impl GrainRef {
         if self.try_tell(&message) {
             return Ok(());
         }
-        self.deliver(&message, Expect::Nothing, false).await.map(drop)
+        self.send_one_way(&message).await.map(drop)
     }
 
     /// Sends a one-way message to a cached activation, if its mailbox or connection has capacity. This path has no
@@ -360,14 +363,15 @@ impl GrainRef {
         }
         let cached_pid = self.cached_pid.as_ref().map(ArcSwapOption::load);
         let cached = cached_pid.as_ref().and_then(|cached_pid| cached_pid.as_deref());
-        let is_next = || node.backlog.is_empty() && !node.send_queues.has(self.hash, &self.identity);
-        let is_plain = || self.key.is_none() && self.metadata.is_none() && Running::metadata().is_none();
-        let may = || is_next() && is_plain() && Running::earlier().is_none();
-        let Some(cached) = cached.filter(|cached| cached.is_known() && may()) else { return false };
+        let Some(cached) = cached else { return false };
+        if !cached.is_known() || !self.is_next_in_order(node) || !self.is_plain() || Running::earlier().is_some() {
+            return false;
+        }
+
         let message = outgoing.owned_name();
         let data = outgoing.encode();
         let context =
-            Running::context_for(self.cluster.id(), &self.identity, false, false, &self.trace).unwrap_or_default();
+            Running::context_for(self.cluster.id(), &self.identity, CallMode::OneWay, &self.trace).unwrap_or_default();
         let is_sent = match &cached.pid {
             Pid::Local { handle, .. } => {
                 let origin = Origin::new(None, context);
@@ -383,11 +387,26 @@ impl GrainRef {
                 is_sent
             }
         };
+
         if is_sent {
             node.telemetry.metrics.requests.add_one();
-            self.counters(node, outgoing.name()).inspect(|counters| counters.add(Outcome::Sent, None));
+            if let Some(counters) = self.counters(node, outgoing.name()) {
+                counters.add(Outcome::Sent, None);
+            }
         }
         is_sent
+    }
+
+    /// Whether a message that is sent now overtakes no waiting one.
+    #[inline]
+    fn is_next_in_order(&self, node: &Node) -> bool {
+        node.backlog.is_empty() && !node.send_queues.has(self.hash, &self.identity)
+    }
+
+    /// Whether a message has neither an idempotency key nor metadata.
+    #[inline]
+    fn is_plain(&self) -> bool {
+        self.key.is_none() && self.metadata.is_none() && Running::metadata().is_none()
     }
 }
 

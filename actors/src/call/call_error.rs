@@ -122,7 +122,8 @@ impl<E: Refusal> CallError<E> {
             ErrorCode::Unknown => ErrorCode::Aborted,
             _ => ErrorCode::Internal,
         };
-        (failure.message, failure.code) = (failure.to_string(), code);
+        failure.message = failure.to_string();
+        failure.code = code;
         failure.details.remove(REFUSAL);
         failure
     }

@@ -84,6 +84,15 @@ pub(crate) enum EarlierCommits {
     Failed,
 }
 
+/// What the sender of a message waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallMode {
+    OneWay,
+    /// A read, which runs concurrently with the grain's turns.
+    Read,
+    Turn,
+}
+
 thread_local! {
     static RUNNING: RefCell<Option<Box<Running>>> = const { RefCell::new(None) };
 }
@@ -91,17 +100,15 @@ thread_local! {
 impl Running {
     /// Creates the context of an active grain that is not handling a message yet.
     pub(crate) fn new(grain: Arc<ClusterIdentity>, member: MemberId) -> Self {
-        let origin = Origin::default();
-        let panic = String::new();
         Self {
-            origin,
+            origin: Origin::default(),
             earlier: None,
             span: None,
             grain,
             member,
             activates: false,
             is_read: false,
-            panic,
+            panic: String::new(),
             background: None,
         }
     }
@@ -214,23 +221,29 @@ impl Running {
     pub(crate) fn context_for(
         member: MemberId,
         grain: &ClusterIdentity,
-        waits: bool,
-        is_read: bool,
+        mode: CallMode,
         trace: &str,
     ) -> Result<Option<Arc<RequestContext>>, Vec<ClusterIdentity>> {
+        let waits = mode != CallMode::OneWay;
         RUNNING.with_borrow(|running| {
             let inherited = running.as_ref().and_then(|running| running.origin.context.as_deref());
             let mut callers = Vec::new();
             // A reference from another node may address another cluster, where the same names are other grains.
-            if let (Some(running), true) = (running.as_ref().filter(|running| running.member == member), waits) {
+            if let Some(running) = running
+                && running.member == member
+                && waits
+            {
                 callers.extend(inherited.iter().flat_map(|context| &context.callers).cloned());
                 if !running.is_read {
                     callers.push((*running.grain).clone());
                 }
-                if let Some(first) = callers.iter().position(|caller| caller == grain).filter(|_| !is_read) {
+                if mode == CallMode::Turn
+                    && let Some(first) = callers.iter().position(|caller| caller == grain)
+                {
                     return Err(callers.split_off(first));
                 }
             }
+
             let trace = match (trace, inherited) {
                 ("", Some(context)) if waits || !Self::loops(member, grain) => &context.traceparent,
                 _ => trace,

@@ -110,12 +110,14 @@ impl CallSpan {
             (Side::Server | Side::Consumer, Relation::ChildOf(_)) => span!("turn"),
             (Side::Server | Side::Consumer, Relation::LinkedTo(_)) => span!("turn", None),
         };
+
         let (Relation::ChildOf(cause) | Relation::LinkedTo(cause)) = relation;
         match (relation, w3c::split(cause)) {
             (_, ("", _)) => {}
             (Relation::ChildOf(_), (parent, state)) => propagator.set_parent_with_tracestate(&span, parent, state),
             (Relation::LinkedTo(_), (parent, state)) => propagator.add_link(&span, parent, state),
         }
+
         let traceparent = propagator.traceparent(&span)?;
         let tracestate = propagator.tracestate(&span).unwrap_or_else(|| match cause {
             "" => w3c::state_for(&traceparent, &inherited()).into(),

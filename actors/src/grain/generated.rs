@@ -147,7 +147,8 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     }
     let typed = Typed(method, message);
     let keyed = grain.canonical(method, || encode_canonical(message));
-    let reply = grain.call(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
+    let reply = grain.call_method(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
+
     let unexpected = |problem| RequestError::UnexpectedReply { expected: format!("the result of {method}"), problem };
     if reply.message == STREAM {
         return Err(unexpected("it returns a stream".into()));

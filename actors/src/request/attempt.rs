@@ -21,7 +21,7 @@ use crate::call::reserved::WITH;
 use crate::call::{
     ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, Origin, Reply, ReplyTo, Unanswered,
 };
-use crate::node::{CachedPid, Dispatched, Node, Pid};
+use crate::node::{CachedPid, Dispatched, Node, Pid, Unsent};
 
 /// The state that all attempts of a call share.
 #[derive(Clone)]
@@ -83,6 +83,7 @@ impl Attempts<'_> {
         if node.backlog.has(identity) {
             return Err(NotDispatched::Blocked);
         }
+
         let request = Request { target, message: self.name(), data: self.encode(), context: self.context.clone() };
         let sent = match self.expect {
             Expect::Reply => endpoint.try_call(Lane::Data, &request, self.deadline, now),
@@ -106,17 +107,15 @@ impl Attempts<'_> {
             Expect::Reply => {
                 let (caller, answer) = oneshot::channel();
                 let deadline = Deadline { begin: now, end: self.deadline };
-                (
-                    Some(deadline),
-                    ReplyTo::local(caller),
-                    Dispatched::Local(answer, handle.needs_timers() || self.grain.key.is_some()),
-                )
+                let needs_timer = handle.needs_timers() || self.grain.key.is_some();
+                (Some(deadline), ReplyTo::local(caller), Dispatched::Local(answer, needs_timer))
             }
             Expect::Nothing => (None, ReplyTo::default(), Dispatched::OneWay),
         };
         let origin = Origin::new(deadline, self.context.clone());
         let mut envelope = Envelope { message: self.name(), data: self.encode(), origin, reply };
         envelope.unwrap_metadata();
+
         let node = self.grain.cluster.node();
         if node.backlog.has(&self.grain.identity) {
             // After an early answer the first message would start the activation, but this one is delayed.
@@ -156,6 +155,12 @@ impl Attempts<'_> {
 pub(super) enum Expect {
     Reply,
     Nothing,
+}
+
+impl Expect {
+    pub(super) const fn of(message: &Unsent) -> Self {
+        if message.is_call { Self::Reply } else { Self::Nothing }
+    }
 }
 
 /// The reason why a message was not sent immediately.

@@ -20,8 +20,8 @@ use super::retry::Attempt;
 use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
-use crate::call::{Answered, EarlierCommits, Reply, Running};
-use crate::node::{Dispatched, Entered};
+use crate::call::{Answered, CallMode, EarlierCommits, Reply, Running};
+use crate::node::{Dispatched, Entered, Node};
 use crate::runtime::timer::deadline_after;
 
 /// The future that delivers a message to a grain, including all retries.
@@ -43,15 +43,32 @@ enum CallProgress<'a> {
 
 impl GrainRef {
     /// Starts a call eagerly, before the future is polled.
-    pub(crate) fn call<'a>(&'a self, message: &'a dyn Outgoing, idempotent: bool) -> Delivery<'a> {
+    pub(crate) fn call<'a>(&'a self, message: &'a dyn Outgoing) -> Delivery<'a> {
+        self.deliver(message, Expect::Reply, false)
+    }
+
+    /// Like [`call`](Self::call), for a message that is safe to run twice.
+    pub(crate) fn call_idempotent<'a>(&'a self, message: &'a dyn Outgoing) -> Delivery<'a> {
+        self.deliver(message, Expect::Reply, true)
+    }
+
+    /// Like [`call`](Self::call), for a method that declares whether it is safe to run twice.
+    pub(crate) fn call_method<'a>(&'a self, message: &'a dyn Outgoing, idempotent: bool) -> Delivery<'a> {
         self.deliver(message, Expect::Reply, idempotent)
     }
 
-    pub(super) fn deliver<'a>(&'a self, message: &'a dyn Outgoing, expect: Expect, idempotent: bool) -> Delivery<'a> {
+    /// Starts to send a one-way message.
+    pub(super) fn send_one_way<'a>(&'a self, message: &'a dyn Outgoing) -> Delivery<'a> {
+        self.deliver(message, Expect::Nothing, false)
+    }
+
+    fn deliver<'a>(&'a self, message: &'a dyn Outgoing, expect: Expect, idempotent: bool) -> Delivery<'a> {
         let node = self.cluster.node();
         let now = Instant::now();
         node.telemetry.metrics.requests.add_one();
-        let (observed, in_flight) = (self.observe(node, message.name(), expect, now), node.in_flight.enter());
+        let observed = self.observe(node, message.name(), expect, now);
+        let in_flight = node.in_flight.enter();
+
         let inherited = || Some(Running::deadline()?.saturating_duration_since(now));
         let timeout = self.timeout.or_else(inherited).unwrap_or(node.config.request_timeout);
         let deadline = deadline_after(now, timeout);
@@ -67,6 +84,7 @@ impl GrainRef {
             deadline,
             tried: None,
         };
+
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
         let state = if in_flight.is_none() {
             CallProgress::failed(RequestError::NotRunning)
@@ -76,15 +94,7 @@ impl GrainRef {
             let queued = Attempt::Queued(attempts.enqueue(QueueReason::Commits(earlier), now));
             CallProgress::boxed(attempts.clone().complete(queued, now))
         } else {
-            match attempts.begin(node, now) {
-                Ok(Dispatched::Remote(answer)) => CallProgress::Remote(answer),
-                Ok(Dispatched::Local(answer, false)) => CallProgress::Local(answer),
-                Ok(Dispatched::OneWay) => CallProgress::Sent,
-                begun => match begun.map_or_else(|why| attempts.begin_slow_path(node, why, now), Attempt::Dispatched) {
-                    Attempt::Dispatched(Dispatched::Local(answer, false)) => CallProgress::Local(answer),
-                    attempt => CallProgress::boxed(attempts.clone().complete(attempt, now)),
-                },
-            }
+            attempts.dispatch(node, now)
         };
         Delivery { state, attempts, observed, _in_flight: in_flight }
     }
@@ -134,26 +144,48 @@ impl<'a> CallProgress<'a> {
     }
 }
 
-impl Attempts<'_> {
+impl<'a> Attempts<'a> {
+    /// Makes the first attempt.
+    #[inline(always)]
+    fn dispatch(&mut self, node: &Node, now: Instant) -> CallProgress<'a> {
+        let attempt = match self.begin(node, now) {
+            Ok(Dispatched::Remote(answer)) => return CallProgress::Remote(answer),
+            Ok(Dispatched::Local(answer, false)) => return CallProgress::Local(answer),
+            Ok(Dispatched::OneWay) => return CallProgress::Sent,
+            Ok(needs_timer) => Attempt::Dispatched(needs_timer),
+            Err(why) => self.begin_slow_path(node, why, now),
+        };
+        match attempt {
+            Attempt::Dispatched(Dispatched::Local(answer, false)) => CallProgress::Local(answer),
+            attempt => CallProgress::boxed(self.clone().complete(attempt, now)),
+        }
+    }
+
     /// Inherits the context of the calling grain, if there is one.
     #[inline]
     fn inherit(&mut self, trace: &str) -> Result<(), RequestError> {
-        if Running::is_grain() || !trace.is_empty() || !self.grain.metadata.is_none() {
-            let grain = self.grain;
-            let waits = matches!(self.expect, Expect::Reply);
-            let context =
-                Running::context_for(grain.cluster.id(), &grain.identity, waits, self.message.is_read(), trace);
-            self.context = context.map_err(|path| RequestError::CallCycle { path })?;
-            let inherited = Running::metadata();
-            if !inherited.is_none() || !grain.metadata.is_none() {
-                grain.metadata.check(self.message.name())?;
-                self.metadata = grain.metadata.inheriting(&inherited);
-                let bytes = self.metadata.size();
-                let limit = MAX_METADATA_BYTES;
-                if bytes > limit {
-                    return Err(RequestError::MetadataTooLarge { bytes, limit });
-                }
-            }
+        let grain = self.grain;
+        if !Running::is_grain() && trace.is_empty() && grain.metadata.is_none() {
+            return Ok(());
+        }
+
+        let mode = match self.expect {
+            Expect::Nothing => CallMode::OneWay,
+            Expect::Reply if self.message.is_read() => CallMode::Read,
+            Expect::Reply => CallMode::Turn,
+        };
+        let context = Running::context_for(grain.cluster.id(), &grain.identity, mode, trace);
+        self.context = context.map_err(|path| RequestError::CallCycle { path })?;
+
+        let inherited = Running::metadata();
+        if inherited.is_none() && grain.metadata.is_none() {
+            return Ok(());
+        }
+        grain.metadata.check(self.message.name())?;
+        self.metadata = grain.metadata.inheriting(&inherited);
+        let bytes = self.metadata.size();
+        if bytes > MAX_METADATA_BYTES {
+            return Err(RequestError::MetadataTooLarge { bytes, limit: MAX_METADATA_BYTES });
         }
         Ok(())
     }

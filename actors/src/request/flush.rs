@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 use super::GrainRef;
 use super::redeliver::serve_backlog;
 use crate::call::reserved::FLUSH;
-use crate::call::{Envelope, Origin, ReplyTo};
+use crate::call::{Envelope, ReplyTo};
 use crate::node::{Node, Pid, not_delivered};
 use crate::runtime::timer::deadline_in;
 
@@ -56,6 +56,7 @@ pub(super) async fn before_sending(grain: &GrainRef, next: &Pid) {
     if matches!(next, Pid::Remote { .. }) {
         await_backlog(node, identity).await;
     }
+
     let former = node.pids.begin_flush(*hash, identity, next, || flush_deadline(node));
     if former.is_empty() {
         return;
@@ -87,7 +88,11 @@ pub(crate) fn reject_or_flush(node: &Arc<Node>, request: IncomingRequest) {
     let IncomingRequest { target, message, data, timeout, responder, .. } = request;
     let reject = || responder.respond(not_delivered(NotDeliveredReason::NoSuchActivation, ""));
     let flush = (target == NO_ACTIVATION && message == FLUSH).then(|| data.decode::<Flush>());
-    let (Some(Ok(Flush { grain: Some(grain), hops })), Some(timeout)) = (flush, timeout) else { return reject() };
+    let (Some(Ok(Flush { grain: Some(grain), hops })), Some(timeout)) = (flush, timeout) else {
+        reject();
+        return;
+    };
+
     let deadline = deadline_in(timeout.min(node.config.request_timeout));
     let runtime = &node.runtime;
     let node = Arc::clone(node);
@@ -113,9 +118,9 @@ fn flush_deadline(node: &Node) -> Instant {
 async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
     if node.backlog.has(grain) {
         let (marker, reached) = oneshot::channel();
-        let message = SmolStr::new_static(FLUSH);
-        let reply = ReplyTo::local(marker);
-        node.backlog.add(grain, Envelope { message, data: Payload::default(), origin: Origin::default(), reply });
+        let mut envelope = Envelope::new(SmolStr::new_static(FLUSH), Payload::default());
+        envelope.reply = ReplyTo::local(marker);
+        node.backlog.add(grain, envelope);
         serve_backlog(node, grain);
         drop(reached.await);
     }
@@ -124,9 +129,13 @@ async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
 /// Sends a flush and waits for any outcome. It does not dial, because ordering holds only within a connection.
 async fn send(node: &Node, member: MemberId, flush: &Flush, deadline: Instant) {
     if let Some(connection) = node.peers.known(member).and_then(|endpoint| endpoint.connected(Lane::Data)) {
-        let message = SmolStr::new_static(FLUSH);
-        let data = Payload::encode(flush);
-        drop(connection.call(Request { target: NO_ACTIVATION, message, data, context: None }, deadline).await);
+        let request = Request {
+            target: NO_ACTIVATION,
+            message: SmolStr::new_static(FLUSH),
+            data: Payload::encode(flush),
+            context: None,
+        };
+        drop(connection.call(request, deadline).await);
     }
 }
 

@@ -10,6 +10,7 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_transport::{Lane, Target};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::attempt::Expect;
 use super::error::{AttemptError, unreachable_failure};
 use super::{GrainRef, RequestError};
 use crate::call::Envelope;
@@ -39,7 +40,6 @@ impl Redelivery {
     /// Runs until the backlog of the grain is empty.
     async fn run(mut self) {
         let node = Arc::clone(&self.node);
-        let request_timeout = node.config.request_timeout;
         let mut view = node.view_applied.subscribe();
         let mut retries = None;
         loop {
@@ -50,12 +50,14 @@ impl Redelivery {
                 }
                 return;
             };
-            let deadline = deadline_after(since, request_timeout);
+
+            let deadline = deadline_after(since, node.config.request_timeout);
             let waiting = self.messages.len();
             let Err(error) = self.deliver(deadline).await else { continue };
             if self.messages.len() < waiting {
                 retries = None;
             }
+
             let is_first = retries.is_none();
             let begin = || Request::new(node.clock.at(deadline), node.config.timing.retry, false);
             let attempts: &mut Request = retries.get_or_insert_with(begin);
@@ -66,9 +68,7 @@ impl Redelivery {
                 }
                 AttemptError::Retryable(failure) => failure,
                 AttemptError::Final(error) => {
-                    // The other messages may be small enough.
-                    let is_too_large = matches!(error, RequestError::TooLarge { .. });
-                    self.give_up(if is_too_large { Duration::MAX } else { Duration::ZERO }, &error);
+                    self.give_up_after_error(&error);
                     continue;
                 }
             };
@@ -77,14 +77,7 @@ impl Redelivery {
                     drop(timeout(after, view.changed()).await);
                 }
                 Effect::GiveUp(failure) => {
-                    // Keep retrying newer messages, unless the failure is permanent.
-                    let is_transient = !matches!(
-                        failure,
-                        Failure::Unresolved(Unresolved::UnknownKind | Unresolved::ActivationFailed(_))
-                    );
-                    let waited = if is_transient { request_timeout / 2 } else { Duration::ZERO };
-                    let error = self.grain.error(failure, request_timeout, attempts.attempts());
-                    self.give_up(waited, &error);
+                    self.give_up_after_retries(failure, attempts.attempts());
                     retries = None;
                 }
             }
@@ -100,7 +93,7 @@ impl Redelivery {
 
     /// Delivers the messages to the grain's current activation. Undelivered messages stay in `messages`.
     async fn deliver(&mut self, deadline: Instant) -> Result<(), AttemptError> {
-        let found = timeout_at(deadline, self.grain.look_up(false)).await;
+        let found = timeout_at(deadline, self.grain.look_up(Expect::Nothing)).await;
         let pid = found.map_err(|_| Failure::DeadlinePassed { sent: false })??;
         // The previous activation may have ended meanwhile and returned older messages.
         self.take();
@@ -147,6 +140,22 @@ impl Redelivery {
             Ok(())
         };
         sent.await.map_err(|error| (message, error))
+    }
+
+    fn give_up_after_error(&mut self, error: &RequestError) {
+        // The other messages may be small enough.
+        let is_too_large = matches!(error, RequestError::TooLarge { .. });
+        self.give_up(if is_too_large { Duration::MAX } else { Duration::ZERO }, error);
+    }
+
+    fn give_up_after_retries(&mut self, failure: Failure, attempts: u32) {
+        let request_timeout = self.node.config.request_timeout;
+        // Keep retrying newer messages, unless the failure is permanent.
+        let is_transient =
+            !matches!(failure, Failure::Unresolved(Unresolved::UnknownKind | Unresolved::ActivationFailed(_)));
+        let waited = if is_transient { request_timeout / 2 } else { Duration::ZERO };
+        let error = self.grain.error(failure, request_timeout, attempts);
+        self.give_up(waited, &error);
     }
 
     /// Drops the first message, and all that have waited for at least `waited`.

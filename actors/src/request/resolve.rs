@@ -10,6 +10,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::GrainRef;
+use super::attempt::Expect;
 use super::error::{AttemptError, unreachable_failure};
 use crate::call::request_error::RequestError;
 use crate::node::settings::OnEviction;
@@ -19,8 +20,9 @@ use crate::node::{Node, Pid, PidCacheMessage};
 pub(super) type Lookup = BoxFuture<'static, Result<Pid, AttemptError>>;
 
 impl GrainRef {
-    /// See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
-    pub(super) fn look_up(&self, early: bool) -> Lookup {
+    /// Only the lookup for a call may get an early answer: see [`Activator::locate`](crate::node::Activator::locate).
+    pub(super) fn look_up(&self, expect: Expect) -> Lookup {
+        let early = matches!(expect, Expect::Reply);
         let node = Arc::clone(self.cluster.node());
         let identity = Arc::clone(&self.identity);
         Box::pin(async move {
@@ -53,6 +55,7 @@ async fn resolve(node: &Arc<Node>, identity: Arc<ClusterIdentity>, early: bool) 
             Ok(pid)
         }));
     }
+
     let request = node.request_id();
     let (reply, resolved) = oneshot::channel();
     parts.pid_cache.send(PidCacheMessage::Resolve(request, Arc::clone(&identity), reply));
@@ -68,16 +71,22 @@ async fn wait<T>(mut answer: oneshot::Receiver<T>, withdraw: impl Fn()) -> Optio
         Err(TryRecvError::Closed) => return None,
         Err(TryRecvError::Empty) => {}
     }
-    struct WithdrawOnDrop<F: Fn()>(F, bool);
-    impl<F: Fn()> Drop for WithdrawOnDrop<F> {
-        fn drop(&mut self) {
-            if !self.1 {
-                self.0();
-            }
+
+    let mut guard = WithdrawOnDrop { withdraw, is_answered: false };
+    let answer = answer.await;
+    guard.is_answered = true;
+    answer.ok()
+}
+
+struct WithdrawOnDrop<F: Fn()> {
+    withdraw: F,
+    is_answered: bool,
+}
+
+impl<F: Fn()> Drop for WithdrawOnDrop<F> {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            (self.withdraw)();
         }
     }
-    let mut guard = WithdrawOnDrop(withdraw, false);
-    let answer = answer.await;
-    guard.1 = true;
-    answer.ok()
 }

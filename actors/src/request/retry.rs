@@ -33,26 +33,27 @@ impl Attempts<'_> {
             }
             // The queue repeats a failed attempt, and keeps later messages behind it.
             NotDispatched::Failed(AttemptError::Retryable(_)) | NotDispatched::Blocked => QueueReason::Blocked,
-            NotDispatched::NotCached => {
-                let mut lookup = self.grain.look_up(is_call);
-                // The directory of this node usually answers immediately, so a first call needs no queue.
-                match (&mut lookup).now_or_never() {
-                    None => QueueReason::Lookup(lookup),
-                    Some(found) => match found.is_ok().then(|| self.begin(node, now)) {
-                        Some(Ok(begun)) => return Attempt::Dispatched(begun),
-                        Some(Err(_)) | None => {
-                            if let Ok(Pid::Local { handle, .. }) = &found {
-                                // After an early answer the first message starts the activation, but it may be
-                                // cancelled now.
-                                handle.begin();
-                            }
-                            QueueReason::Lookup(Box::pin(std::future::ready(found)))
-                        }
-                    },
-                }
-            }
+            NotDispatched::NotCached => return self.begin_with_lookup(node, now),
         };
         Attempt::Queued(self.enqueue(reason, now))
+    }
+
+    /// The directory of this node usually answers immediately, so a first call needs no queue.
+    fn begin_with_lookup(&mut self, node: &Node, now: Instant) -> Attempt {
+        let mut lookup = self.grain.look_up(self.expect);
+        if let Some(found) = (&mut lookup).now_or_never() {
+            if found.is_ok()
+                && let Ok(begun) = self.begin(node, now)
+            {
+                return Attempt::Dispatched(begun);
+            }
+            if let Ok(Pid::Local { handle, .. }) = &found {
+                // After an early answer the first message starts the activation, but it may be cancelled now.
+                handle.begin();
+            }
+            lookup = Box::pin(std::future::ready(found));
+        }
+        Attempt::Queued(self.enqueue(QueueReason::Lookup(lookup), now))
     }
 
     /// Completes the first attempt, which was made at `begun`, and retries as needed.
@@ -62,19 +63,8 @@ impl Attempts<'_> {
         loop {
             attempt = match attempt {
                 Attempt::Queued(mut ticket) => {
-                    let result = ticket.wait().await.map(|Dequeued { result, retries: so_far, tried }| {
-                        (retries, self.tried) = (so_far, tried);
-                        result
-                    });
-                    match result {
-                        Some(Ok(Ok(sent))) => Attempt::Dispatched(sent),
-                        Some(Ok(Err(failure))) => Attempt::Failed(failure.into()),
-                        // An earlier attempt may have run.
-                        Some(Err(RequestError::NotRunning)) | None => {
-                            Attempt::Failed(AttemptError::Final(RequestError::NotRunning))
-                        }
-                        Some(Err(error)) => return Err(error),
-                    }
+                    let dequeued = ticket.wait().await;
+                    self.leave_queue(dequeued, &mut retries)?
                 }
                 Attempt::Dispatched(sent) => match self.reply(sent).await {
                     Ok(reply) => return Ok(reply),
@@ -93,6 +83,21 @@ impl Attempts<'_> {
         }
     }
 
+    /// Takes over the retry state from the send queue, and returns the state of its last attempt.
+    fn leave_queue(&mut self, dequeued: Option<Dequeued>, retries: &mut Retries) -> Result<Attempt, RequestError> {
+        // This is not yet the error of the call, because an earlier attempt may have run.
+        let not_running = Attempt::Failed(AttemptError::Final(RequestError::NotRunning));
+        let Some(dequeued) = dequeued else { return Ok(not_running) };
+        *retries = dequeued.retries;
+        self.tried = dequeued.tried;
+        match dequeued.result {
+            Ok(Ok(sent)) => Ok(Attempt::Dispatched(sent)),
+            Ok(Err(failure)) => Ok(Attempt::Failed(failure.into())),
+            Err(RequestError::NotRunning) => Ok(not_running),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The retry state before the first failure.
     pub(super) fn retries(&self) -> Retries {
         let node = self.grain.cluster.node();
@@ -106,23 +111,19 @@ impl Attempts<'_> {
         let Retries { request, clock, topology } = retries;
         let failure = match self.reclassify(error) {
             AttemptError::Retryable(failure) => failure,
-            AttemptError::Final(RequestError::NotRunning) => {
-                return Err(request.maybe_ran().map_or(RequestError::NotRunning, |ran| self.error(ran, 0)));
-            }
-            AttemptError::Final(RequestError::Rejected(error)) => {
-                // An earlier attempt may have run on a member that has the method.
-                let maybe_ran = request.maybe_ran().filter(|_| error.is_unknown_call());
-                return Err(maybe_ran.map_or(RequestError::Rejected(error), |ran| self.error(ran, 0)));
-            }
-            AttemptError::Final(error) => return Err(error),
+            AttemptError::Final(error) => return Err(self.final_error(error, request)),
         };
+
         if let Some(cached_pid) = &self.grain.cached_pid {
             cached_pid.store(None);
         }
         if matches!(failure, Failure::Unresolved(_)) {
             node.telemetry.metrics.unresolved.add_one();
-            self.tried.take().into_iter().for_each(|activation| node.pids.remove(self.grain.hash, activation));
+            if let Some(tried) = self.tried.take() {
+                node.pids.remove(self.grain.hash, tried);
+            }
         }
+
         // A one-way message only waits for capacity, which adds no load.
         let may_add_load = || {
             matches!(self.expect, Expect::Nothing)
@@ -136,12 +137,23 @@ impl Attempts<'_> {
             Effect::GiveUp(failure) => Err(self.error(failure, request.attempts())),
             Effect::Retry { after, refresh } => {
                 node.telemetry.metrics.retries.add_one();
-                if let (true, Some(tried)) = (refresh, self.tried) {
+                if refresh && let Some(tried) = self.tried {
                     node.pids.remove(self.grain.hash, tried);
                 }
                 Ok(after)
             }
         }
+    }
+
+    /// Replaces an error which says that the call has not run, if an earlier attempt may have.
+    fn final_error(&self, error: RequestError, request: &Request) -> RequestError {
+        let maybe_ran = match &error {
+            RequestError::NotRunning => request.maybe_ran(),
+            // An earlier attempt may have run on a member that has the method.
+            RequestError::Rejected(rejection) if rejection.is_unknown_call() => request.maybe_ran(),
+            _ => None,
+        };
+        maybe_ran.map_or(error, |failure| self.error(failure, 0))
     }
 
     /// Makes a call with an idempotency key retryable if its commit had an unknown outcome, or if the grain is on a

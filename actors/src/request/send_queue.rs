@@ -58,7 +58,7 @@ impl Attempts<'_> {
     /// Adds the message to the queue of the current task. `begun` is the time of the first attempt.
     pub(super) fn enqueue(&self, reason: QueueReason, begun: Instant) -> Ticket {
         let grain = self.grain;
-        let node = self.grain.cluster.node();
+        let node = grain.cluster.node();
         let mut earlier = None;
         let mut lookup = None;
         let mut retries = None;
@@ -68,6 +68,7 @@ impl Attempts<'_> {
             QueueReason::Lookup(begun) => lookup = Some(begun),
             QueueReason::Retry(so_far) => retries = Some(so_far),
         }
+
         let (hold, released) = retries.is_some().then(oneshot::channel).unzip();
         let message = Unsent {
             name: self.name(),
@@ -82,18 +83,11 @@ impl Attempts<'_> {
         };
         let (caller, dequeued) = oneshot::channel();
         let queued = Queued { message, caller, hold: released.map(|it| (it, Instant::now() + HOLD_TIMEOUT)) };
+
         let key = QueueKey::current(grain.hash, &grain.identity);
         let position = (begun, node.request_id());
         if node.send_queues.push(&key, position, queued) {
-            let sender = QueueSender {
-                node: Arc::clone(node),
-                key: Some(key.clone()),
-                grain: grain.without_options(),
-                lookup,
-                backoff: None,
-                tried: None,
-                has_sent: false,
-            };
+            let sender = QueueSender::new(Arc::clone(node), key.clone(), grain.without_options(), lookup);
             node.runtime.spawn(sender.run());
         }
         Ticket { node: Arc::clone(node), key, position, deadline: self.deadline, dequeued, hold }
@@ -155,6 +149,10 @@ struct QueueSender {
 }
 
 impl QueueSender {
+    const fn new(node: Arc<Node>, key: QueueKey, grain: GrainRef, lookup: Option<Lookup>) -> Self {
+        Self { node, key: Some(key), grain, lookup, backoff: None, tried: None, has_sent: false }
+    }
+
     async fn run(mut self) {
         while let Some(front) = self.key.as_ref().and_then(|key| self.node.send_queues.pop(key)) {
             match front {
@@ -181,7 +179,10 @@ impl QueueSender {
             {
                 Ok(Err(failure))
             }
-            Err(AttemptError::Retryable(failure)) => return self.retry(position, queued, &failure),
+            Err(AttemptError::Retryable(failure)) => {
+                self.retry(position, queued, &failure);
+                return;
+            }
         };
         self.finish(queued, result);
     }
@@ -198,9 +199,11 @@ impl QueueSender {
             drop(timeout_at(retry_at, view.changed()).await);
             self.backoff = None;
         }
-        let pid = self.locate(message.is_call).await?;
+
+        let pid = self.locate(Expect::of(message)).await?;
         self.tried = Some(pid.activation());
         flush::before_sending(&self.grain, &pid).await;
+
         let mut sent = self.send_to(&pid, message).await;
         if self.has_sent
             && !message.is_call
@@ -213,14 +216,14 @@ impl QueueSender {
         sent
     }
 
-    async fn locate(&mut self, early: bool) -> Result<Pid, AttemptError> {
+    async fn locate(&mut self, expect: Expect) -> Result<Pid, AttemptError> {
         let GrainRef { cluster, hash, identity, .. } = &self.grain;
         if self.lookup.is_none()
             && let Some(cached) = cluster.node().pids.get(*hash, identity)
         {
             return Ok(cached.pid.clone());
         }
-        let pid = self.lookup.get_or_insert_with(|| self.grain.look_up(early)).await;
+        let pid = self.lookup.get_or_insert_with(|| self.grain.look_up(expect)).await;
         self.lookup = None;
         pid
     }
@@ -264,7 +267,9 @@ impl QueueSender {
             }
             errors.into_iter().filter_map(|(at, error)| Some((queue.remove(&at)?, error))).collect::<Vec<_>>()
         });
-        given_up.into_iter().flatten().for_each(|(queued, error)| self.finish(queued, Err(error)));
+        for (queued, error) in given_up.into_iter().flatten() {
+            self.finish(queued, Err(error));
+        }
     }
 
     fn finish(&self, queued: Queued, result: Result<Result<Dispatched, Failure>, RequestError>) {
@@ -276,7 +281,7 @@ impl QueueSender {
         Attempts {
             grain: &self.grain,
             message: encoded,
-            expect: if message.is_call { Expect::Reply } else { Expect::Nothing },
+            expect: Expect::of(message),
             context: message.context.clone(),
             // The message is already wrapped.
             metadata: Values::default(),

@@ -53,12 +53,13 @@ impl GrainRef {
         let owner = node.owner(&self.identity).map(|owner| owner.id).filter(|owner| *owner != node.me.id);
         let counted =
             owner.map(|owner| node.streams.enter(owner, limit).ok_or(RequestError::Overloaded)).transpose()?;
-        let reply = grain.call(message, message.is_read()).await?;
+
+        let reply = grain.call_method(message, message.is_read()).await?;
         let Some(Pull { stream, .. }) = reply.data.decode().ok().filter(|_| reply.message == STREAM) else {
-            let expected = "a stream".into();
             let problem = format!("`{}` has a single result", message.name());
-            return Err(RequestError::UnexpectedReply { expected, problem });
+            return Err(RequestError::UnexpectedReply { expected: "a stream".into(), problem });
         };
+
         let (sender, batches) = mpsc::channel(1);
         let grain = self.without_options().idempotent().deadline(RENEWAL_INTERVAL + node.config.request_timeout);
         node.runtime.spawn(Puller { grain, stream, _counted: counted }.run(sender));
@@ -84,7 +85,8 @@ impl EncodedStream {
                 let item = decode(&self.items, length);
                 self.items.advance(length);
                 if item.is_err() {
-                    (self.lengths, self.end) = (Vec::new().into_iter(), Some(Ok(())));
+                    self.lengths = Vec::new().into_iter();
+                    self.end = Some(Ok(()));
                     self.batches.close();
                 }
                 return Poll::Ready(Some(item));
@@ -92,13 +94,19 @@ impl EncodedStream {
             if let Some(end) = &mut self.end {
                 return Poll::Ready(std::mem::replace(end, Ok(())).err().map(Err));
             }
+
             // An idle stream keeps no batch.
-            (self.items, self.lengths) = (Bytes::new(), Vec::new().into_iter());
-            match ready!(self.batches.poll_recv(cx))
-                .map_or_else(|| Err(interrupted(RequestError::NotRunning)), |it| *it)
-            {
+            self.items = Bytes::new();
+            self.lengths = Vec::new().into_iter();
+            let pulled = match ready!(self.batches.poll_recv(cx)) {
+                Some(pulled) => *pulled,
+                None => Err(interrupted(RequestError::NotRunning)),
+            };
+            match pulled {
                 Ok(Batch { items, lengths, end }) => {
-                    (self.items, self.lengths, self.end) = (items, lengths.into_iter(), end.map(result_of));
+                    self.items = items;
+                    self.lengths = lengths.into_iter();
+                    self.end = end.map(result_of);
                 }
                 Err(error) => self.end = Some(Err(error)),
             }
@@ -167,7 +175,10 @@ impl Puller {
     async fn deliver(&self, reader: &mpsc::Sender<Box<Pulled>>, batch: Box<Pulled>) {
         loop {
             match timeout(RENEWAL_INTERVAL, reader.reserve()).await {
-                Ok(Ok(place)) => return place.send(batch),
+                Ok(Ok(place)) => {
+                    place.send(batch);
+                    return;
+                }
                 Ok(Err(_)) => return pending().await, // `run` sees that the reader is gone
                 // The next pull reports a failure.
                 Err(_) => drop(self.call(PULL, 0).await),
@@ -176,7 +187,7 @@ impl Puller {
     }
 
     async fn call(&self, name: &'static str, number: u64) -> Pulled {
-        let reply = self.grain.call(&Typed(name, &Pull { stream: self.stream, number }), true).await?;
+        let reply = self.grain.call_idempotent(&Typed(name, &Pull { stream: self.stream, number })).await?;
         let malformed = |problem| RequestError::UnexpectedReply { expected: "a batch".into(), problem };
         reply.data.decode().map_err(|error| malformed(error.to_string()))
     }

@@ -42,7 +42,13 @@ struct LastPoll {
 pub(super) struct BlockingDetector {
     since_scan: Duration,
     /// The polls that were running at the last scan.
-    seen: Vec<(Arc<ThreadState>, u64)>,
+    seen: Vec<SeenPoll>,
+}
+
+#[derive(Debug)]
+struct SeenPoll {
+    thread: Arc<ThreadState>,
+    poll: u64,
 }
 
 /// Notes that this thread begins to poll a method.
@@ -77,13 +83,13 @@ impl BlockingDetector {
             return;
         }
         self.since_scan = Duration::ZERO;
-        for (thread, poll) in self.seen.drain(..) {
+        for SeenPoll { thread, poll } in self.seen.drain(..) {
             thread.report_if_running(poll);
         }
         for thread in lock(&THREADS).iter().filter_map(Weak::upgrade) {
             let poll = thread.running.load(Ordering::Relaxed);
             if poll != 0 {
-                self.seen.push((thread, poll));
+                self.seen.push(SeenPoll { thread, poll });
             }
         }
     }

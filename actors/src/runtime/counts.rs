@@ -10,17 +10,21 @@ pub(crate) struct Counts<K>(Arc<Mutex<BTreeMap<K, usize>>>);
 
 /// Counts for its key until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Counted<K: Ord>(Counts<K>, K);
+pub(crate) struct Counted<K: Ord> {
+    counts: Counts<K>,
+    key: K,
+}
 
 impl<K: Ord + Clone> Counts<K> {
     /// Returns `None` if the key has reached the limit.
     pub(crate) fn enter(&self, key: K, limit: usize) -> Option<Counted<K>> {
         let mut counts = lock(&self.0);
         let count = counts.get(&key).copied().unwrap_or_default();
-        (count < limit).then(|| {
-            counts.insert(key.clone(), count + 1);
-            Counted(Self(Arc::clone(&self.0)), key)
-        })
+        if count >= limit {
+            return None;
+        }
+        counts.insert(key.clone(), count + 1);
+        Some(Counted { counts: Self(Arc::clone(&self.0)), key })
     }
 
     /// Whether a key that is counted meets the condition.
@@ -37,10 +41,12 @@ impl<K> Default for Counts<K> {
 
 impl<K: Ord> Drop for Counted<K> {
     fn drop(&mut self) {
-        let mut counts = lock(&self.0.0);
-        match counts.get_mut(&self.1) {
+        let mut counts = lock(&self.counts.0);
+        match counts.get_mut(&self.key) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => drop(counts.remove(&self.1)),
+            _ => {
+                counts.remove(&self.key);
+            }
         }
     }
 }

@@ -9,7 +9,11 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
         match mutex.try_lock() {
             Ok(guard) => return guard,
             Err(TryLockError::Poisoned(poisoned)) => return poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => (0..16).for_each(|_| std::hint::spin_loop()),
+            Err(TryLockError::WouldBlock) => {
+                for _ in 0..16 {
+                    std::hint::spin_loop();
+                }
+            }
         }
     }
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -1,4 +1,4 @@
-//! Runs short jobs in parallel without a task for each, because spawning one can cost more than the job.
+//! Runs short work items in parallel without a task for each, because spawning one can cost more than the item.
 
 use std::collections::VecDeque;
 use std::mem::{replace, take};
@@ -13,16 +13,16 @@ use super::sync::lock;
 /// The capacity that an empty queue keeps.
 const MAX_IDLE_CAPACITY: usize = 1_024;
 
-type Job = Box<dyn FnOnce() + Send>;
+type WorkItem = Box<dyn FnOnce() + Send>;
 
-/// A queue that up to one task per thread of the runtime works on. A long job therefore occupies one of them, and
-/// does not stop the queue. The tasks exist only while there are jobs. Its users bound its length.
+/// A queue that up to one task per thread of the runtime works on. A long item therefore occupies one of them, and
+/// does not stop the queue. The tasks exist only while there are items. Its users bound its length.
 #[derive(Default)]
 pub(crate) struct WorkQueue(Arc<Mutex<QueueState>>);
 
 #[derive(Default)]
 struct QueueState {
-    jobs: VecDeque<Job>,
+    items: VecDeque<WorkItem>,
     workers: usize,
 }
 
@@ -33,12 +33,12 @@ struct Worker {
 }
 
 impl WorkQueue {
-    /// Queues a job, which must not panic. It is dropped if the runtime shuts down first.
-    pub(crate) fn push(&self, runtime: &Handle, job: impl FnOnce() + Send + 'static) {
-        let job = Box::new(job);
+    /// Queues an item, which must not panic. It is dropped if the runtime shuts down first.
+    pub(crate) fn push(&self, runtime: &Handle, item: impl FnOnce() + Send + 'static) {
+        let item = Box::new(item);
         let threads = runtime.metrics().num_workers();
         let mut queue = lock(&self.0);
-        queue.jobs.push_back(job);
+        queue.items.push_back(item);
         if queue.workers < threads {
             queue.workers += 1;
             drop(queue);
@@ -49,30 +49,31 @@ impl WorkQueue {
 
 impl Worker {
     async fn run(mut self) {
-        // Yielding once before it exits keeps a task that is faster than the producer from being spawned for each job.
-        while let Some(job) = self.next_or_exit() {
-            job();
-            while let Some(job) = self.next() {
-                job();
+        // Yielding once before it exits keeps a task that is faster than the producer from being spawned for each item.
+        while let Some(item) = self.next_or_exit() {
+            item();
+            while let Some(item) = self.next() {
+                item();
                 consume_budget().await;
             }
             yield_now().await;
         }
     }
 
-    fn next(&self) -> Option<Job> {
-        lock(&self.queue).jobs.pop_front()
+    fn next(&self) -> Option<WorkItem> {
+        lock(&self.queue).items.pop_front()
     }
 
-    fn next_or_exit(&mut self) -> Option<Job> {
+    fn next_or_exit(&mut self) -> Option<WorkItem> {
         let mut queue = lock(&self.queue);
-        let job = queue.jobs.pop_front();
-        if job.is_none() {
-            // Under the same lock, so that the next job gets a new worker.
-            (queue.workers, self.is_counted) = (queue.workers - 1, false);
-            queue.jobs.shrink_to(MAX_IDLE_CAPACITY);
+        let item = queue.items.pop_front();
+        if item.is_none() {
+            // Under the same lock, so that the next item gets a new worker.
+            queue.workers -= 1;
+            self.is_counted = false;
+            queue.items.shrink_to(MAX_IDLE_CAPACITY);
         }
-        job
+        item
     }
 }
 
@@ -81,7 +82,7 @@ impl Drop for Worker {
         if replace(&mut self.is_counted, false) {
             let mut queue = lock(&self.queue);
             queue.workers -= 1;
-            let abandoned = (queue.workers == 0).then(|| take(&mut queue.jobs));
+            let abandoned = (queue.workers == 0).then(|| take(&mut queue.items));
             drop(queue);
             drop(abandoned);
         }
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_are_dropped_with_the_runtime() {
+    fn items_are_dropped_with_the_runtime() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let queue = WorkQueue::default();
         let held = Arc::new(());

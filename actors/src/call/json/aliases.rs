@@ -194,7 +194,8 @@ impl<'a> Search<'a> {
 
     fn write(&self, node: &Node<'a>, edits: &Edits<'a>, to: &mut String) {
         if node.children.is_empty() {
-            return to.push_str(node.text);
+            to.push_str(node.text);
+            return;
         }
         to.push_str(node.text.strip_suffix(node.value).unwrap_or_default());
         to.extend(node.value.chars().next());

@@ -84,7 +84,10 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
     fn fill<'de, M: MapAccess<'de>>(slots: &mut Self::Slots, index: usize, map: &mut M) -> Result<(), M::Error> {
         match index.checked_sub(1) {
             Some(index) => Rest::fill(&mut slots.1, index, map),
-            None => super::decode::next_value(map).map(|value| slots.0 = Some(value)),
+            None => {
+                slots.0 = Some(super::decode::next_value(map)?);
+                Ok(())
+            }
         }
     }
 

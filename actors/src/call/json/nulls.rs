@@ -97,7 +97,9 @@ impl Serializer for &mut Counter {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool, Error> {
-        value.serialize(&mut *self).inspect(|is_null| self.0 += usize::from(*is_null))
+        let is_null = value.serialize(&mut *self)?;
+        self.0 += usize::from(is_null);
+        Ok(is_null)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result<bool, Error> {

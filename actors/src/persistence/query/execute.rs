@@ -71,7 +71,7 @@ impl QueryRequest {
         loop {
             let grain = GrainRef::for_one_call(cluster.clone(), (SWEEPER_KIND, finder.to_string()).into());
             finder = (finder + 1) % FINDERS;
-            match grain.call(&Typed(METHOD, self), true).await {
+            match grain.call_idempotent(&Typed(METHOD, self)).await {
                 // The finder's member runs an older version.
                 Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented && finder != first => {}
                 reply => {

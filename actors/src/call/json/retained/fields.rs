@@ -48,7 +48,9 @@ impl Fields {
         let mut may_have_alias = false;
         for member in stored.values().filter(|member| !member.key.is_empty()) {
             if comparison.names.contains(&&*member.name()) {
-                marks.extend(Mark::of(member).map(|mark| (member.key.to_owned(), mark)));
+                if let Some(mark) = Mark::of(member) {
+                    marks.insert(member.key.to_owned(), mark);
+                }
                 may_have_alias |= !own.contains_key(member.key);
             } else if !own.contains_key(member.key) {
                 unknown.insert(member.key.to_owned(), member.text.into());

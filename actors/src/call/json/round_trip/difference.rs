@@ -115,10 +115,8 @@ impl<'a, 'b> Comparison<'a, 'b> {
                 mismatch.get_or_insert(found);
                 false
             });
-            match counterpart {
-                Some(position) => _ = added.remove(position),
-                None => return mismatch.map_or(Ok(()), Err),
-            }
+            let Some(position) = counterpart else { return mismatch.map_or(Ok(()), Err) };
+            added.remove(position);
         }
         Ok(())
     }
@@ -144,6 +142,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
         if !may_be_omitted || before.children.len() - lost.len() != after.children.len() {
             return Err(Mismatch::of(before));
         }
+
         let is_optional = |field: &&Node| matches!(field.kind, Kind::Option | Kind::Sequence | Kind::Map);
         if !lost.iter().all(is_optional) && self.changed.incomplete.len() < MAX_SAMPLES {
             self.changed.incomplete.push(self.path.clone());
@@ -151,6 +150,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
         for field in lost {
             self.changed.add_field(FieldId { of, name: &field.key }, &self.path);
         }
+
         for field in &before.children {
             let Some(after) = fields.get(&*field.key).filter(|after| after.hash != field.hash) else { continue };
             let id = FieldId { of, name: &field.key };

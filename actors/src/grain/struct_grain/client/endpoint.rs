@@ -85,11 +85,11 @@ impl Endpoint {
             return grain.request_encoded(method, message).await;
         }
         let mut call = self.external_call(method, message, write_only);
-        let reply = grain.call(&call, false).await;
+        let reply = grain.call(&call).await;
         if matches!(reply, Err(RequestError::TooLarge { .. })) && call.reencoded.is_some() {
             // The original may fit into a frame by itself.
             call.reencoded = None;
-            return grain.call(&call, false).await;
+            return grain.call(&call).await;
         }
         reply
     }

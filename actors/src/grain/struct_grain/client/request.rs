@@ -196,7 +196,7 @@ impl Progress {
                 Self::Unsent => {
                     let grain = Arc::clone(grain);
                     let message = message.clone();
-                    *self = Self::Sent(Box::pin(async move { grain.call(&message, message.is_read).await }));
+                    *self = Self::Sent(Box::pin(async move { grain.call_method(&message, message.is_read).await }));
                 }
             }
         }

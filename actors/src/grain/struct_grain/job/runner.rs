@@ -45,7 +45,7 @@ pub(super) fn own_grain(context: &GrainContext) -> GrainRef {
 }
 
 pub(super) async fn send(grain: &GrainRef, message: &Message) -> Result<job::Reply, RequestError> {
-    let reply = grain.call(&Typed(JOB, message), true).await?;
+    let reply = grain.call_idempotent(&Typed(JOB, message)).await?;
     let malformed = |problem| RequestError::UnexpectedReply { expected: "the reply to a job".into(), problem };
     reply.data.decode().map_err(|error| malformed(error.to_string()))
 }
