@@ -1,4 +1,6 @@
 //! Adds the methods common to all grains to the trait, and generates its client.
+//!
+//! Every generated path is absolute, because the user's message types may shadow any name of the prelude.
 
 mod stream;
 mod types;
@@ -21,106 +23,133 @@ const RESERVED: [&str; 8] =
     ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
 
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let item: ItemTrait = syn::parse2(item)
+    let mut item: ItemTrait = syn::parse2(item)
         .map_err(|error| Error::new(error.span(), "put #[grain] on the `impl` block of the struct, or on a trait"))?;
     let Arguments { kind, client } = syn::parse2(arguments)?;
     let kind = kind.unwrap_or_else(|| item.ident.to_string().to_snake_case());
     if !item.generics.params.is_empty() {
         return Err(Error::new_spanned(&item.generics, "a grain trait cannot have generic parameters"));
     }
-    let calls = item.items.into_iter().map(Call::parse).collect::<Result<Vec<_>>>()?;
-    let attributes = &item.attrs;
-    let visibility = &item.vis;
-    let name = &item.ident;
+    let calls = std::mem::take(&mut item.items).into_iter().map(Call::parse).collect::<Result<Vec<_>>>()?;
+    let client = client.unwrap_or_else(|| format_ident!("{}Client", item.ident));
+
+    let grain_trait = grain_trait(&item, &kind, &calls);
+    let client_struct = client_struct(&client, &item, &kind, &calls);
+    // A call named `once` takes precedence.
+    let once = calls.iter().all(|call| call.signature.ident != "once").then(|| once(&client, &item.vis));
+    Ok(quote!(#grain_trait #client_struct #once))
+}
+
+fn grain_trait(item: &ItemTrait, kind: &str, calls: &[Call]) -> TokenStream {
+    let ItemTrait { attrs: attributes, vis: visibility, ident: name, .. } = item;
+    let send = quote!(::core::marker::Send);
     let bounds = item.supertraits.iter();
     // A future that holds `&self` is `Send` only if the grain is `Sync`.
     let sync = calls.iter().any(|call| call.is_shared).then(|| quote!(+ ::core::marker::Sync));
+
     let declarations = calls.iter().map(Call::declaration);
-    let arms = calls.iter().map(|call| call.arm(name));
     let names = calls.iter().filter(|call| call.can_be_timed()).map(Call::name);
-    let client = client.unwrap_or_else(|| format_ident!("{}Client", name));
-    // Every path is absolute, because the user's message types may shadow any name of the prelude.
-    let send = quote!(::core::marker::Send);
-    let future = quote!(::core::future::Future);
-    let client_doc = format!("A client for a grain of the kind `{kind}`; see [`{name}`]. Cloning is cheap.");
+    let default_methods = default_methods();
     let kind_doc = format!("Returns the kind `{kind}`, whose activations are created by `factory`.");
-    let requests = calls.iter().map(|call| call.request(visibility));
-    // A call named `once` takes precedence.
-    let once = calls.iter().all(|call| call.signature.ident != "once").then(|| once(&client, visibility));
-    Ok(quote! {
+    let adapter = adapter(name, calls);
+    quote! {
         #(#attributes)*
         #visibility trait #name: #send #sync + ::core::marker::Sized + 'static #(+ #bounds)* {
             #(#declarations)*
 
             #(#names)*
 
-            /// See [`Grain::on_activate`](::gristmill::Grain::on_activate).
-            fn on_activate(
-                &mut self,
-                context: &::gristmill::GrainContext,
-            ) -> impl #future<Output = ::core::result::Result<(), ::gristmill::GrainError>> + #send {
-                let _ = context;
-                async { ::core::result::Result::Ok(()) }
-            }
-
-            /// See [`Grain::on_deactivate`](::gristmill::Grain::on_deactivate).
-            fn on_deactivate(
-                &mut self,
-                reason: ::gristmill::DeactivationReason,
-                context: &::gristmill::GrainContext,
-            ) -> impl #future<Output = ()> + #send {
-                let _ = (reason, context);
-                async {}
-            }
-
-            /// Handles a message that matches no method, such as one from a topic. The default rejects it.
-            fn receive(
-                &mut self,
-                call: ::gristmill::Call<'_>,
-                context: &::gristmill::GrainContext,
-            ) -> impl #future<Output = ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError>> + #send {
-                let refusal = ::gristmill::generated::unknown(&call, context);
-                async { ::core::result::Result::Err(refusal) }
-            }
+            #default_methods
 
             #[doc = #kind_doc]
             fn kind(
                 factory: impl ::core::ops::Fn() -> Self + #send + ::core::marker::Sync + 'static,
             ) -> ::gristmill::Kind {
-                struct __Adapter<__Grain>(__Grain);
-
-                impl<__Grain: #name> ::gristmill::Grain for __Adapter<__Grain> {
-                    async fn on_activate(
-                        &mut self,
-                        context: &::gristmill::GrainContext,
-                    ) -> ::core::result::Result<(), ::gristmill::GrainError> {
-                        self.0.on_activate(context).await
-                    }
-
-                    async fn receive(
-                        &mut self,
-                        call: ::gristmill::Call<'_>,
-                        context: &::gristmill::GrainContext,
-                    ) -> ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError> {
-                        match call.name() {
-                            #(#arms)*
-                            _ => self.0.receive(call, context).await,
-                        }
-                    }
-
-                    async fn on_deactivate(
-                        &mut self,
-                        reason: ::gristmill::DeactivationReason,
-                        context: &::gristmill::GrainContext,
-                    ) {
-                        self.0.on_deactivate(reason, context).await
-                    }
-                }
+                #adapter
 
                 ::gristmill::Kind::new(#kind, move || __Adapter(factory()))
             }
         }
+    }
+}
 
+/// Generates the methods of `Grain` that an implementation of the trait may override.
+fn default_methods() -> TokenStream {
+    let send = quote!(::core::marker::Send);
+    let future = quote!(::core::future::Future);
+    quote! {
+        /// See [`Grain::on_activate`](::gristmill::Grain::on_activate).
+        fn on_activate(
+            &mut self,
+            context: &::gristmill::GrainContext,
+        ) -> impl #future<Output = ::core::result::Result<(), ::gristmill::GrainError>> + #send {
+            let _ = context;
+            async { ::core::result::Result::Ok(()) }
+        }
+
+        /// See [`Grain::on_deactivate`](::gristmill::Grain::on_deactivate).
+        fn on_deactivate(
+            &mut self,
+            reason: ::gristmill::DeactivationReason,
+            context: &::gristmill::GrainContext,
+        ) -> impl #future<Output = ()> + #send {
+            let _ = (reason, context);
+            async {}
+        }
+
+        /// Handles a message that matches no method, such as one from a topic. The default rejects it.
+        fn receive(
+            &mut self,
+            call: ::gristmill::Call<'_>,
+            context: &::gristmill::GrainContext,
+        ) -> impl #future<Output = ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError>> + #send {
+            let refusal = ::gristmill::generated::unknown(&call, context);
+            async { ::core::result::Result::Err(refusal) }
+        }
+    }
+}
+
+/// Generates the `Grain` that dispatches calls to an implementation of the trait `name`.
+fn adapter(name: &Ident, calls: &[Call]) -> TokenStream {
+    let arms = calls.iter().map(|call| call.arm(name));
+    quote! {
+        struct __Adapter<__Grain>(__Grain);
+
+        impl<__Grain: #name> ::gristmill::Grain for __Adapter<__Grain> {
+            async fn on_activate(
+                &mut self,
+                context: &::gristmill::GrainContext,
+            ) -> ::core::result::Result<(), ::gristmill::GrainError> {
+                self.0.on_activate(context).await
+            }
+
+            async fn receive(
+                &mut self,
+                call: ::gristmill::Call<'_>,
+                context: &::gristmill::GrainContext,
+            ) -> ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError> {
+                match call.name() {
+                    #(#arms)*
+                    _ => self.0.receive(call, context).await,
+                }
+            }
+
+            async fn on_deactivate(
+                &mut self,
+                reason: ::gristmill::DeactivationReason,
+                context: &::gristmill::GrainContext,
+            ) {
+                self.0.on_deactivate(reason, context).await
+            }
+        }
+    }
+}
+
+fn client_struct(client: &Ident, item: &ItemTrait, kind: &str, calls: &[Call]) -> TokenStream {
+    let ItemTrait { vis: visibility, ident: name, .. } = item;
+    let client_doc = format!("A client for a grain of the kind `{kind}`; see [`{name}`]. Cloning is cheap.");
+    let requests = calls.iter().map(|call| call.request(visibility));
+    quote! {
         #[doc = #client_doc]
         #[derive(Debug, Clone)]
         #visibility struct #client(::gristmill::GrainRef);
@@ -164,9 +193,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 &self.0.identity().identity
             }
         }
-
-        #once
-    })
+    }
 }
 
 /// Provides `once` on the client without an inherent method, which would conflict with one that the user defines.
@@ -215,20 +242,8 @@ impl Call {
         let signature = method.sig;
         let (options, attributes): (Vec<_>, _) =
             method.attrs.into_iter().partition(|attribute| attribute.path().is_ident("call"));
-        let mut idempotent = false;
-        let mut one_way = false;
-        for option in options {
-            option.parse_nested_meta(|meta| {
-                idempotent |= meta.path.is_ident("idempotent");
-                one_way |= meta.path.is_ident("one_way");
-                let is_known = meta.path.is_ident("idempotent") || meta.path.is_ident("one_way");
-                match (is_known, idempotent && one_way) {
-                    (true, false) => Ok(()),
-                    (false, _) => Err(meta.error("expected `idempotent` or `one_way`")),
-                    (true, true) => Err(meta.error("a method cannot be both `idempotent` and `one_way`")),
-                }
-            })?;
-        }
+        let CallOptions { idempotent, one_way } = CallOptions::parse(&options)?;
+
         let name = signature.ident.to_string();
         if RESERVED.contains(&name.as_str()) {
             return Err(Error::new_spanned(
@@ -247,44 +262,9 @@ impl Call {
             return Err(Error::new_spanned(&signature.ident, "a grain method must take `&mut self` or `&self`"));
         };
         let is_shared = mutability.is_none();
-        let mut message = None;
-        for input in signature.inputs.iter().skip(1) {
-            match input {
-                FnArg::Typed(input) if !is_context(&input.ty) && !is_turn(&input.ty) => match &*input.pat {
-                    _ if message.is_some() => {
-                        return Err(Error::new_spanned(
-                            input,
-                            "a grain method takes at most one message: combine the parameters in a struct",
-                        ));
-                    }
-                    Pat::Ident(name) => message = Some((name.ident.clone(), (*input.ty).clone())),
-                    other => {
-                        return Err(Error::new_spanned(
-                            other,
-                            "the message parameter must be an identifier, not a pattern",
-                        ));
-                    }
-                },
-                _ => {}
-            }
-        }
-        let reply = match &signature.output {
-            ReturnType::Type(_, output) if one_way => {
-                return Err(Error::new_spanned(
-                    output,
-                    "a one-way method cannot have a return type: its callers do not wait",
-                ));
-            }
-            ReturnType::Type(_, output) => match success(output) {
-                Some(reply) => Some(reply.clone()),
-                None => return Err(Error::new_spanned(output, "a grain method must return `Result<T, GrainError>`")),
-            },
-            ReturnType::Default if one_way => None,
-            ReturnType::Default => {
-                let problem = "a grain method must return `Result<T, GrainError>`, unless it is `#[call(one_way)]`";
-                return Err(Error::new_spanned(&signature.ident, problem));
-            }
-        };
+
+        let message = parse_message(&signature)?;
+        let reply = parse_reply(&signature, one_way)?;
         let item = reply.as_ref().map(|reply| stream::item(reply, &signature)).transpose()?.flatten();
         Ok(Self { attributes, signature, is_shared, message, reply, item, idempotent })
     }
@@ -322,7 +302,7 @@ impl Call {
     /// Generates a constant with the name of the method.
     fn name(&self) -> TokenStream {
         let method = &self.signature.ident;
-        let name = self.signature.ident.to_string();
+        let name = method.to_string();
         let constant = format_ident!("{}", name.to_shouty_snake_case());
         let docs = format!("The name of [`{method}`](Self::{}), for timers and reminders.", method.unraw());
         quote! {
@@ -335,7 +315,7 @@ impl Call {
     /// Generates the match arm that dispatches the call in the grain.
     fn arm(&self, of: &Ident) -> TokenStream {
         let method = &self.signature.ident;
-        let name = self.signature.ident.to_string();
+        let name = method.to_string();
         let arguments = self.signature.inputs.iter().skip(1).map(|input| match input {
             FnArg::Typed(input) if is_turn(&input.ty) => quote!(&::gristmill::generated::turn(context)?),
             FnArg::Typed(input) if !is_context(&input.ty) => {
@@ -358,7 +338,7 @@ impl Call {
     /// Generates the client method.
     fn request(&self, visibility: &syn::Visibility) -> TokenStream {
         let method = &self.signature.ident;
-        let name = self.signature.ident.to_string();
+        let name = method.to_string();
         let idempotent = self.idempotent;
         let docs = self.attributes.iter().filter(|attribute| attribute.path().is_ident("doc"));
         let parameter = self.message.iter().map(|(name, message)| quote!(, #name: #message));
@@ -376,6 +356,7 @@ impl Call {
                 }
             };
         }
+
         let (reply, function, arguments) = match &self.reply {
             Some(reply) => {
                 (quote!(#reply), quote!(call::<#sent, #reply>), quote!(&self.0, #name, &#message, #idempotent))
@@ -395,6 +376,77 @@ impl Call {
             }
         }
     }
+}
+
+/// The arguments of `#[call(…)]`.
+#[derive(Default)]
+struct CallOptions {
+    idempotent: bool,
+    one_way: bool,
+}
+
+impl CallOptions {
+    fn parse(attributes: &[Attribute]) -> Result<Self> {
+        let mut options = Self::default();
+        for attribute in attributes {
+            attribute.parse_nested_meta(|meta| {
+                if meta.path.is_ident("idempotent") {
+                    options.idempotent = true;
+                } else if meta.path.is_ident("one_way") {
+                    options.one_way = true;
+                } else {
+                    return Err(meta.error("expected `idempotent` or `one_way`"));
+                }
+                if options.idempotent && options.one_way {
+                    return Err(meta.error("a method cannot be both `idempotent` and `one_way`"));
+                }
+                Ok(())
+            })?;
+        }
+        Ok(options)
+    }
+}
+
+/// Returns the name and the type of the parameter that callers send, if there is one.
+fn parse_message(signature: &Signature) -> Result<Option<(Ident, Type)>> {
+    let mut message = None;
+    for input in signature.inputs.iter().skip(1) {
+        let FnArg::Typed(input) = input else { continue };
+        if is_context(&input.ty) || is_turn(&input.ty) {
+            continue;
+        }
+        if message.is_some() {
+            let problem = "a grain method takes at most one message: combine the parameters in a struct";
+            return Err(Error::new_spanned(input, problem));
+        }
+        let Pat::Ident(name) = &*input.pat else {
+            return Err(Error::new_spanned(&input.pat, "the message parameter must be an identifier, not a pattern"));
+        };
+        message = Some((name.ident.clone(), (*input.ty).clone()));
+    }
+    Ok(message)
+}
+
+/// Returns the success type, or `None` for a one-way method.
+fn parse_reply(signature: &Signature, one_way: bool) -> Result<Option<Type>> {
+    let reply = match &signature.output {
+        ReturnType::Type(_, output) if one_way => {
+            return Err(Error::new_spanned(
+                output,
+                "a one-way method cannot have a return type: its callers do not wait",
+            ));
+        }
+        ReturnType::Type(_, output) => match success(output) {
+            Some(reply) => Some(reply.clone()),
+            None => return Err(Error::new_spanned(output, "a grain method must return `Result<T, GrainError>`")),
+        },
+        ReturnType::Default if one_way => None,
+        ReturnType::Default => {
+            let problem = "a grain method must return `Result<T, GrainError>`, unless it is `#[call(one_way)]`";
+            return Err(Error::new_spanned(&signature.ident, problem));
+        }
+    };
+    Ok(reply)
 }
 
 #[cfg(test)]

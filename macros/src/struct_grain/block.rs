@@ -38,60 +38,41 @@ impl Block {
     /// Returns `None` if nothing can be generated.
     pub(super) fn parse(options: TokenStream, item: &mut ItemImpl, errors: &mut Vec<Error>) -> Option<Self> {
         let this = (*item.self_ty).clone();
+        let name = state_name(item);
+
+        // This comes before any return, because it also removes the `call` attributes.
         let mut parsed = Vec::new();
-        let mut indexes = Vec::new();
-        let mut collections = Vec::new();
-        let mut topics_and_metadata = Vec::new();
+        let mut constants = Vec::new();
         for item in &mut item.items {
             match item {
                 ImplItem::Fn(item) => parsed.push((Method::parse(item, &this), item)),
-                ImplItem::Const(item) if arguments_of(&item.ty, "Index").is_some() => indexes.push(Constant::new(item)),
-                ImplItem::Const(item) if arguments_of(&item.ty, "Collection").is_some() => {
-                    collections.push(Constant::new(item));
-                }
-                ImplItem::Const(item)
-                    if ["Topic", "MetadataKey"].iter().any(|it| arguments_of(&item.ty, it).is_some()) =>
-                {
-                    topics_and_metadata.push(Constant::new(item));
-                }
+                ImplItem::Const(item) => constants.push(&*item),
                 ImplItem::Macro(item) => {
                     errors.push(Error::new_spanned(item, "#[grain] cannot see the methods that a macro generates"));
                 }
                 _ => {}
             }
         }
-        let name = match split(&this) {
-            _ if item.trait_.is_some() => {
-                Err(format!("put #[grain] on `impl {}`, or on a trait, but not on `impl Trait for Type`", text(&this)))
-            }
-            Some((name, arguments)) if arguments.is_empty() && item.generics.params.is_empty() => Ok(name.unraw()),
-            _ => {
-                Err(format!("`{}` cannot be a grain: use a struct or an enum without generic parameters", text(&this)))
+
+        let name = match name {
+            Ok(name) => name,
+            Err(error) => {
+                errors.push(error);
+                return None;
             }
         };
-        let name = name.map_err(|problem| errors.push(Error::new_spanned(&this, problem))).ok()?;
-        let options: Options = syn::parse2(options).map_err(|error| errors.push(error)).unwrap_or_default();
-        if options.memory {
-            for Constant { ident, .. } in indexes.drain(..).chain(collections.drain(..)) {
-                let problem = format!("`{name}` stores nothing, so it cannot have `{ident}`: remove `memory`");
-                errors.push(Error::new_spanned(ident, problem));
+        let options = match syn::parse2(options) {
+            Ok(options) => options,
+            Err(error) => {
+                errors.push(error);
+                Options::default()
             }
+        };
+
+        let mut block = Self::new(this, &name, options, &constants);
+        if block.options.memory {
+            block.reject_stored_constants(&name, errors);
         }
-        let kind = options.kind.clone().unwrap_or_else(|| name.to_string().to_snake_case());
-        let client = options.client.clone().unwrap_or_else(|| format_ident!("{name}Client", span = name.span()));
-        let (methods, rejected, services) = Default::default();
-        let mut block = Self {
-            this,
-            kind,
-            client,
-            options,
-            methods,
-            rejected,
-            services,
-            indexes,
-            collections,
-            topics_and_metadata,
-        };
         for (method, item) in parsed {
             match method.and_then(|method| block.add(method)) {
                 Ok(()) => {}
@@ -102,6 +83,33 @@ impl Block {
             }
         }
         Some(block)
+    }
+
+    /// Creates a block without methods.
+    fn new(this: Type, name: &Ident, options: Options, constants: &[&ImplItemConst]) -> Self {
+        let of_types = |types: &[&str]| {
+            let matching = constants.iter().filter(|item| types.iter().any(|of| arguments_of(&item.ty, of).is_some()));
+            matching.copied().map(Constant::new).collect()
+        };
+        Self {
+            this,
+            kind: options.kind.clone().unwrap_or_else(|| name.to_string().to_snake_case()),
+            client: options.client.clone().unwrap_or_else(|| format_ident!("{name}Client", span = name.span())),
+            options,
+            methods: Vec::new(),
+            rejected: Vec::new(),
+            services: None,
+            indexes: of_types(&["Index"]),
+            collections: of_types(&["Collection"]),
+            topics_and_metadata: of_types(&["Topic", "MetadataKey"]),
+        }
+    }
+
+    fn reject_stored_constants(&mut self, name: &Ident, errors: &mut Vec<Error>) {
+        for Constant { ident, .. } in self.indexes.drain(..).chain(self.collections.drain(..)) {
+            let problem = format!("`{name}` stores nothing, so it cannot have `{ident}`: remove `memory`");
+            errors.push(Error::new_spanned(ident, problem));
+        }
     }
 
     fn add(&mut self, method: Method) -> syn::Result<()> {
@@ -130,6 +138,19 @@ impl Block {
         self.methods.push(method);
         Ok(())
     }
+}
+
+/// Returns the name of the block's type, if that can be a grain.
+fn state_name(item: &ItemImpl) -> syn::Result<Ident> {
+    let this = &*item.self_ty;
+    let problem = match split(this) {
+        _ if item.trait_.is_some() => {
+            format!("put #[grain] on `impl {}`, or on a trait, but not on `impl Trait for Type`", text(this))
+        }
+        Some((name, arguments)) if arguments.is_empty() && item.generics.params.is_empty() => return Ok(name.unraw()),
+        _ => format!("`{}` cannot be a grain: use a struct or an enum without generic parameters", text(this)),
+    };
+    Err(Error::new_spanned(this, problem))
 }
 
 impl Constant {

@@ -10,18 +10,10 @@ use super::block::Block;
 use super::method::{Argument, Method, Shape};
 use super::types::text;
 
-pub(super) fn expand(Block { this, kind, client, options, methods, rejected, .. }: &Block) -> TokenStream {
+pub(super) fn expand(block: &Block) -> TokenStream {
+    let Block { this, kind, client, methods, rejected, .. } = block;
     let support = quote!(::gristmill::generated::structure);
-    let (name, address) = match &options.name_type {
-        None => (
-            quote!(::core::convert::Into<::std::string::String>),
-            quote!(#support::Address::with_text(cluster, #kind, ::core::convert::Into::into(name))),
-        ),
-        Some(of) => (
-            quote!(::core::borrow::Borrow<#of>),
-            quote!(#support::Address::with_name::<#this>(cluster, #kind, ::core::borrow::Borrow::borrow(&name))),
-        ),
-    };
+    let constructor = constructor(block);
     let docs = format!("A client for a grain of the kind `{kind}`, whose state is `{}`. Cloning is cheap.", text(this));
     let requests = methods.iter().filter(|method| !method.is_prost).map(|method| request(method, &text(this)));
     let rejected = rejected.iter().map(|method| &method.request);
@@ -35,10 +27,7 @@ pub(super) fn expand(Block { this, kind, client, options, methods, rejected, .. 
         #[allow(dead_code, deprecated, non_snake_case, private_bounds, private_interfaces, unreachable_pub)]
         #[allow(clippy::all, clippy::pedantic)]
         impl #client {
-            /// Creates a client for the grain with this name, whether or not it is active.
-            pub fn new(cluster: &impl ::gristmill::calls::AsCluster, name: impl #name) -> Self {
-                Self(#address)
-            }
+            #constructor
 
             #(#requests)*
             #(#rejected)*
@@ -60,6 +49,26 @@ pub(super) fn expand(Block { this, kind, client, options, methods, rejected, .. 
             fn as_ref(&self) -> &::gristmill::GrainRef {
                 self.0.grain()
             }
+        }
+    }
+}
+
+fn constructor(Block { this, kind, options, .. }: &Block) -> TokenStream {
+    let support = quote!(::gristmill::generated::structure);
+    let (name, address) = match &options.name_type {
+        None => (
+            quote!(::core::convert::Into<::std::string::String>),
+            quote!(#support::Address::with_text(cluster, #kind, ::core::convert::Into::into(name))),
+        ),
+        Some(of) => (
+            quote!(::core::borrow::Borrow<#of>),
+            quote!(#support::Address::with_name::<#this>(cluster, #kind, ::core::borrow::Borrow::borrow(&name))),
+        ),
+    };
+    quote! {
+        /// Creates a client for the grain with this name, whether or not it is active.
+        pub fn new(cluster: &impl ::gristmill::calls::AsCluster, name: impl #name) -> Self {
+            Self(#address)
         }
     }
 }

@@ -14,74 +14,16 @@ use super::types::bare;
 pub(super) fn expand(block: &Block) -> TokenStream {
     let Block { this, client, options, methods, indexes, .. } = block;
     let support = quote!(::gristmill::generated::structure);
-    let error = quote!(::gristmill::GrainError);
     let name = options.name_type.as_ref().map_or_else(|| quote!(::std::string::String), ToTokens::to_token_stream);
     let services = services(block);
-    // The trait checks these bounds once. With `for`, the compiler assumes them here even if they do not hold.
-    let assumed = quote! {
-        where for<'__a> Self:
-            ::core::default::Default + ::core::clone::Clone + ::core::marker::Send + ::core::marker::Sync
-    };
     let format = format(this, options);
-    let table = methods.iter().enumerate().map(|(id, method)| {
-        let Method { name, conditions, is_self_only, is_async, is_prost, .. } = method;
-        let shape = match method.shape {
-            Shape::Change => quote!(Change),
-            Shape::Read => quote!(Read),
-            Shape::Stream => quote!(Stream),
-            Shape::Job => quote!(Job),
-        };
-        let has_context = method.parameters.iter().any(|parameter| matches!(parameter, Parameter::Context(_)));
-        let has_arguments = method.arguments().next().is_some();
-        quote! {
-            #(#conditions)*
-            #support::Method {
-                id: #id, name: #name, shape: #support::Shape::#shape, is_self_only: #is_self_only,
-                is_async: #is_async, is_prost: #is_prost,
-                has_context: #has_context, has_arguments: #has_arguments,
-            }
-        }
-    });
+    let table = methods.iter().enumerate().map(table_entry);
     let indexes = indexes.iter().map(|Constant { ident, conditions }| {
         let index = quote_spanned!(ident.span()=> Self::#ident);
         quote!(#(#conditions)* #support::DeclaredIndex::new::<Self, _>(#index))
     });
-    let [changes, reads, streams, jobs] = [Shape::Change, Shape::Read, Shape::Stream, Shape::Job]
-        .map(|shape| methods.iter().enumerate().filter(|(_, it)| it.shape == shape).map(arm).collect::<Vec<_>>());
-    let streams = (!streams.is_empty()).then(|| {
-        quote! {
-            async fn __stream(
-                &self,
-                __method: usize,
-                __call: ::gristmill::Call<'_>,
-                __context: &::gristmill::View<Self>,
-                __services: &Self::Services,
-                __outlet: #support::Outlet,
-            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
-                let __turn = #support::turn_of(__context);
-                match __method {
-                    #(#streams)*
-                    _ => ::core::result::Result::Err(#support::no_method(__method)),
-                }
-            }
-        }
-    });
-    let jobs = (!jobs.is_empty()).then(|| {
-        quote! {
-            async fn __job(
-                __method: usize,
-                __call: ::gristmill::Call<'_>,
-                __context: &::gristmill::durable::Job<Self>,
-                __services: &Self::Services,
-            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
-                let __turn = #support::turn_of_job(__context);
-                match __method {
-                    #(#jobs)*
-                    _ => ::core::result::Result::Err(#support::no_method(__method)),
-                }
-            }
-        }
-    });
+    let dispatchers = [Shape::Change, Shape::Read, Shape::Stream, Shape::Job].map(|shape| dispatcher(methods, shape));
+
     let has_plain_value = |it: &&Method| Returns::Value == if it.shape == Shape::Stream { it.item } else { it.returns };
     let aliases = methods.iter().filter(has_plain_value).map(reject_alias);
     let subscribers = methods.iter().filter(|method| method.is_subscriber).map(|method| subscriber(method, this));
@@ -103,38 +45,75 @@ pub(super) fn expand(block: &Block) -> TokenStream {
                 ::std::vec![#(#indexes),*]
             }
 
-            async fn __change(
-                &mut self,
-                __method: usize,
-                __call: ::gristmill::Call<'_>,
-                __context: &::gristmill::Turn<Self>,
-                __services: &Self::Services,
-            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
-                let __turn = __context;
-                match __method {
-                    #(#changes)*
-                    _ => ::core::result::Result::Err(#support::no_method(__method)),
-                }
-            }
-
-            async fn __read(
-                &self,
-                __method: usize,
-                __call: ::gristmill::Call<'_>,
-                __context: &::gristmill::View<Self>,
-                __services: &Self::Services,
-            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
-                let __turn = #support::turn_of(__context);
-                match __method {
-                    #(#reads)*
-                    _ => ::core::result::Result::Err(#support::no_method(__method)),
-                }
-            }
-
-            #streams
-            #jobs
+            #(#dispatchers)*
         }
     }
+}
+
+/// Generates an element of `__METHODS`.
+fn table_entry((id, method): (usize, &Method)) -> TokenStream {
+    let support = quote!(::gristmill::generated::structure);
+    let Method { name, conditions, is_self_only, is_async, is_prost, .. } = method;
+    let shape = match method.shape {
+        Shape::Change => quote!(Change),
+        Shape::Read => quote!(Read),
+        Shape::Stream => quote!(Stream),
+        Shape::Job => quote!(Job),
+    };
+    let has_context = method.parameters.iter().any(|parameter| matches!(parameter, Parameter::Context(_)));
+    let has_arguments = method.arguments().next().is_some();
+    quote! {
+        #(#conditions)*
+        #support::Method {
+            id: #id, name: #name, shape: #support::Shape::#shape, is_self_only: #is_self_only,
+            is_async: #is_async, is_prost: #is_prost,
+            has_context: #has_context, has_arguments: #has_arguments,
+        }
+    }
+}
+
+/// Generates the function that runs the methods of one shape.
+fn dispatcher(methods: &[Method], shape: Shape) -> Option<TokenStream> {
+    let arms: Vec<_> = methods.iter().enumerate().filter(|(_, method)| method.shape == shape).map(arm).collect();
+    // The trait has defaults for these.
+    if arms.is_empty() && matches!(shape, Shape::Stream | Shape::Job) {
+        return None;
+    }
+
+    let support = quote!(::gristmill::generated::structure);
+    let (name, receiver) = match shape {
+        Shape::Change => (quote!(__change), quote!(&mut self,)),
+        Shape::Read => (quote!(__read), quote!(&self,)),
+        Shape::Stream => (quote!(__stream), quote!(&self,)),
+        Shape::Job => (quote!(__job), quote!()),
+    };
+    let (context, turn) = match shape {
+        Shape::Change => (quote!(Turn), quote!(__context)),
+        Shape::Read | Shape::Stream => (quote!(View), quote!(#support::turn_of(__context))),
+        Shape::Job => (quote!(durable::Job), quote!(#support::turn_of_job(__context))),
+    };
+    let outlet = (shape == Shape::Stream).then(|| quote!(__outlet: #support::Outlet,));
+    // The trait checks these bounds once. With `for`, the compiler assumes them here even if they do not hold.
+    let assumed = quote! {
+        where for<'__a> Self:
+            ::core::default::Default + ::core::clone::Clone + ::core::marker::Send + ::core::marker::Sync
+    };
+    Some(quote! {
+        async fn #name(
+            #receiver
+            __method: usize,
+            __call: ::gristmill::Call<'_>,
+            __context: &::gristmill::#context<Self>,
+            __services: &Self::Services,
+            #outlet
+        ) -> ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError> #assumed {
+            let __turn = #turn;
+            match __method {
+                #(#arms)*
+                _ => ::core::result::Result::Err(#support::no_method(__method)),
+            }
+        }
+    })
 }
 
 /// Defines the type `Services`, which is `()` if `cfg` removes all methods that take it.
@@ -177,11 +156,36 @@ fn format(this: &Type, Options { memory, schema, reads_schema, prost, .. }: &Opt
 
 /// Generates the match arm that decodes the arguments, calls the method, and encodes its result.
 fn arm((id, method): (usize, &Method)) -> TokenStream {
-    let Method { ident, conditions, value, refusal, .. } = method;
+    let Method { conditions, value, refusal, .. } = method;
     let support = quote!(::gristmill::generated::structure);
     // The user's names could be those of constants, which a pattern would match instead of binding.
     let variables: Vec<_> =
         method.arguments().enumerate().map(|(index, _)| format_ident!("__argument{index}")).collect();
+    let called = invocation(method, &variables);
+    let result = as_result(method.returns, &called);
+
+    let body = if method.is_prost {
+        let message = method.arguments().map(|argument| &argument.of);
+        quote! {
+            #(let #variables = ::gristmill::generated::message::<#message>(&__call)?;)*
+            ::gristmill::generated::reply::<#value>(&#support::prost_result::<#value, #refusal>(#result)?)
+        }
+    } else {
+        let signature = method.signature();
+        let pattern = variables.iter().rfold(quote!(()), |rest, variable| quote!((#variable, #rest)));
+        let reply = reply(method, &result);
+        quote! {
+            let #pattern = #support::arguments(&__call, &#signature, __turn)?;
+            let __encoder = #support::ReplyEncoder::new(&__call);
+            #reply
+        }
+    };
+    quote!(#(#conditions)* #id => { #body })
+}
+
+/// Generates the expression that calls the method. `variables` hold its arguments.
+fn invocation(method: &Method, variables: &[Ident]) -> TokenStream {
+    let ident = &method.ident;
     let mut next = variables.iter();
     let passed = method.parameters.iter().map(|parameter| match parameter {
         Parameter::Context(span) => Ident::new("__context", Span::call_site().located_at(*span)).into_token_stream(),
@@ -194,36 +198,26 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
     if method.is_async {
         called = quote_spanned!(ident.span()=> ::gristmill::generated::structure::method_future(#called).await);
     }
-    let result = as_result(method.returns, &called);
-    let body = if method.is_prost {
-        let message = method.arguments().map(|argument| &argument.of);
-        quote! {
-            #(let #variables = ::gristmill::generated::message::<#message>(&__call)?;)*
-            ::gristmill::generated::reply::<#value>(&#support::prost_result::<#value, #refusal>(#result)?)
-        }
-    } else {
-        let signature = method.signature();
-        let pattern = variables.iter().rfold(quote!(()), |rest, variable| quote!((#variable, #rest)));
-        let reply = if method.shape == Shape::Stream {
-            let item = as_result(method.item, &quote!(__item));
-            // The other refusals follow from the types of the method.
-            let [opening, items] =
-                [method.returns, method.item].map(|it| if it == Returns::Value { quote!(#refusal) } else { quote!(_) });
-            quote! {
-                let __serve = __encoder.stream::<_, #value, #opening, #items>(#result, |__item| #item, __outlet)?;
-                __serve.await;
-                ::gristmill::Reply::empty()
-            }
-        } else {
-            quote!(__encoder.reply::<#value, #refusal>(#result))
-        };
-        quote! {
-            let #pattern = #support::arguments(&__call, &#signature, __turn)?;
-            let __encoder = #support::ReplyEncoder::new(&__call);
-            #reply
-        }
-    };
-    quote!(#(#conditions)* #id => { #body })
+    called
+}
+
+/// Generates the code that encodes the result of a method, or serves its stream.
+fn reply(method: &Method, result: &TokenStream) -> TokenStream {
+    let Method { value, refusal, .. } = method;
+    if method.shape != Shape::Stream {
+        return quote!(__encoder.reply::<#value, #refusal>(#result));
+    }
+
+    let item = as_result(method.item, &quote!(__item));
+    // The other refusals follow from the types of the method.
+    let refusal_of = |returns| if returns == Returns::Value { quote!(#refusal) } else { quote!(_) };
+    let opening = refusal_of(method.returns);
+    let items = refusal_of(method.item);
+    quote! {
+        let __serve = __encoder.stream::<_, #value, #opening, #items>(#result, |__item| #item, __outlet)?;
+        __serve.await;
+        ::gristmill::Reply::empty()
+    }
 }
 
 /// Converts an expression to a `Result<T, CallError<E>>`.

@@ -80,24 +80,9 @@ impl Method {
         let options: Vec<_> = item.attrs.extract_if(.., |attribute| attribute.path().is_ident("call")).collect();
         let signature = &item.sig;
         let ident = &item.sig.ident;
-        let CallOptions { name, is_prost, is_self_only, is_subscriber } = CallOptions::parse(&options)?;
-        let shape = match signature.receiver().map(|receiver| &receiver.kind) {
-            Some(ReceiverKind::Reference(_, _, Some(_))) => Shape::Change,
-            Some(ReceiverKind::Reference(..)) => Shape::Read,
-            None if takes_job(signature) => Shape::Job,
-            _ => {
-                let problem =
-                    format!("`{ident}` must take `&mut self` (a change), `&self` (a read) or `&Job<Self>`: {HELPERS}");
-                return Err(Error::new_spanned(ident, problem));
-            }
-        };
-        if ident == "new" {
-            return Err(Error::new_spanned(ident, "`new` is the constructor of the client: rename the method"));
-        }
-        if !signature.generics.params.is_empty() {
-            let problem = format!("`{ident}` is a call, which cannot be generic: use a concrete type, or {HELPERS}");
-            return Err(Error::new_spanned(&signature.generics, problem));
-        }
+        let options = CallOptions::parse(&options)?;
+        let shape = parse_shape(signature)?;
+
         // A private method that cannot be a call is often not meant to be one.
         let with_advice = |error: Error, of: &Type| match item.vis {
             Visibility::Inherited if !is_context(of) => Error::new_spanned(of, format!("{error}, or {HELPERS}")),
@@ -105,46 +90,37 @@ impl Method {
         };
         let parse = |input| Parameter::parse(input, shape, this).map_err(|error| with_advice(error, &input.ty));
         let parameters = typed_inputs(signature).map(parse).collect::<Result<_>>()?;
-        let Output { value, refusal, returns, item: items } = match &signature.output {
+        let output = match &signature.output {
             ReturnType::Default => Output::nothing(),
             ReturnType::Type(_, written) => {
                 Output::parse(written, this).map_err(|error| with_advice(error, written))?
             }
         };
-        let problem = match (shape, items) {
-            (Shape::Change, Some(_)) => "a stream runs concurrently with changes, so its method takes `&self`",
-            (Shape::Job, _) if items.is_some() || text(&value) != "()" => {
-                "a job returns `()` or `Result<(), E>`, because no caller waits: store its result with `job.update`"
-            }
-            (Shape::Job, _) if signature.asyncness.is_none() => "a job is an `async fn`",
-            (Shape::Job, _) | (_, Some(_)) if is_prost => "a stream or a job cannot have `#[call(prost)]`",
-            _ => "",
-        };
-        if !problem.is_empty() {
-            return Err(Error::new_spanned(ident, format!("`{ident}`: {problem}")));
-        }
+        check_output(signature, shape, &output, &options)?;
+
         let attributes = |names: &[&str]| {
             item.attrs.iter().filter(|it| names.iter().any(|name| it.path().is_ident(name))).cloned().collect()
         };
         let method = Self {
             ident: ident.clone(),
-            name: name.unwrap_or_else(|| ident.unraw().to_string()),
+            name: options.name.unwrap_or_else(|| ident.unraw().to_string()),
             visibility: item.vis.clone(),
             conditions: attributes(&["cfg"]),
             docs: attributes(&["doc", "deprecated"]),
-            shape: if items.is_some() { Shape::Stream } else { shape },
-            is_self_only,
-            is_subscriber,
+            shape: if output.item.is_some() { Shape::Stream } else { shape },
+            is_self_only: options.is_self_only,
+            is_subscriber: options.is_subscriber,
             is_async: signature.asyncness.is_some(),
-            is_prost,
+            is_prost: options.is_prost,
             parameters,
-            value,
-            refusal,
-            returns,
-            item: items.unwrap_or(Returns::Value),
+            value: output.value,
+            refusal: output.refusal,
+            returns: output.returns,
+            item: output.item.unwrap_or(Returns::Value),
             steps: if shape == Shape::Job { step_names(item) } else { Vec::new() },
         };
-        method.check_arguments().map(|()| method)
+        method.check_arguments()?;
+        Ok(method)
     }
 
     /// The parameters that callers send.
@@ -211,6 +187,7 @@ impl Parameter {
             }
             _ => {}
         }
+
         if let Some(reference) = reference {
             return services(reference).map(|of| Self::Services(without_self(of, this))).or_else(error);
         }
@@ -225,6 +202,44 @@ impl Parameter {
         let key = pattern.ident.unraw().to_string().trim_start_matches('_').into();
         Ok(Self::Argument(Argument { ident: pattern.ident.clone(), key, of: without_self(&input.ty, this) }))
     }
+}
+
+/// Returns how the method runs, if it can be a call. A stream counts as a read here.
+fn parse_shape(signature: &Signature) -> Result<Shape> {
+    let ident = &signature.ident;
+    let shape = match signature.receiver().map(|receiver| &receiver.kind) {
+        Some(ReceiverKind::Reference(_, _, Some(_))) => Shape::Change,
+        Some(ReceiverKind::Reference(..)) => Shape::Read,
+        None if takes_job(signature) => Shape::Job,
+        _ => {
+            let problem =
+                format!("`{ident}` must take `&mut self` (a change), `&self` (a read) or `&Job<Self>`: {HELPERS}");
+            return Err(Error::new_spanned(ident, problem));
+        }
+    };
+    if ident == "new" {
+        return Err(Error::new_spanned(ident, "`new` is the constructor of the client: rename the method"));
+    }
+    if !signature.generics.params.is_empty() {
+        let problem = format!("`{ident}` is a call, which cannot be generic: use a concrete type, or {HELPERS}");
+        return Err(Error::new_spanned(&signature.generics, problem));
+    }
+    Ok(shape)
+}
+
+/// Checks what streams and jobs require.
+fn check_output(signature: &Signature, shape: Shape, output: &Output, options: &CallOptions) -> Result<()> {
+    let problem = match (shape, output.item) {
+        (Shape::Change, Some(_)) => "a stream runs concurrently with changes, so its method takes `&self`",
+        (Shape::Job, _) if output.item.is_some() || text(&output.value) != "()" => {
+            "a job returns `()` or `Result<(), E>`, because no caller waits: store its result with `job.update`"
+        }
+        (Shape::Job, _) if signature.asyncness.is_none() => "a job is an `async fn`",
+        (Shape::Job, _) | (_, Some(_)) if options.is_prost => "a stream or a job cannot have `#[call(prost)]`",
+        _ => return Ok(()),
+    };
+    let ident = &signature.ident;
+    Err(Error::new_spanned(ident, format!("`{ident}`: {problem}")))
 }
 
 /// The parameters after `self`.

@@ -27,8 +27,16 @@ pub(super) struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        let (kind, client, name_type, contract, prost) = Default::default();
-        Self { kind, client, name_type, memory: false, schema: 1, reads_schema: 1, contract, prost }
+        Self {
+            kind: None,
+            client: None,
+            name_type: None,
+            memory: false,
+            schema: 1,
+            reads_schema: 1,
+            contract: None,
+            prost: None,
+        }
     }
 }
 
@@ -61,6 +69,7 @@ impl Parse for Options {
                 input.parse::<Token![,]>()?;
             }
         }
+
         if let Some(key) = seen.iter().find(|key| options.memory && OF_STORAGE.iter().any(|name| *key == name)) {
             return Err(Error::new(key.span(), format!("a `memory` grain stores no state: remove `{key}`")));
         }
@@ -101,7 +110,8 @@ impl CallOptions {
                         if !name.value().starts_with(|first: char| first.is_alphabetic() || first == '_') {
                             return Err(Error::new(name.span(), "the name of a method begins with a letter"));
                         }
-                        (options.name, options.is_prost) = (Some(name.value()), key == "prost");
+                        options.name = Some(name.value());
+                        options.is_prost = key == "prost";
                     }
                     "self_only" => options.is_self_only = true,
                     "subscriber" => options.is_subscriber = true,
