@@ -8,6 +8,7 @@ pub(crate) mod aliases;
 pub(crate) mod arguments;
 mod decode;
 mod deserializer;
+pub(crate) mod edit;
 pub(crate) mod name;
 mod name_text;
 mod nulls;

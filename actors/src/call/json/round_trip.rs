@@ -16,22 +16,19 @@ mod trace;
 
 use std::any::{TypeId, type_name};
 use std::mem::discriminant;
-use std::panic::catch_unwind;
 
 use serde_json::value::RawValue;
 
 use self::difference::{Changes, Comparison, Field, FieldId, MAX_SAMPLES, Mismatch};
 pub(crate) use self::trace::hash;
 use self::trace::{Node, tree};
+use super::edit::{PROBE_ARRAY, PROBE_SCALAR, catch_panic, replace_slices};
 use super::probe::{self, Expected, Segment};
 use super::{Members, Value, describe};
 use crate::call::blob::Blob;
 
 /// Follows an error of serde, which describes JSON that the user has not seen.
 pub(crate) const ADVICE: &str = "; \"Rejected values\" in docs/guide/values.md lists the causes";
-
-/// No ordinary type reads both of these as the same value.
-const PROBE_VALUES: [&str; 2] = ["true", r#"[{"":0}]"#];
 
 /// Fits an `i32`, and is not 0 after a division by any usual factor.
 const PROBE_NUMBER: &str = "2000000000";
@@ -115,13 +112,13 @@ struct Decoded {
 
 fn decode<T: Value>(json: &str) -> Option<Decoded> {
     // A repeated conversion may overflow.
-    let value: T = catch_unwind(|| super::decode(json.as_bytes())).ok()?.ok()?;
+    let value: T = catch_panic(|| super::decode(json.as_bytes()).ok())?;
     Some(Decoded { hash: hash(&value), json: serde_json::to_string(&value).ok()? })
 }
 
 /// Whether decoding fails in an untagged enum. serde has no typed error for that.
 fn fits_no_variant<T: Value>(json: &str) -> bool {
-    let error = catch_unwind(|| super::decode::<T>(json.as_bytes()).err()).ok().flatten();
+    let error = catch_panic(|| super::decode::<T>(json.as_bytes()).err());
     error.is_some_and(|error| error.to_string().starts_with("data did not match any variant"))
 }
 
@@ -174,7 +171,7 @@ impl RoundTrip {
     fn has_untagged_enum(&self, path: &[Segment]) -> bool {
         let members = members_at(&self.decoded_json, path).unwrap_or_default();
         members.keys().take(MAX_SAMPLES).any(|key| {
-            let invalid = replace_member(&self.decoded_json, path, key, (key, PROBE_VALUES[1]));
+            let invalid = replace_member(&self.decoded_json, path, key, (key, PROBE_ARRAY));
             invalid.is_some_and(|json| (self.codec.fits_no_variant)(&json))
         })
     }
@@ -186,7 +183,7 @@ impl RoundTrip {
             let decoded = json.and_then(|json| (self.codec.decode)(&json));
             decoded.is_some_and(|decoded| decoded.hash == self.after.hash || !self.is_deterministic())
         };
-        PROBE_VALUES.into_iter().all(decodes_alike)
+        decodes_alike(PROBE_SCALAR) && decodes_alike(PROBE_ARRAY)
     }
 
     /// Returns the name under which the field would have kept its value, if it is not read under its own.
@@ -213,7 +210,7 @@ impl RoundTrip {
         // A repeated integer division settles too, at 0. A larger number shows it.
         let is_divided = |path: &[Segment]| {
             let zero = part_at(&settled.json, path).filter(|number| *number == "0")?;
-            let first = (self.codec.decode)(&replace_part(&settled.json, zero, PROBE_NUMBER)?)?;
+            let first = (self.codec.decode)(&replace_slices(&settled.json, [(zero, PROBE_NUMBER)]))?;
             Some(first.hash != settled.hash && (self.codec.decode)(&first.json)?.hash != first.hash)
         };
         scalars.iter().any(|path| is_divided(path) == Some(true))
@@ -271,11 +268,5 @@ fn replace_member(json: &str, path: &[Segment], old: &str, new: (&str, &str)) ->
     let mut members: Members<'_> = serde_json::from_str(object).ok()?;
     members.remove(old);
     members.insert(key.into(), serde_json::from_str(value).ok()?);
-    replace_part(json, object, &serde_json::to_string(&members).ok()?)
-}
-
-/// Returns `json` with `new` in place of `part`, which is a slice of it.
-fn replace_part(json: &str, part: &str, new: &str) -> Option<String> {
-    let start = part.as_ptr().addr() - json.as_ptr().addr();
-    Some([json.get(..start)?, new, json.get(start + part.len()..)?].concat())
+    Some(replace_slices(json, [(object, serde_json::to_string(&members).ok()?)]))
 }

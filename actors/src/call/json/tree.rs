@@ -7,6 +7,7 @@ use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::MAX_DEPTH;
+use super::edit::{offset, replace_slices};
 
 /// The JSON of the standard library's defaults.
 pub(super) const EMPTY: [&str; 7] = ["null", "\"\"", "0", "0.0", "false", "{}", "[]"];
@@ -88,27 +89,13 @@ impl<'a> Node<'a> {
 
     /// Returns the value with other texts in place of some of its slices, which must not overlap.
     pub(super) fn replace<S: AsRef<str>>(&self, replacements: impl IntoIterator<Item = (&'a str, S)>) -> String {
-        let mut replacements = Vec::from_iter(replacements);
-        replacements.sort_by_key(|(old, _)| old.as_ptr());
-        let mut json = String::with_capacity(self.value.len());
-        let mut copied = 0;
-        for (old, new) in replacements {
-            let start = offset(self.value, old);
-            json.push_str(self.value.get(copied..start).unwrap_or_default());
-            json.push_str(new.as_ref());
-            copied = start + old.len();
-        }
-        json + self.value.get(copied..).unwrap_or_default()
+        replace_slices(self.value, replacements)
     }
 }
 
 /// Joins the texts of members.
 pub(super) fn object<'a>(members: impl IntoIterator<Item = &'a str>) -> String {
     format!("{{{}}}", Vec::from_iter(members).join(","))
-}
-
-fn offset(whole: &str, slice: &str) -> usize {
-    slice.as_ptr().addr() - whole.as_ptr().addr()
 }
 
 /// Collects the members of an object in their order.

@@ -5,8 +5,8 @@
 //! value. That excludes aliases, `skip_serializing` and normalized texts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use super::edit::{PROBE_ARRAY, PROBE_SCALAR, catch_panic};
 use super::is_same_unordered;
 use super::tree::{Node, object};
 
@@ -52,7 +52,7 @@ pub(crate) fn describe(stored: &[u8], own: &[u8], names: &[&str], reencode: Reen
 
 /// Reencodes JSON that no version has written, on which a `Deserialize` may panic.
 pub(super) fn try_edited(json: &str, reencode: Reencode<'_>) -> Option<Vec<u8>> {
-    catch_unwind(AssertUnwindSafe(|| reencode(json.as_bytes()))).ok()?
+    catch_panic(|| reencode(json.as_bytes()))
 }
 
 /// Returns the JSON of the value that a top-level field gets if it is missing.
@@ -147,7 +147,7 @@ impl<'a> Comparison<'a> {
     /// be data.
     fn unread_parent(&self, group: &Group<'a>) -> Option<&'a Node<'a>> {
         let parent = *group.path.iter().nth_back(1)?;
-        self.decodes_alike(&self.stored.replace([(parent.value, "true")])).then_some(parent)
+        self.decodes_alike(&self.stored.replace([(parent.value, PROBE_SCALAR)])).then_some(parent)
     }
 
     fn rejects(&self, json: &str) -> bool {
@@ -159,7 +159,7 @@ impl<'a> Comparison<'a> {
             self.stored.replace(group.nodes.iter().map(|node| (part(node), new)))
         };
         // A declared field rejects a duplicate, and a map one of these values.
-        let with_junk = |key: &str| with(|node| node.text, &format!(r#"{key}:true,{key}:[{{"":0}}]"#));
+        let with_junk = |key: &str| with(|node| node.text, &format!("{key}:{PROBE_SCALAR},{key}:{PROBE_ARRAY}"));
         let nodes = group.nodes.iter().map(|node| node.address()).collect();
         let is_top_level = group.path.len() == 1;
 
@@ -177,7 +177,7 @@ impl<'a> Comparison<'a> {
             }
             Difference::OtherText { .. } => {
                 self.decodes_alike(&with(|node| node.value, UNUSED_NAME))
-                    && self.rejects(&with(|node| node.value, "true"))
+                    && self.rejects(&with(|node| node.value, PROBE_SCALAR))
             }
         };
         let description = is_variant.then(|| format!("a variant at `{}`", self.path(&group.path)))?;

@@ -4,7 +4,6 @@
 //! also re-encoded, but only to compare it by value. Decision record 0038 has the reasons.
 
 use std::collections::BTreeSet;
-use std::panic::catch_unwind;
 
 use bytes::Bytes;
 use gristmill_core::transaction::OriginalHashes;
@@ -15,6 +14,7 @@ use serde_json::value::RawValue;
 use smol_str::SmolStr;
 
 use crate::call::json::arguments::{self, Arguments, Names};
+use crate::call::json::edit::catch_panic;
 use crate::call::json::name::{self, NameError};
 use crate::call::json::{self, MAX_DEPTH, Members, Value, round_trip};
 use crate::call::request_error::RequestError;
@@ -113,7 +113,7 @@ impl Endpoint {
     fn is_ambiguous(&self, reencoded: &Reencoded) -> bool {
         let json: &[u8] = &reencoded.json;
         // The client has not sent this JSON, so a conversion that overflows on it must not fail the call.
-        let Ok(Some(other)) = catch_unwind(|| (self.reencode)(self.names, json)) else { return false };
+        let Some(other) = catch_panic(|| (self.reencode)(self.names, json)) else { return false };
         other.hash != reencoded.hash && json::canonical(&other.json) == json::canonical(json)
     }
 }
