@@ -10,6 +10,7 @@ mod error;
 #[cfg(feature = "serde")]
 pub(crate) mod json;
 pub(crate) mod metadata;
+pub(crate) mod other_codes;
 pub(crate) mod outcome;
 pub(crate) mod request_error;
 pub(crate) mod reserved;

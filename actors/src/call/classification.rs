@@ -1,6 +1,7 @@
 //! What the gateways report to a client whose call has failed. The guides for HTTP and gRPC have the tables.
 
 use super::error::{ErrorCode, GrainError};
+use super::other_codes;
 use super::request_error::{RequestError, Undelivered};
 use super::storage_error::CONSTRAINT;
 
@@ -141,12 +142,12 @@ fn rejected(error: &GrainError, unanswered_status: u16) -> Row {
         ErrorCode::ReplyTooLarge => Row(500, GrpcCode::ResourceExhausted, Visibility::Private),
         ErrorCode::Internal | ErrorCode::Panicked => Row(500, GrpcCode::Internal, Visibility::Private),
         ErrorCode::Other(code) => match code.as_str() {
-            "UNAUTHENTICATED" => Row(401, GrpcCode::Unauthenticated, Visibility::Public),
-            "PERMISSION_DENIED" => Row(403, GrpcCode::PermissionDenied, Visibility::Public),
-            "RESOURCE_EXHAUSTED" => Row(429, GrpcCode::ResourceExhausted, Visibility::Public),
-            "ALREADY_EXISTS" => Row(422, GrpcCode::AlreadyExists, Visibility::Public),
-            "OUT_OF_RANGE" => Row(422, GrpcCode::OutOfRange, Visibility::Public),
-            "DATA_LOSS" => Row(422, GrpcCode::DataLoss, Visibility::Public),
+            other_codes::UNAUTHENTICATED => Row(401, GrpcCode::Unauthenticated, Visibility::Public),
+            other_codes::PERMISSION_DENIED => Row(403, GrpcCode::PermissionDenied, Visibility::Public),
+            other_codes::RESOURCE_EXHAUSTED => Row(429, GrpcCode::ResourceExhausted, Visibility::Public),
+            other_codes::ALREADY_EXISTS => Row(422, GrpcCode::AlreadyExists, Visibility::Public),
+            other_codes::OUT_OF_RANGE => Row(422, GrpcCode::OutOfRange, Visibility::Public),
+            other_codes::DATA_LOSS => Row(422, GrpcCode::DataLoss, Visibility::Public),
             _ => Row(422, GrpcCode::FailedPrecondition, Visibility::Public),
         },
     }

@@ -3,7 +3,7 @@ use std::fmt;
 
 use gristmill_messages::ClusterIdentity;
 
-use crate::call::DecodeError;
+use crate::call::{DecodeError, other_codes};
 
 /// The suffix of the error message when the called grain lacks the method. Peers compare it, so it must not change. The
 /// message has to carry this fact: neither a field nor a code can be added compatibly, and a `const fn` cannot read the
@@ -121,7 +121,7 @@ impl GrainError {
     /// [`ErrorCode::Other`] with `PERMISSION_DENIED`, which the gateways map to their own status.
     #[must_use]
     pub fn permission_denied(message: impl Into<String>) -> Self {
-        Self::new(ErrorCode::Other("PERMISSION_DENIED".into()), message)
+        Self::new(ErrorCode::Other(other_codes::PERMISSION_DENIED.into()), message)
     }
 
     /// Marks the error of a call that was stopped before its method.

@@ -13,7 +13,7 @@ pub(super) const ENQUEUE: &str = "enqueue";
 pub(super) const SUBSCRIBERS: &str = "subscribers";
 
 /// The code with which a full topic rejects a subscriber.
-pub(super) const FULL: &str = "RESOURCE_EXHAUSTED";
+pub(super) const FULL: &str = crate::call::other_codes::RESOURCE_EXHAUSTED;
 
 /// The grain of the typed topic with this name.
 #[cfg(feature = "serde")]

@@ -14,7 +14,7 @@ use crate::call::call_error::{CallError, Refusal};
 use crate::call::json::{self, Value, unknown};
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::{BLOB_ADVICE, RequestError};
-use crate::call::{ErrorCode, GrainError};
+use crate::call::{ErrorCode, GrainError, other_codes};
 use crate::grain::durable::turn::{MAX_DUE, Turn};
 use crate::grain::struct_grain::client::request::{AsCluster, Request};
 use crate::grain::struct_grain::shared::definition::{GrainState, Job};
@@ -333,7 +333,8 @@ fn invalid(problem: impl Display) -> GrainError {
 }
 
 fn is_rate_limit<E>(error: &CallError<E>) -> bool {
-    matches!(error, CallError::Failed(RequestError::Rejected(error)) if error.code.as_str() == "RESOURCE_EXHAUSTED")
+    let CallError::Failed(RequestError::Rejected(error)) = error else { return false };
+    error.code.as_str() == other_codes::RESOURCE_EXHAUSTED
 }
 
 pub(super) fn journal_is_full() -> GrainError {
