@@ -121,7 +121,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
             loop {
                 let rows = self.scan(&start..keys.end, Order::Ascending, COUNT_PAGE_SIZE).await?;
                 let Some((last, _)) = rows.last() else { return Ok(count) };
-                (count, start) = (count + rows.len() as u64, [&**last, &[0]].concat());
+                count += rows.len() as u64;
+                start = [&**last, &[0]].concat();
             }
         })
     }
@@ -146,7 +147,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
             let mut last = None;
             loop {
                 let mut names = self.names(kind, last.as_deref(), Order::Ascending, COUNT_PAGE_SIZE).await?;
-                (count, last) = (count + names.len() as u64, names.pop());
+                count += names.len() as u64;
+                last = names.pop();
                 if last.is_none() {
                     return Ok(count);
                 }

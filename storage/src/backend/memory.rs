@@ -20,48 +20,65 @@ pub struct MemoryStorage(Arc<Mutex<MemoryData>>);
 struct MemoryData {
     records: HashMap<ClusterIdentity, Record>,
     /// The reminders by grain and method, each with the time from which it can be leased.
-    reminders: HashMap<(ClusterIdentity, String), (Reminder, u64)>,
+    reminders: HashMap<(ClusterIdentity, String), StoredReminder>,
     rows: BTreeMap<Bytes, Bytes>,
     /// The sequence number of the last appended row.
     appended: u64,
 }
 
+#[derive(Debug)]
+struct StoredReminder {
+    reminder: Reminder,
+    /// The time from which `due_reminders` returns it.
+    taken_until: u64,
+}
+
 impl MemoryData {
     fn meets_preconditions(&self, Commit { state, rows, .. }: &Commit) -> bool {
-        let state = state
-            .as_ref()
-            .is_none_or(|StateChange { grain, old, .. }| self.records.get(grain).map(|record| record.version) == *old);
-        state
-            && rows.iter().all(|(key, change)| match change {
-                RowChange::Add(_) => !self.rows.contains_key(key),
-                RowChange::Remove => self.rows.contains_key(key),
-                RowChange::Append(_) | RowChange::Set(_) | RowChange::Clear => true,
-            })
+        if let Some(StateChange { grain, old, .. }) = state
+            && self.records.get(grain).map(|record| record.version) != *old
+        {
+            return false;
+        }
+        rows.iter().all(|(key, change)| match change {
+            RowChange::Add(_) => !self.rows.contains_key(key),
+            RowChange::Remove => self.rows.contains_key(key),
+            RowChange::Append(_) | RowChange::Set(_) | RowChange::Clear => true,
+        })
     }
 
     fn apply(&mut self, Commit { state, rows, .. }: &Commit) -> Vec<Appended> {
-        let mut appended = Vec::new();
         if let Some(StateChange { grain, new, .. }) = state {
             match new {
-                NewState::Record(record) => drop(self.records.insert(grain.clone(), record.clone())),
+                NewState::Record(record) => {
+                    self.records.insert(grain.clone(), record.clone());
+                }
                 NewState::Version(version) => {
                     if let Some(record) = self.records.get_mut(grain) {
                         record.version = *version;
                     }
                 }
-                NewState::Nothing => drop(self.records.remove(grain)),
+                NewState::Nothing => {
+                    self.records.remove(grain);
+                }
             }
         }
+
+        let mut appended = Vec::new();
         for (key, change) in rows {
             match change {
-                RowChange::Add(value) | RowChange::Set(value) => drop(self.rows.insert(key.clone(), value.clone())),
+                RowChange::Add(value) | RowChange::Set(value) => {
+                    self.rows.insert(key.clone(), value.clone());
+                }
                 RowChange::Append(value) => {
                     self.appended += 1;
                     let first = self.rows.range(key.clone()..).next().filter(|(first, _)| first.starts_with(key));
                     appended.push(Appended { number: self.appended, is_first: first.is_none() });
                     self.rows.insert([&**key, &self.appended.to_be_bytes()].concat().into(), value.clone());
                 }
-                RowChange::Remove | RowChange::Clear => drop(self.rows.remove(key)),
+                RowChange::Remove | RowChange::Clear => {
+                    self.rows.remove(key);
+                }
             }
         }
         appended
@@ -85,7 +102,7 @@ impl GrainStorage for MemoryStorage {
         Box::pin(async move {
             let data = lock(&self.0);
             let matching = data.reminders.iter().filter(|((other, _), _)| other == grain);
-            Ok(matching.map(|(_, (reminder, _))| reminder.clone()).collect())
+            Ok(matching.map(|(_, stored)| stored.reminder.clone()).collect())
         })
     }
 
@@ -97,13 +114,14 @@ impl GrainStorage for MemoryStorage {
         new: Option<Reminder>,
     ) -> StorageFuture<'a, ()> {
         Box::pin(async move {
-            let (reminders, key) = (&mut lock(&self.0).reminders, (grain.clone(), method.to_owned()));
-            if reminders.get(&key).map(|(reminder, _)| reminder.version) != old {
+            let mut data = lock(&self.0);
+            let key = (grain.clone(), method.to_owned());
+            if data.reminders.get(&key).map(|stored| stored.reminder.version) != old {
                 return Err(StorageError::StaleWriter);
             }
             match new {
-                Some(new) => reminders.insert(key, (new.clone(), new.due)),
-                None => reminders.remove(&key),
+                Some(new) => data.reminders.insert(key, StoredReminder { taken_until: new.due, reminder: new }),
+                None => data.reminders.remove(&key),
             };
             Ok(())
         })
@@ -112,13 +130,15 @@ impl GrainStorage for MemoryStorage {
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
         Box::pin(async move {
             let mut data = lock(&self.0);
-            let mut due: Vec<_> = data.reminders.iter_mut().filter(|(_, (_, from))| *from <= now).collect();
-            due.sort_unstable_by_key(|(_, (_, from))| *from);
-            let leased = due.into_iter().take(limit).map(|((grain, _), (reminder, from))| {
-                *from = again;
-                (grain.clone(), reminder.clone())
-            });
-            Ok(leased.collect())
+            let mut due: Vec<_> = data.reminders.iter_mut().filter(|(_, stored)| stored.taken_until <= now).collect();
+            due.sort_unstable_by_key(|(_, stored)| stored.taken_until);
+
+            let mut leased = Vec::new();
+            for ((grain, _), stored) in due.into_iter().take(limit) {
+                stored.taken_until = again;
+                leased.push((grain.clone(), stored.reminder.clone()));
+            }
+            Ok(leased)
         })
     }
 
@@ -184,7 +204,8 @@ impl GrainStorage for MemoryStorage {
         limit: usize,
     ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
         Box::pin(async move {
-            let (data, after) = (lock(&self.0), after.map(|grain| (&grain.kind, &grain.identity)));
+            let data = lock(&self.0);
+            let after = after.map(|grain| (&grain.kind, &grain.identity));
             let grains = data.records.keys().chain(data.reminders.keys().map(|(grain, _)| grain));
             let grains = grains.map(|grain| (&grain.kind, &grain.identity)).filter(|grain| Some(*grain) > after);
             let sorted: BTreeSet<_> = grains.collect();

@@ -15,9 +15,9 @@
 //! | [`snapshots`] | detects old snapshots, which slow down scans |
 //! | [`user_sql`] | runs the application's statements, queries and scripts |
 //! | [`sharing`] | decides which of those statements may share a transaction |
-//! | [`database`] | runs a job on a connection, with retries |
+//! | [`database`] | runs work on a connection, with retries |
 //! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
-//! | [`statement`] | defines statements and jobs |
+//! | [`statement`] | defines statements and other units of work |
 //! | [`compartment`] | groups transactions by what can slow them down |
 //! | [`connect`] | parses the connection string, finds the primary and negotiates TLS |
 //! | [`silence`] | limits how long the server waits for a client |
@@ -65,6 +65,7 @@ use self::pool::ConnectionPool;
 use self::recovery::Recovery;
 use self::schema::durability;
 use self::sequence::Sequence;
+use self::sharing::SqlTransactions;
 use self::single::Single;
 use self::statement::{Statement, Values};
 use self::user_sql::POSTGRES;
@@ -95,7 +96,7 @@ pub struct PostgresStorage {
     schema: Arc<str>,
     warns_of_durability: bool,
     warns_of_engine: bool,
-    shares_transactions: bool,
+    sql_transactions: SqlTransactions,
 }
 
 /// Where the states and rows are. Each method that reads or changes them has to distinguish the two: on Citus, an
@@ -143,7 +144,8 @@ impl PostgresStorage {
     /// # Errors
     /// Fails if the database is unreachable or the tables cannot be created.
     pub async fn with_pool(pool: Pool) -> Result<Self, StorageError> {
-        Self::with(ConnectionPool::external(pool), false).await
+        let distributes = false;
+        Self::with(ConnectionPool::external(pool), distributes).await
     }
 
     /// Runs a script of statements without parameters in one transaction. Use it for migrations such as `CREATE TABLE
@@ -187,7 +189,7 @@ impl PostgresStorage {
     /// that. Use this if another program depends on transaction boundaries, such as a consumer of logical decoding.
     #[must_use]
     pub const fn without_shared_transactions(mut self) -> Self {
-        self.shares_transactions = false;
+        self.sql_transactions = SqlTransactions::Separate;
         self
     }
 
@@ -200,12 +202,16 @@ impl PostgresStorage {
     async fn set_up(database: Arc<Database>, engine: Engine, distributes: bool) -> Result<Self, StorageError> {
         // One of them may hold the lock for scripts.
         recovery::terminate_silent_sessions(&database).await;
+
         let sequence = Arc::<Sequence>::default();
         let has_citus = citus::setup::is_installed(&database).await?;
-        let tables = match citus::setup::prepare(&database, has_citus, distributes).await? {
-            true => Tables::Citus(Citus::open(&database, &sequence).await?),
-            false => Tables::Single(Single::open(&database, &sequence).await?),
+        let is_distributed = citus::setup::prepare(&database, has_citus, distributes).await?;
+        let tables = if is_distributed {
+            Tables::Citus(Citus::open(&database, &sequence).await?)
+        } else {
+            Tables::Single(Single::open(&database, &sequence).await?)
         };
+
         // A member that starts does not wait long for `check_configuration`.
         engine.tolerate("a cached sequence", engine.check_sequence(&database).await)?;
         let schema = schema::in_use(&database).await?.unwrap_or_default().into();
@@ -214,6 +220,7 @@ impl PostgresStorage {
             logging::warn!(%error, "failed to check the sequence gristmill_appended; will retry");
         }
         sequence.check()?;
+
         let tables = Arc::new(tables);
         Ok(Self {
             control: Control::new(&database, &tables).map(Arc::new),
@@ -226,7 +233,7 @@ impl PostgresStorage {
             schema,
             warns_of_durability: true,
             warns_of_engine: true,
-            shares_transactions: true,
+            sql_transactions: SqlTransactions::Shared,
         })
     }
 
@@ -350,6 +357,10 @@ fn key_and_value(row: &Row) -> (Bytes, Bytes) {
     (row.get::<_, Vec<u8>>(0).into(), row.get::<_, Vec<u8>>(1).into())
 }
 
+fn identity(row: &Row) -> ClusterIdentity {
+    ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1))
+}
+
 fn reminder(row: &Row) -> Reminder {
     let [version, due, period] = ["version", "due", "period"].map(|column| row.get::<_, i64>(column).cast_unsigned());
     Reminder { method: row.get("method"), due, period, version }
@@ -378,7 +389,7 @@ impl GrainStorage for PostgresStorage {
                 (Some(control), _) => Box::pin(control.commit(Commit::replace(grain, old, new))).await,
                 (None, Tables::Single(single)) => single.replace(grain, old, new).await,
                 (None, Tables::Citus(citus)) => {
-                    Box::pin(citus.commit(Commit::replace(grain, old, new), false)).await.map(drop)
+                    Box::pin(citus.commit(Commit::replace(grain, old, new), SqlTransactions::Separate)).await.map(drop)
                 }
             }
         })
@@ -416,12 +427,18 @@ impl GrainStorage for PostgresStorage {
             WHERE kind = $1 AND identity = $2 AND method = $3 AND version = $4 AND EXISTS (SELECT FROM own)";
         Box::pin(async move {
             let mut values = vec![text(&grain.kind), text(&grain.identity), text(method)];
-            values.extend(new.iter().flat_map(|new| [new.version, new.due, new.period]).chain(old).map(number));
+            if let Some(new) = &new {
+                values.extend([new.version, new.due, new.period].map(number));
+            }
+            if let Some(old) = old {
+                values.push(number(old));
+            }
+
             match (old, new) {
-                (None, None) => match self.reminders(grain).await?.iter().any(|stored| stored.method == method) {
-                    true => Err(StorageError::StaleWriter),
-                    false => Ok(()),
-                },
+                (None, None) => {
+                    let exists = self.reminders(grain).await?.iter().any(|stored| stored.method == method);
+                    if exists { Err(StorageError::StaleWriter) } else { Ok(()) }
+                }
                 (None, Some(_)) => self.database.change(INSERT, 0, values).await,
                 (Some(_), None) => self.database.change(DELETE, 0, values).await,
                 (Some(_), Some(_)) => self.database.change(UPDATE, 0, values).await,
@@ -441,10 +458,8 @@ impl GrainStorage for PostgresStorage {
             RETURNING all_of_them.kind, all_of_them.identity, all_of_them.method, version, due, period";
         Box::pin(async move {
             let values = [now, again, clamp_limit(limit)].map(number).into();
-            let (rows, _) = self.database.run(Statement::write(TAKE, values, 0)).await?;
-            let leased =
-                |row: &Row| (ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1)), reminder(row));
-            Ok(rows.iter().map(leased).collect())
+            let rows = self.database.run(Statement::write(TAKE, values, 0)).await?.rows;
+            Ok(rows.iter().map(|row| (identity(row), reminder(row))).collect())
         })
     }
 
@@ -454,8 +469,8 @@ impl GrainStorage for PostgresStorage {
 
     fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
         match &*self.tables {
-            Tables::Single(single) => single.commit(commit, self.shares_transactions),
-            Tables::Citus(citus) => Box::pin(citus.commit(commit.clone(), self.shares_transactions)),
+            Tables::Single(single) => single.commit(commit, self.sql_transactions),
+            Tables::Citus(citus) => Box::pin(citus.commit(commit.clone(), self.sql_transactions)),
         }
     }
 
@@ -473,7 +488,7 @@ impl GrainStorage for PostgresStorage {
         };
         Box::pin(async move {
             let Some(statement) = statement else { return Ok(None) };
-            Ok(Some(self.database.run(statement).await?.0.iter().map(key_and_value).collect()))
+            Ok(Some(self.database.run(statement).await?.rows.iter().map(key_and_value).collect()))
         })
     }
 
@@ -505,7 +520,8 @@ impl GrainStorage for PostgresStorage {
     ) -> StorageFuture<'a, Vec<String>> {
         Box::pin(async move {
             let values = vec![text(kind), text(after.unwrap_or_default()), number(clamp_limit(limit))];
-            Ok(self.read_states(listing::names(after, order), values).await?.iter().map(|row| row.get(0)).collect())
+            let rows = self.read_states(listing::names(after, order), values).await?;
+            Ok(rows.iter().map(|row| row.get(0)).collect())
         })
     }
 
@@ -584,7 +600,7 @@ impl GrainStorage for PostgresStorage {
         Box::pin(async move {
             let (kind, name) = after.map(|grain| (&*grain.kind, &*grain.identity)).unwrap_or_default();
             let rows = self.read_states(LIST, vec![text(kind), text(name), number(clamp_limit(limit))]).await?;
-            Ok(rows.iter().map(|row| ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1))).collect())
+            Ok(rows.iter().map(identity).collect())
         })
     }
 }

@@ -58,6 +58,13 @@ pub struct RedbBuilder {
     cache: usize,
 }
 
+/// A transaction in which all operations only read is aborted instead of committed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+}
+
 struct Tables<'a> {
     state: Table<'a, (&'static str, &'static str), (u64, u32, &'static [u8])>,
     reminders: Table<'a, ReminderKey, ReminderValue>,
@@ -76,7 +83,7 @@ trait RedbOperation: Send {
 
 struct PendingOperation<F, T> {
     change: F,
-    is_read_only: bool,
+    access: Access,
     outcome: Result<T, StorageError>,
     caller: oneshot::Sender<Result<T, StorageError>>,
 }
@@ -91,7 +98,7 @@ where
     }
 
     fn is_read_only(&self) -> bool {
-        self.is_read_only
+        self.access == Access::Read
     }
 
     fn reply(self: Box<Self>, committed: Result<(), StorageError>) {
@@ -124,22 +131,21 @@ impl RedbStorage {
     /// Fails if `path` already exists or cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
         // Only a write transaction sees what another process saved just before it was killed.
-        self.change(false, |_| Ok(Ok(()))).await?;
+        self.run(Access::Write, |_| Ok(Ok(()))).await?;
         let file = Arc::clone(&self.file);
         let path = file_ops::resolve(&path.into())?;
         spawn_blocking(move || file.copy(&path)).await.map_err(failed)?
     }
 
-    async fn change<T: Send + 'static>(
+    async fn run<T: Send + 'static>(
         &self,
-        is_read_only: bool,
+        access: Access,
         change: impl FnMut(&mut Tables<'_>) -> Result<Result<T, StorageError>, redb::Error> + Send + 'static,
     ) -> Result<T, StorageError> {
         let (caller, outcome) = oneshot::channel();
         let not_run = Err(failed("the transaction ended before this operation ran"));
-        self.changes
-            .send(Box::new(PendingOperation { change, is_read_only, outcome: not_run, caller }))
-            .map_err(failed)?;
+        let operation = PendingOperation { change, access, outcome: not_run, caller };
+        self.changes.send(Box::new(operation)).map_err(failed)?;
         outcome.await.map_err(failed)?
     }
 }
@@ -174,7 +180,9 @@ fn write(file: &RedbFile, waiting: &mpsc::Receiver<Box<dyn RedbOperation>>) {
     while let Ok(first) = waiting.recv() {
         let mut changes: Vec<_> = once(first).chain(waiting.try_iter()).take(MAX_BATCH).collect();
         let committed = file.with(|database| commit(database, &mut changes));
-        changes.into_iter().for_each(|change| change.reply(committed.clone()));
+        for change in changes {
+            change.reply(committed.clone());
+        }
     }
 }
 
@@ -182,7 +190,9 @@ fn write(file: &RedbFile, waiting: &mpsc::Receiver<Box<dyn RedbOperation>>) {
 fn commit(database: &Database, changes: &mut [Box<dyn RedbOperation>]) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
     let mut tables = Tables::open(&transaction)?;
-    changes.iter_mut().try_for_each(|change| change.run(&mut tables))?;
+    for change in &mut *changes {
+        change.run(&mut tables)?;
+    }
     drop(tables);
     let is_read_only = changes.iter().all(|change| change.is_read_only());
     if is_read_only { Ok(transaction.abort()?) } else { Ok(transaction.commit()?) }
@@ -190,9 +200,11 @@ fn commit(database: &Database, changes: &mut [Box<dyn RedbOperation>]) -> Result
 
 impl<'a> Tables<'a> {
     fn open(transaction: &'a WriteTransaction) -> Result<Self, redb::Error> {
-        let state = transaction.open_table(STATE)?;
-        let reminders = transaction.open_table(REMINDERS)?;
-        Ok(Self { state, reminders, due: transaction.open_table(DUE)? })
+        Ok(Self {
+            state: transaction.open_table(STATE)?,
+            reminders: transaction.open_table(REMINDERS)?,
+            due: transaction.open_table(DUE)?,
+        })
     }
 
     /// Writes a reminder with the time from which it can be leased, or removes it.
@@ -216,13 +228,36 @@ impl<'a> Tables<'a> {
         }
         Ok(())
     }
+
+    /// Returns the reminders that are due, and withholds them until `again`.
+    fn lease_due(
+        &mut self,
+        now: u64,
+        again: u64,
+        limit: usize,
+    ) -> Result<Vec<(ClusterIdentity, Reminder)>, redb::Error> {
+        let mut leased = Vec::new();
+        for due in self.due.range(..due_bound(now))?.take(limit) {
+            let (key, _) = due?;
+            let (_, kind, identity, method) = key.value();
+            if let Some(stored) = self.reminders.get((kind, identity, method))? {
+                let (version, due, period, _) = stored.value();
+                let reminder = Reminder { method: method.into(), due, period, version };
+                leased.push((ClusterIdentity::new(kind, identity), reminder));
+            }
+        }
+        for (grain, reminder) in &leased {
+            self.put(grain, &reminder.method, Some((reminder, again)))?;
+        }
+        Ok(leased)
+    }
 }
 
 impl GrainStorage for RedbStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
         let grain = grain.clone();
         // Only a write transaction sees what another process saved just before it was killed.
-        Box::pin(self.change(true, move |Tables { state, .. }| {
+        Box::pin(self.run(Access::Read, move |Tables { state, .. }| {
             let record = state.get((grain.kind.as_str(), grain.identity.as_str()))?;
             Ok(Ok(record.map(|record| {
                 let (version, schema, data) = record.value();
@@ -238,22 +273,22 @@ impl GrainStorage for RedbStorage {
         new: Option<Record>,
     ) -> StorageFuture<'a, ()> {
         let grain = grain.clone();
-        Box::pin(self.change(false, move |Tables { state, .. }| {
+        Box::pin(self.run(Access::Write, move |Tables { state, .. }| {
             let key = (grain.kind.as_str(), grain.identity.as_str());
             if state.get(key)?.map(|record| record.value().0) != old {
                 return Ok(Err(StorageError::StaleWriter));
             }
             match &new {
-                Some(Record { version, schema, data }) => drop(state.insert(key, (*version, *schema, &**data))?),
-                None => drop(state.remove(key)?),
-            }
+                Some(Record { version, schema, data }) => state.insert(key, (*version, *schema, &**data))?,
+                None => state.remove(key)?,
+            };
             Ok(Ok(()))
         }))
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
         let ClusterIdentity { kind, identity } = grain.clone();
-        Box::pin(self.change(true, move |Tables { reminders, .. }| {
+        Box::pin(self.run(Access::Read, move |Tables { reminders, .. }| {
             let mut matching = Vec::new();
             for stored in reminders.range((kind.as_str(), identity.as_str(), "")..)? {
                 let (key, value) = stored?;
@@ -277,7 +312,7 @@ impl GrainStorage for RedbStorage {
     ) -> StorageFuture<'a, ()> {
         let grain = grain.clone();
         let method = method.to_owned();
-        Box::pin(self.change(false, move |tables| {
+        Box::pin(self.run(Access::Write, move |tables| {
             let stored = tables.reminders.get((grain.kind.as_str(), grain.identity.as_str(), method.as_str()))?;
             if stored.map(|stored| stored.value().0) != old {
                 return Ok(Err(StorageError::StaleWriter));
@@ -297,25 +332,7 @@ impl GrainStorage for RedbStorage {
             if !spawn_blocking(move || file.with(any_due)).await.map_err(failed)?? {
                 return Ok(Vec::new());
             }
-            self.change(false, move |tables| {
-                let mut leased = Vec::new();
-                for due in tables.due.range(..due_bound(now))?.take(limit) {
-                    let (key, _) = due?;
-                    let (_, kind, identity, method) = key.value();
-                    if let Some(stored) = tables.reminders.get((kind, identity, method))? {
-                        let (version, due, period, _) = stored.value();
-                        leased.push((
-                            ClusterIdentity::new(kind, identity),
-                            Reminder { method: method.into(), due, period, version },
-                        ));
-                    }
-                }
-                for (grain, reminder) in &leased {
-                    tables.put(grain, &reminder.method, Some((reminder, again)))?;
-                }
-                Ok(Ok(leased))
-            })
-            .await
+            self.run(Access::Write, move |tables| tables.lease_due(now, again, limit).map(Ok)).await
         })
     }
 
@@ -326,7 +343,7 @@ impl GrainStorage for RedbStorage {
     ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
         // Names contain no NUL character, so this key sorts immediately after the previous name.
         let start = after.map(|grain| (grain.kind.clone(), format!("{}\0", grain.identity))).unwrap_or_default();
-        Box::pin(self.change(true, move |Tables { state, reminders, .. }| {
+        Box::pin(self.run(Access::Read, move |Tables { state, reminders, .. }| {
             let kind = start.0.as_str();
             let name = start.1.as_str();
             let mut grains = BTreeSet::new();

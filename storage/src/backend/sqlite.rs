@@ -29,6 +29,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use self::change::Positions;
 use self::wal::WalLimiter;
 use self::writer::{Applied, PendingWrite, Writer};
 use crate::backend::{file_ops, listing};
@@ -82,7 +83,9 @@ struct Threads(Option<JoinHandle<()>>);
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.0.take().into_iter().for_each(|thread| drop(thread.join()));
+        if let Some(thread) = self.0.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -98,30 +101,28 @@ impl SqliteStorage {
     /// temporary file.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
         let path: Arc<Path> = file_ops::resolve(&path.into())?.into();
-        let mut writer = file::open(&path)?;
-        if !answers::has_index(&writer).map_err(|error| failed(file::describe_error(&path, &error)))? {
-            answers::create_index(writer, &path);
-            writer = file::open(&path)?;
-        }
-        counter::repair(&writer).map_err(|error| failed(file::describe_error(&path, &error)))?;
-        user_sql::install_hooks(&mut writer).map_err(failed)?;
-        writer.busy_handler(Some(file::poll_lock::<500>)).map_err(failed)?;
+        let writer = connect_writer(&path)?;
+
         let reader = connect_reader(&path)?;
         // Otherwise SQLite compiles a statement again whenever its `LIMIT` is bound.
         reader.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true).map_err(failed)?;
         let (reads, read_thread) = start_reader(reader, || ())?;
+
         let limiter =
             |pause| WalLimiter::open(&path, pause).map_err(|error| failed(file::describe_error(&path, &error)));
         let mut wal = limiter(wal::QUERY_PAUSE)?;
         let (queries, query_thread) = start_reader(connect_reader(&path)?, move || wal.enforce())?;
+
         let wal = Some(limiter(wal::COMMIT_PAUSE)?);
         let (changes, write_queue) = mpsc::channel();
         let written = Arc::clone(&path);
         let write_thread = start(move || {
             Writer { path: &written, connection: &writer, wal }.serve(&write_queue);
             // Close the writer last: only the last connection checkpoints and removes the write-ahead log.
-            drop((read_thread.join(), query_thread.join()));
+            let _ = read_thread.join();
+            let _ = query_thread.join();
         })?;
+
         let threads = Threads(Some(write_thread));
         Ok(Self { path, executor: Executor::Threads { reads, queries, changes, _threads: Arc::new(threads) } })
     }
@@ -177,10 +178,10 @@ impl SqliteStorage {
         StorageError::Unavailable(file::describe_error(&self.path, error))
     }
 
-    async fn apply(&self, commit: &Commit, locates: bool) -> Result<Applied, StorageError> {
+    async fn apply(&self, commit: &Commit, positions: Positions) -> Result<Applied, StorageError> {
         let mut commit = commit.clone();
         let sql = std::mem::take(&mut commit.sql);
-        self.change_with(sql, move |connection| change::commit(connection, &commit, locates)).await
+        self.change_with(sql, move |connection| change::commit(connection, &commit, positions)).await
     }
 
     async fn change(
@@ -213,6 +214,21 @@ impl SqliteStorage {
         }
         outcome.await.map_err(failed)?
     }
+}
+
+/// Also creates what the file lacks, and repairs its counter.
+fn connect_writer(path: &Path) -> Result<Connection, StorageError> {
+    let file_error = |error| failed(file::describe_error(path, &error));
+    let mut writer = file::open(path)?;
+    if !answers::has_index(&writer).map_err(file_error)? {
+        answers::create_index(writer, path);
+        writer = file::open(path)?;
+    }
+    counter::repair(&writer).map_err(file_error)?;
+
+    user_sql::install_hooks(&mut writer).map_err(failed)?;
+    writer.busy_handler(Some(file::poll_lock::<500>)).map_err(failed)?;
+    Ok(writer)
 }
 
 fn connect_reader(path: &Path) -> Result<Connection, StorageError> {
@@ -346,11 +362,11 @@ impl GrainStorage for SqliteStorage {
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
-        Box::pin(self.apply(commit, false).map_ok(drop))
+        Box::pin(self.apply(commit, Positions::Omit).map_ok(drop))
     }
 
     fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
-        Box::pin(self.apply(commit, true).map_ok(|applied| applied.appended))
+        Box::pin(self.apply(commit, Positions::Report).map_ok(|applied| applied.appended))
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {

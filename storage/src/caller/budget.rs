@@ -30,8 +30,12 @@ impl Budget {
         let now = Instant::now();
         let remaining =
             caller.deadline.map(|end| end.saturating_duration_since(now)).filter(|remaining| !remaining.is_zero());
-        match remaining.map(|remaining| now + remaining - (remaining / 10).min(Duration::from_millis(100))) {
-            Some(deadline) => Self { deadline, outage_deadline: deadline },
+        match remaining {
+            Some(remaining) => {
+                let margin = (remaining / 10).min(Duration::from_millis(100));
+                let deadline = now + remaining - margin;
+                Self { deadline, outage_deadline: deadline }
+            }
             None => {
                 let outage_timeout = if caller.is_last_attempt { DEFAULT_TIMEOUT } else { RETRIED_OUTAGE_TIMEOUT };
                 Self { deadline: now + DEFAULT_TIMEOUT, outage_deadline: now + outage_timeout }

@@ -23,7 +23,7 @@ use super::database::Database;
 use super::failure::{Failure, Fault};
 use super::pool::bulkhead::Demand;
 use super::pool::{ALL_IN_USE, Lease, RECONNECT_BACKOFF};
-use super::statement::{Access, Job, Session};
+use super::statement::{Access, Session, Work};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
@@ -52,7 +52,7 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
         false
     }
 
-    /// See [`Job::changes_session`].
+    /// See [`Work::changes_session`].
     fn changes_session(_: &[Self::Request]) -> bool {
         false
     }
@@ -91,9 +91,12 @@ enum BatchOutcome<B: Batching> {
     Requeue(B::Request),
 }
 
-struct Batch<B: Batching>(Arc<B>, Vec<B::Request>);
+struct Batch<B: Batching> {
+    batching: Arc<B>,
+    requests: Vec<B::Request>,
+}
 
-impl<B: Batching> Job for Batch<B> {
+impl<B: Batching> Work for Batch<B> {
     type Response = Vec<B::Response>;
 
     fn access(&self) -> Access {
@@ -101,15 +104,15 @@ impl<B: Batching> Job for Batch<B> {
     }
 
     fn compartment(&self) -> Compartment {
-        self.1.first().map(|request| self.0.compartment(request)).unwrap_or_default()
+        self.requests.first().map(|request| self.batching.compartment(request)).unwrap_or_default()
     }
 
     fn changes_session(&self) -> bool {
-        B::changes_session(&self.1)
+        B::changes_session(&self.requests)
     }
 
     fn run(&self, session: Session<'_>) -> impl Future<Output = Result<Self::Response, Failure>> + Send {
-        self.0.run(&self.1, session)
+        self.batching.run(&self.requests, session)
     }
 }
 
@@ -127,9 +130,8 @@ impl<B: Batching> Batcher<B> {
             }
             let batcher = self.batcher_for(&request);
             let (caller, outcome) = oneshot::channel();
-            let item = Waiting { request, caller };
             batcher.enqueue(Queued {
-                item,
+                item: Waiting { request, caller },
                 weight,
                 budget: Budget::current(),
                 background: Caller::current().background,
@@ -149,7 +151,8 @@ impl<B: Batching> Batcher<B> {
 
     /// Runs a request in a transaction of its own.
     pub(super) async fn run_alone(&self, request: B::Request) -> Result<B::Response, StorageError> {
-        let mut responses = self.database.run(Batch(Arc::clone(&self.batching), vec![request])).await?;
+        let batch = Batch { batching: Arc::clone(&self.batching), requests: vec![request] };
+        let mut responses = self.database.run(batch).await?;
         responses.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
     }
 
@@ -165,9 +168,13 @@ impl<B: Batching> Batcher<B> {
         if compartments.len() >= MAX_IDLE_COMPARTMENTS {
             compartments.retain(|_, batcher| Arc::strong_count(batcher) > 1);
         }
-        let batching = Arc::clone(&self.batching);
-        let database = Arc::clone(&self.database);
-        let batcher = Arc::new(CompartmentBatcher { batching, database, compartment, queue: Mutex::default() });
+
+        let batcher = Arc::new(CompartmentBatcher {
+            batching: Arc::clone(&self.batching),
+            database: Arc::clone(&self.database),
+            compartment,
+            queue: Mutex::default(),
+        });
         compartments.insert(compartment, Arc::clone(&batcher));
         batcher
     }
@@ -217,30 +224,38 @@ impl<B: Batching> CompartmentBatcher<B> {
         batch.retain(|request| !request.item.caller.is_closed());
         if self.compartment.sql == Some(Fingerprint::FAST) {
             for Queued { item, .. } in batch.extract_if(.., |it| !self.batching.has_fast_sql(&it.item.request)) {
-                drop(item.caller.send(BatchOutcome::Requeue(item.request)));
+                let _ = item.caller.send(BatchOutcome::Requeue(item.request));
             }
         }
         batch
     }
 
     async fn send(&self, lease: Lease, batch: Vec<Queued<Waiting<B>>>) {
-        let split = |Queued { item, weight, budget, background }: Queued<Waiting<B>>| {
-            (item.request, Queued { item: item.caller, weight, budget, background })
-        };
-        let (requests, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(split).unzip();
-        let batch = Batch(Arc::clone(&self.batching), requests);
+        let mut requests = Vec::with_capacity(batch.len());
+        let mut callers = Vec::with_capacity(batch.len());
+        for Queued { item, weight, budget, background } in batch {
+            requests.push(item.request);
+            callers.push(Queued { item: item.caller, weight, budget, background });
+        }
+
+        let batch = Batch { batching: Arc::clone(&self.batching), requests };
         let error = match self.database.send(lease, &batch).await {
             Ok(responses) => {
-                let reply = |(caller, response): (Queued<oneshot::Sender<_>>, _)| {
-                    drop(caller.item.send(BatchOutcome::Done(Ok(response))));
-                };
-                return callers.into_iter().zip(responses).for_each(reply);
+                for (caller, response) in callers.into_iter().zip(responses) {
+                    let _ = caller.item.send(BatchOutcome::Done(Ok(response)));
+                }
+                return;
             }
             Err(Fault::UnknownOutcome(error)) if B::ACCESS == Access::Write => StorageError::Failed(error),
             Err(Fault::Rejected(error)) if callers.len() == 1 => error,
-            Err(_) => return self.retry(batch.1, callers),
+            Err(_) => {
+                self.retry(batch.requests, callers);
+                return;
+            }
         };
-        callers.into_iter().for_each(|caller| drop(caller.item.send(BatchOutcome::Done(Err(error.clone())))));
+        for caller in callers {
+            let _ = caller.item.send(BatchOutcome::Done(Err(error.clone())));
+        }
     }
 
     /// Queues the halves of a batch that has changed nothing. A single request retries on its own, with a backoff.
@@ -248,9 +263,11 @@ impl<B: Batching> CompartmentBatcher<B> {
         let is_single = requests.len() == 1;
         let mut rest = Vec::new();
         for (request, Queued { item: caller, budget, background, .. }) in requests.into_iter().zip(callers) {
-            match self.batching.weight(&request) {
-                weight if is_single || weight > BATCH_WEIGHT / 2 => drop(caller.send(BatchOutcome::Retry(request))),
-                weight => rest.push(Queued { item: Waiting { request, caller }, weight, budget, background }),
+            let weight = self.batching.weight(&request);
+            if is_single || weight > BATCH_WEIGHT / 2 {
+                let _ = caller.send(BatchOutcome::Retry(request));
+            } else {
+                rest.push(Queued { item: Waiting { request, caller }, weight, budget, background });
             }
         }
         self.lock().bisect(rest);
@@ -303,16 +320,22 @@ impl<B: Batching> DeadlineTask<B> {
     async fn run(mut self) {
         while let Some(batcher) = &self.0 {
             sleep(STALL_TIMEOUT / 2).await;
-            let (mut queue, now) = (batcher.lock(), Instant::now());
+
+            let mut queue = batcher.lock();
+            let now = Instant::now();
             let expired = queue.remove(|budget| budget.deadline <= now);
             fail(expired, queue.last_error.as_deref().unwrap_or(ALL_IN_USE));
+
             queue.promote();
             let sender = queue.add_sender(now, batcher.max_senders());
             let is_idle = queue.is_idle();
             queue.is_watched = !is_idle;
             drop(queue);
+
             batcher.spawn_sender(sender);
-            self.0.take_if(|_| is_idle);
+            if is_idle {
+                self.0 = None;
+            }
         }
     }
 }
@@ -327,7 +350,7 @@ impl<B: Batching> Drop for DeadlineTask<B> {
 
 fn fail<B: Batching>(requests: Vec<Queued<Waiting<B>>>, reason: &str) {
     for request in requests {
-        drop(request.item.caller.send(BatchOutcome::Done(Err(StorageError::Unavailable(reason.into())))));
+        let _ = request.item.caller.send(BatchOutcome::Done(Err(StorageError::Unavailable(reason.into()))));
     }
 }
 

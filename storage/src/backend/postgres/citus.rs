@@ -46,6 +46,7 @@ use super::batch::{Batcher, Batching as _};
 use super::database::Database;
 use super::failure::Failure;
 use super::sequence::Sequence;
+use super::sharing::SqlTransactions;
 use super::statement::{Session, Statement};
 use super::{index, user_sql};
 use crate::backend::listing::{COUNT_ROWS, counted};
@@ -106,13 +107,17 @@ impl Citus {
     pub(super) async fn commit(
         &self,
         commit: Commit,
-        shares_transactions: bool,
+        sql_transactions: SqlTransactions,
     ) -> Result<Vec<Appended>, StorageError> {
-        match commit::only_part(&commit) {
-            Some(part) => self.local_commits.get(part).run(commit).await,
-            None if commit.sql.is_empty() => self.commits.run(commit).await,
-            None if shares_transactions => self.sql_commits.run(commit).await,
-            None => self.sql_commits.run_alone(commit).await,
+        if let Some(part) = commit::only_part(&commit) {
+            return self.local_commits.get(part).run(commit).await;
+        }
+        if commit.sql.is_empty() {
+            return self.commits.run(commit).await;
+        }
+        match sql_transactions {
+            SqlTransactions::Shared => self.sql_commits.run(commit).await,
+            SqlTransactions::Separate => self.sql_commits.run_alone(commit).await,
         }
     }
 
@@ -128,7 +133,7 @@ impl Citus {
         }
         let Some(Place { part, .. }) = place else { return scan::alone(&self.database, keys, order, limit).await };
         let scans = if order == Order::Ascending { &self.ascending } else { &self.descending };
-        scans.get(part).run((keys.start.into()..keys.end.into(), limit)).await
+        scans.get(part).run(scan::Scan::new(keys, limit)).await
     }
 
     pub(super) async fn count_rows(&self, keys: Range<&[u8]>) -> Result<u64, StorageError> {

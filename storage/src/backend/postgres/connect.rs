@@ -92,13 +92,13 @@ impl ConnectErrorKind {
 
 impl ConnectError {
     fn of(error: &Error) -> Self {
-        let kind =
-            match error.source().filter(|_| error.code().is_none()).map(|cause| cause.downcast_ref::<io::Error>()) {
-                Some(Some(cause)) if !tls::is_rejection(cause) => ConnectErrorKind::Unreachable,
-                // The driver or TLS failed, for example on a missing password or an untrusted certificate.
-                Some(_) => ConnectErrorKind::Rejected,
-                None => ConnectErrorKind::of(error),
-            };
+        let local_cause = if error.code().is_none() { error.source() } else { None };
+        let kind = match local_cause.map(|cause| cause.downcast_ref::<io::Error>()) {
+            Some(Some(cause)) if !tls::is_rejection(cause) => ConnectErrorKind::Unreachable,
+            // The driver or TLS failed, for example on a missing password or an untrusted certificate.
+            Some(_) => ConnectErrorKind::Rejected,
+            None => ConnectErrorKind::of(error),
+        };
         let mut text = error_chain(error);
         if text.contains("unsupported authentication method") {
             text += ": GSSAPI and SSPI are not supported";
@@ -108,6 +108,15 @@ impl ConnectError {
             text += ": put it into the address, PGPASSWORD, or a password file with permissions 0600";
         }
         Self { kind, text }
+    }
+
+    fn unreachable(text: impl Into<String>) -> Self {
+        Self { kind: ConnectErrorKind::Unreachable, text: text.into() }
+    }
+
+    /// Names the attempt that has failed.
+    fn context(self, attempt: &str) -> Self {
+        Self { kind: self.kind, text: format!("{attempt}: {}", self.text) }
     }
 
     fn and(self, next: Self) -> Self {
@@ -129,37 +138,32 @@ impl Connector {
         if self.address.shuffle {
             endpoints.shuffle(&mut rand::rng());
         }
+
         let mut failures = Vec::new();
         for (index, endpoint) in endpoints {
-            let servers = self.servers(endpoint).await.unwrap_or_else(|error| {
-                failures.push(ConnectError {
-                    kind: ConnectErrorKind::Unreachable,
-                    text: format!("{}: {error}", name(endpoint)),
-                });
-                Vec::new()
-            });
+            let servers = match self.servers(endpoint).await {
+                Ok(servers) => servers,
+                Err(error) => {
+                    failures.push(ConnectError::unreachable(error.to_string()).context(&name(endpoint)));
+                    continue;
+                }
+            };
             for (config, mode) in servers {
                 let limit = self.address.timeout;
-                let timed_out = |_| {
-                    Err(ConnectError {
-                        kind: ConnectErrorKind::Unreachable,
-                        text: format!("no answer within {limit:?}"),
-                    })
-                };
-                match timeout(limit, self.negotiate(endpoint, &config, mode)).await.unwrap_or_else(timed_out) {
-                    Ok(open) => {
+                let failure = match timeout(limit, self.negotiate(endpoint, &config, mode)).await {
+                    Ok(Ok(open)) => {
                         self.last.store(index, Ordering::Relaxed);
                         return Ok(open);
                     }
-                    Err(ConnectError { kind, text }) => {
-                        failures.push(ConnectError { kind, text: format!("{}: {text}", name(endpoint)) });
-                    }
-                }
+                    Ok(Err(failure)) => failure,
+                    Err(_) => ConnectError::unreachable(format!("no answer within {limit:?}")),
+                };
+                failures.push(failure.context(&name(endpoint)));
             }
         }
-        let no_address =
-            || ConnectError { kind: ConnectErrorKind::Unreachable, text: "no host has an IP address".into() };
-        Err(failures.into_iter().reduce(ConnectError::and).unwrap_or_else(no_address))
+
+        let failure = failures.into_iter().reduce(ConnectError::and);
+        Err(failure.unwrap_or_else(|| ConnectError::unreachable("no host has an IP address")))
     }
 
     /// Returns the settings for each IP address of an endpoint, or for its socket.
@@ -205,6 +209,7 @@ impl Connector {
             Ok(open) => return Ok(open),
             Err(error) => error,
         };
+
         let mut failure = ConnectError::of(&error);
         // An invalid setting, a missing database or privilege, and a busy or starting server are unrelated to TLS.
         let class = error.code().and_then(|code| code.code().get(..2));
@@ -220,6 +225,7 @@ impl Connector {
             }
             _ => return Err(failure),
         };
+
         match self.log_in(config, second, &handshake).await {
             Ok(open) if second == SslMode::Disable => {
                 let host = name(endpoint);
@@ -229,20 +235,19 @@ impl Connector {
                 Ok(open)
             }
             Ok(open) => Ok(open),
-            Err(error) => {
-                let ConnectError { kind, text } = ConnectError::of(&error);
-                Err(failure.and(ConnectError { kind, text: format!("{label}: {text}") }))
-            }
+            Err(error) => Err(failure.and(ConnectError::of(&error).context(label))),
         }
     }
 
     /// Starts a session with the settings of the environment.
     async fn log_in(&self, config: &Config, mode: SslMode, handshake: &Handshake) -> Result<OpenConnection, Error> {
         let mut config = config.clone();
-        let settings = &self.address.settings;
-        if config.ssl_mode(mode).get_ssl_mode() == SslMode::Disable {
+        config.ssl_mode(mode);
+        if mode == SslMode::Disable {
             config.ssl_negotiation(SslNegotiation::Postgres);
         }
+
+        let settings = &self.address.settings;
         if settings.is_empty() {
             return connect(&config, handshake).await;
         }

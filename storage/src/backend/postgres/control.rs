@@ -15,14 +15,15 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use self::task::{ControlTask, Operation, Reply, Request};
+use self::task::{ControlRequest, ControlTask, Operation, Reply};
 use super::Tables;
 use super::database::Database;
 use super::failure::{Failure, Fault};
 use super::pool::RECONNECT_BACKOFF;
 use super::pool::reserved::Reservation;
+use super::sharing::SqlTransactions;
 use super::single::load_from_primary;
-use super::statement::{Access, Job, Session};
+use super::statement::{Access, Session, Work};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::commit::{Commit, Record};
@@ -42,7 +43,7 @@ pub(super) struct Control {
     reservation: Arc<Reservation>,
     /// The runtime that created the backend. The pool's connections and tasks must not end with the caller's.
     application: Handle,
-    task: Mutex<Option<mpsc::Sender<Request>>>,
+    task: Mutex<Option<mpsc::Sender<ControlRequest>>>,
 }
 
 impl Control {
@@ -100,19 +101,22 @@ impl Control {
     /// Returns `None` if the task has ended with its runtime.
     async fn send(&self, operation: &Operation) -> Option<Reply> {
         let (caller, reply) = oneshot::channel();
-        self.task().send(Request { operation: operation.clone(), caller }).await.ok()?;
+        self.task().send(ControlRequest { operation: operation.clone(), caller }).await.ok()?;
         reply.await.ok()
     }
 
-    fn task(&self) -> mpsc::Sender<Request> {
+    fn task(&self) -> mpsc::Sender<ControlRequest> {
         let mut task = lock(&self.task);
-        task.take_if(|task| task.is_closed());
-        let start = || {
-            let (sender, requests) = mpsc::channel(MAX_QUEUED);
-            tokio::spawn(ControlTask::new(&self.database, &self.tables, &self.reservation).run(requests));
-            sender
-        };
-        task.get_or_insert_with(start).clone()
+        if let Some(sender) = &*task
+            && !sender.is_closed()
+        {
+            return sender.clone();
+        }
+
+        let (sender, requests) = mpsc::channel(MAX_QUEUED);
+        tokio::spawn(ControlTask::new(&self.database, &self.tables, &self.reservation).run(requests));
+        *task = Some(sender.clone());
+        sender
     }
 
     async fn run_in_pool(&self, operation: &Operation) -> Response {
@@ -123,8 +127,12 @@ impl Control {
             match (&*tables, operation) {
                 (Tables::Single(_), Operation::Load(key)) => database.run(LoadFromPrimary(key)).await,
                 (Tables::Citus(citus), Operation::Load(key)) => citus.load(&key).await,
-                (Tables::Single(single), Operation::Commit(it)) => single.commit(&it, false).await.map(|_| None),
-                (Tables::Citus(citus), Operation::Commit(it)) => citus.commit(it, false).await.map(|_| None),
+                (Tables::Single(single), Operation::Commit(commit)) => {
+                    single.commit(&commit, SqlTransactions::Separate).await.map(|_| None)
+                }
+                (Tables::Citus(citus), Operation::Commit(commit)) => {
+                    citus.commit(commit, SqlTransactions::Separate).await.map(|_| None)
+                }
             }
         });
         // The set aborts the task if this future is dropped.
@@ -138,7 +146,7 @@ impl Control {
 /// A pool of the application may be connected to a standby, whose records must not renew a lease.
 struct LoadFromPrimary(ClusterIdentity);
 
-impl Job for LoadFromPrimary {
+impl Work for LoadFromPrimary {
     type Response = Option<Record>;
 
     fn access(&self) -> Access {

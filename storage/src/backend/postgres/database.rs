@@ -1,4 +1,4 @@
-//! Runs jobs on pooled connections, retries them where that is safe, and monitors abandoned transactions.
+//! Runs work on pooled connections, retries it where that is safe, and monitors abandoned transactions.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::failure::{Failure, Fault, Suspicion};
 use super::pool::abandoned::CHECK_INTERVAL;
 use super::pool::bulkhead::Demand;
 use super::pool::{ConnectionPool, Lease};
-use super::statement::{Access, Job, Statement, Values};
+use super::statement::{Access, Statement, Values, Work};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::caller::priority::Priority;
@@ -47,34 +47,36 @@ impl Database {
         }
     }
 
-    /// Runs the job, waiting for a connection and retrying within the caller's budget.
+    /// Runs the work, waiting for a connection and retrying within the caller's budget.
     ///
     /// # Errors
     /// Returns `Unavailable` if nothing was changed, and `Failed` if the outcome is unknown.
-    pub(super) async fn run<J: Job>(self: &Arc<Self>, job: J) -> Result<J::Response, StorageError> {
+    pub(super) async fn run<W: Work>(self: &Arc<Self>, work: W) -> Result<W::Response, StorageError> {
         let priority = Caller::current().background;
-        let demand = Demand { access: job.access(), compartment: job.compartment(), background: priority.as_deref() };
+        let demand = Demand { access: work.access(), compartment: work.compartment(), background: priority.as_deref() };
         // Work that may be slow must not hold the permits that other background work needs.
         let background = demand.background.filter(|_| !self.connections.bulkhead.limits(demand.compartment));
         let budget = Budget::current();
-        let job = Arc::new(job);
+        let work = Arc::new(work);
+
         let mut backoff = Duration::from_millis(5);
         let mut suspicion = Suspicion::default();
         loop {
             let permit = self.admit(background, budget.deadline).await.map_err(StorageError::Unavailable)?;
             let lease = self.connections.get(demand, budget).await.map_err(StorageError::Unavailable)?;
             let this = Arc::clone(self);
-            let sent = Arc::clone(&job);
+            let sent = Arc::clone(&work);
             // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
             let response = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
             drop(permit);
+
             let now = Instant::now();
             let is_last_attempt = now + backoff >= budget.outage_deadline;
             let response = response.map(|sent| sent.map_err(|fault| suspicion.judge(fault, now, is_last_attempt)));
             let error = match response {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(Fault::Rejected(error))) => return Err(error),
-                Ok(Err(Fault::UnknownOutcome(error))) if job.access() == Access::Write => {
+                Ok(Err(Fault::UnknownOutcome(error))) if work.access() == Access::Write => {
                     return Err(StorageError::Failed(error));
                 }
                 Ok(Err(Fault::Retryable(error) | Fault::Suspect(error) | Fault::UnknownOutcome(error))) => error,
@@ -89,7 +91,7 @@ impl Database {
     }
 
     pub(super) async fn read(self: &Arc<Self>, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
-        Ok(self.run(Statement::read(text, values)).await?.0)
+        Ok(self.run(Statement::read(text, values)).await?.rows)
     }
 
     /// Runs an idempotent statement that locks rows or sets a sequence.
@@ -100,7 +102,7 @@ impl Database {
     ) -> Result<Vec<Row>, StorageError> {
         let mut statement = Statement::read(text, values);
         statement.access = Access::IdempotentWrite;
-        Ok(self.run(statement).await?.0)
+        Ok(self.run(statement).await?.rows)
     }
 
     /// Runs a conditional write. Fails with [`StorageError::StaleWriter`] if it changes no row.
@@ -110,30 +112,29 @@ impl Database {
         size: usize,
         values: Values,
     ) -> Result<(), StorageError> {
-        match self.run(Statement::write(text, values, size)).await? {
-            (_, 0) => Err(StorageError::StaleWriter),
-            _ => Ok(()),
-        }
+        let output = self.run(Statement::write(text, values, size)).await?;
+        if output.affected == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
     }
 
-    pub(super) async fn send<J: Job>(self: &Arc<Self>, lease: Lease, job: &J) -> Result<J::Response, Fault> {
+    pub(super) async fn send<W: Work>(self: &Arc<Self>, lease: Lease, work: &W) -> Result<W::Response, Fault> {
         let abandoned = &self.connections.abandoned;
         let response = async {
             if !abandoned.is_empty() {
                 Box::pin(abandoned.check(lease.session())).await.map_err(Failure::before_changes)?;
             }
             lease.session().configure().await?;
-            job.run(lease.session()).await
+            work.run(lease.session()).await
         };
         let response = response.await;
         let response = check_replicated(&lease).and(response);
+
         match &response {
             Err(failure) if failure.closes_connection => {
                 if abandoned.add(lease.fail()) {
                     tokio::spawn(monitor(Arc::downgrade(self)));
                 }
             }
-            _ if job.changes_session() || self.connections.is_over_limit() => lease.close(),
+            _ if work.changes_session() || self.connections.is_over_limit() => lease.close(),
             _ => lease.release(),
         }
         if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
@@ -177,7 +178,9 @@ async fn monitor(database: Weak<Database>) {
                     reconnected = Instant::now();
                 }
                 Ok(()) => lease.release(),
-                Err(_) => _ = connections.abandoned.add(lease.fail()),
+                Err(_) => {
+                    connections.abandoned.add(lease.fail());
+                }
             }
         }
         sleep(CHECK_INTERVAL).await;

@@ -40,7 +40,7 @@ pub(super) struct Failure {
     pub(super) closes_connection: bool,
 }
 
-/// The consecutive attempts of one job that have ended with [`Fault::Suspect`].
+/// The consecutive attempts of one unit of work that have ended with [`Fault::Suspect`].
 #[derive(Default)]
 pub(super) struct Suspicion {
     attempts: u32,
@@ -129,8 +129,9 @@ impl Fault {
     fn of(error: &Error) -> Self {
         let text = error_chain(error);
         let Some(db_error) = error.as_db_error() else { return Self::UnknownOutcome(text) };
-        let class = db_error.code().code().get(..2).unwrap_or_default();
         let code = db_error.code();
+        let class = code.code().get(..2).unwrap_or_default();
+
         // pgbouncer closes the connection at `BEGIN`.
         if *code == SqlState::PROTOCOL_VIOLATION && db_error.message().contains("statement pool") {
             let remedy = "statements and queries of your own need a pooler in transaction or session mode";

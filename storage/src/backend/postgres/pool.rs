@@ -90,7 +90,7 @@ enum PoolSource {
 struct BuiltInPool {
     connector: Connector,
     /// Idle connections with their last use. The most recent is reused first, so that the others can time out.
-    idle: Mutex<Vec<(Box<BuiltInConnection>, Instant)>>,
+    idle: Mutex<Vec<IdleConnection>>,
     /// The last failure to connect.
     last_error: Mutex<Option<(Instant, ConnectError)>>,
     /// Each connection has a weak reference, so that they can be counted.
@@ -106,6 +106,24 @@ struct BuiltInConnection {
     _counted: Weak<()>,
 }
 
+struct IdleConnection {
+    connection: Box<BuiltInConnection>,
+    since: Instant,
+}
+
+/// A connection from the application's pool.
+struct Tagged<C> {
+    client: C,
+    tag: Tag,
+}
+
+/// The number of connections for each purpose.
+struct Limits {
+    slots: usize,
+    writers: usize,
+    background: usize,
+}
+
 /// A connection that is checked out of the pool.
 pub(super) struct Lease {
     connection: PooledConnection,
@@ -114,9 +132,9 @@ pub(super) struct Lease {
 
 enum PooledConnection {
     BuiltIn(Box<BuiltInConnection>, Arc<BuiltInPool>),
-    External(Box<(Object, Tag)>, Pool),
+    External(Box<Tagged<Object>>, Pool),
     /// A reserved connection that the application's pool no longer counts.
-    Detached(Box<(ClientWrapper, Tag)>, Pool),
+    Detached(Box<Tagged<ClientWrapper>>, Pool),
 }
 
 impl ConnectionPool {
@@ -139,16 +157,16 @@ impl ConnectionPool {
 
     fn with(source: PoolSource, max_size: Option<usize>) -> Self {
         let size = max_size.unwrap_or(*DEFAULT_SIZE.end()).clamp(1, Semaphore::MAX_PERMITS);
-        let [slots, writers, background] = limits(size).map(Limit::new);
+        let limits = limits(size);
         Self {
             source,
             configured_limit: max_size.map(|_| size),
             reserved: AtomicUsize::new(0),
             is_external_exhausted: AtomicBool::new(false),
             members: AtomicUsize::new(1),
-            slots,
-            writers,
-            background,
+            slots: Limit::new(limits.slots),
+            writers: Limit::new(limits.writers),
+            background: Limit::new(limits.background),
             bulkhead: Bulkhead::new(size),
             abandoned: AbandonedTransactions::new(),
         }
@@ -170,11 +188,13 @@ impl ConnectionPool {
     fn resize(&self) {
         let limit = self.limit();
         let reserved = self.reserved.load(Ordering::Relaxed).min(limit.saturating_sub(MIN_UNRESERVED));
-        let [slots, writers, background] = limits(limit - reserved);
+        let Limits { slots, writers, background } = limits(limit - reserved);
         let before = self.max_size();
         self.bulkhead.resize(slots);
         // The parts shrink first, so that none of them is left with all connections.
-        if self.writers.resize(writers) & self.background.resize(background) {
+        let has_resized_writers = self.writers.resize(writers);
+        let has_resized_background = self.background.resize(background);
+        if has_resized_writers && has_resized_background {
             self.slots.resize(slots);
         }
         if let PoolSource::BuiltIn(pool) = &self.source
@@ -262,6 +282,7 @@ impl ConnectionPool {
         let admitted = self.pass_bulkhead(demand).await?;
         let writer = if demand.access == Access::Read { None } else { self.writer().await? };
         let slot = self.slots.acquire().await;
+
         let connection = match &self.source {
             PoolSource::BuiltIn(pool) => pool
                 .take(requested_at, &self.abandoned)
@@ -269,7 +290,10 @@ impl ConnectionPool {
                 .map(|open| PooledConnection::BuiltIn(open, Arc::clone(pool))),
             PoolSource::External(pool) => {
                 let object = Box::pin(self.take_external(pool)).await;
-                object.map(|object| PooledConnection::External(Box::new((object, self.abandoned.tag())), pool.clone()))
+                object.map(|client| {
+                    let connection = Box::new(Tagged { client, tag: self.abandoned.tag() });
+                    PooledConnection::External(connection, pool.clone())
+                })
             }
         };
         match connection {
@@ -333,10 +357,9 @@ impl ConnectionPool {
     }
 }
 
-/// Returns the sizes of `slots`, `writers` and `background`.
-fn limits(size: usize) -> [usize; 3] {
+fn limits(size: usize) -> Limits {
     let writers = (size - 1).max(1);
-    [size, writers, (size * 3 / 4).min(writers - 1).max(1)]
+    Limits { slots: size, writers, background: (size * 3 / 4).min(writers - 1).max(1) }
 }
 
 async fn take_from(pool: &Pool) -> Result<Object, ConnectError> {
@@ -364,9 +387,9 @@ impl BuiltInPool {
         tags: &AbandonedTransactions,
     ) -> Result<Box<BuiltInConnection>, ConnectError> {
         loop {
-            let Some((connection, used)) = lock(&self.idle).pop() else { break };
+            let Some(IdleConnection { connection, since }) = lock(&self.idle).pop() else { break };
             let client = &connection.open.client;
-            if used.elapsed() < VALIDATION_TIMEOUT && !client.is_closed()
+            if since.elapsed() < VALIDATION_TIMEOUT && !client.is_closed()
                 || matches!(Box::pin(timer::timeout(VALIDATION_TIMEOUT, client.check_connection())).await, Ok(Ok(())))
             {
                 return Ok(connection);
@@ -401,7 +424,7 @@ impl BuiltInPool {
 
     /// Closes the connections that have been idle for at least `max_idle`.
     fn close_idle(&self, max_idle: Duration) {
-        lock(&self.idle).retain(|(_, used)| used.elapsed() < max_idle);
+        lock(&self.idle).retain(|idle| idle.since.elapsed() < max_idle);
     }
 }
 
@@ -419,8 +442,8 @@ impl Lease {
             PooledConnection::BuiltIn(it, _) => {
                 Session { client: &it.open.client, comment: &it.tag.comment, cache: Some(&it.statements) }
             }
-            PooledConnection::External(it, _) => Session { client: &it.0, comment: &it.1.comment, cache: None },
-            PooledConnection::Detached(it, _) => Session { client: &it.0, comment: &it.1.comment, cache: None },
+            PooledConnection::External(it, _) => Session { client: &it.client, comment: &it.tag.comment, cache: None },
+            PooledConnection::Detached(it, _) => Session { client: &it.client, comment: &it.tag.comment, cache: None },
         }
     }
 
@@ -432,7 +455,9 @@ impl Lease {
     /// Returns the connection to the pool.
     pub(super) fn release(self) {
         match self.connection {
-            PooledConnection::BuiltIn(open, pool) => lock(&pool.idle).push((open, Instant::now())),
+            PooledConnection::BuiltIn(connection, pool) => {
+                lock(&pool.idle).push(IdleConnection { connection, since: Instant::now() });
+            }
             PooledConnection::External(object, _) => drop(object),
             PooledConnection::Detached(client, _) => drop(client),
         }
@@ -442,7 +467,7 @@ impl Lease {
     pub(super) fn close(self) {
         match self.connection {
             PooledConnection::BuiltIn(open, _) => drop(open),
-            PooledConnection::External(object, _) => drop(Object::take(object.0)),
+            PooledConnection::External(object, _) => drop(Object::take(object.client)),
             PooledConnection::Detached(client, _) => drop(client),
         }
     }
@@ -456,14 +481,14 @@ impl Lease {
                 connection.tag
             }
             PooledConnection::External(connection, pool) => {
-                let (object, tag) = *connection;
-                drop(Object::take(object));
+                let Tagged { client, tag } = *connection;
+                drop(Object::take(client));
                 pool.retain(|_, _| false);
                 tag
             }
             PooledConnection::Detached(connection, pool) => {
                 pool.retain(|_, _| false);
-                connection.1
+                connection.tag
             }
         };
         (tag, self.permits)

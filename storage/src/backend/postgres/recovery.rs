@@ -15,7 +15,7 @@ use super::database::Database;
 use super::failure::{Failure, with_timeout};
 use super::sequence::Sequence;
 use super::silence::TERMINATE;
-use super::statement::{Access, Job, Session, Statement};
+use super::statement::{Access, Session, Statement, Work};
 
 /// The shortest time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,7 +54,7 @@ pub(super) async fn terminate_silent_sessions(database: &Arc<Database>) {
     }
 }
 
-impl Job for TerminateSilent {
+impl Work for TerminateSilent {
     type Response = ();
 
     fn access(&self) -> Access {

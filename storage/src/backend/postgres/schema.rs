@@ -113,7 +113,8 @@ pub(super) async fn create_missing(database: &Arc<Database>, state: &str) -> Res
 pub(super) async fn prepare(database: &Arc<Database>) -> Result<bool, StorageError> {
     create_missing(database, tables::STATE).await?;
     let found = read_one(database, FIND).await?;
-    let [may_create, has_rows]: [bool; 2] = ["may_create", "has_rows"].map(|name| found.get(name));
+    let may_create: bool = found.get("may_create");
+    let has_rows: bool = found.get("has_rows");
     if !has_rows && may_create {
         database.run(Script::new(tables::ROWS)).await?;
     }
@@ -150,11 +151,14 @@ fn check_creation(found: &Row) -> Result<(), String> {
         ));
     };
     let other: Option<&str> = found.get("visible_schema");
-    if let Some(other) = other.filter(|_| found.get("has_part")) {
+    if let Some(other) = other
+        && found.get("has_part")
+    {
         return Err(format!(
             "the tables of Gristmill are split between the schemas {schema} and {other}: move all to one"
         ));
     }
+
     let missing = format!("the current schema {schema} has no tables of Gristmill");
     let hint = other.map_or_else(String::new, |other| {
         format!(". If those in the schema {other} are this cluster's, put {other} first in search_path")
@@ -182,7 +186,7 @@ fn check_creation(found: &Row) -> Result<(), String> {
 /// Returns the warning as [`StorageError::Invalid`] if no grain can be loaded or none can be saved.
 pub(super) async fn check_privileges(database: &Arc<Database>, has_rows: bool) -> Result<Option<String>, StorageError> {
     let values = vec![(Box::new(has_rows) as _, Type::BOOL)];
-    let (rows, _) = database.run(Statement::read(MISSING_PRIVILEGES, values)).await?;
+    let rows = database.run(Statement::read(MISSING_PRIVILEGES, values)).await?.rows;
     let grants = rows.iter().map(|row| row.get::<_, String>(0)).reduce(|all, next| all + "; " + &next);
     let Some(grants) = grants else { return Ok(None) };
     let problem = format!("the database user lacks privileges, so calls fail. As the owner, run: {grants}");
@@ -190,6 +194,6 @@ pub(super) async fn check_privileges(database: &Arc<Database>, has_rows: bool) -
 }
 
 pub(super) async fn read_one(database: &Arc<Database>, text: &'static str) -> Result<Row, StorageError> {
-    let (mut rows, _) = database.run(Statement::read(text, Vec::new())).await?;
+    let mut rows = database.run(Statement::read(text, Vec::new())).await?.rows;
     rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }

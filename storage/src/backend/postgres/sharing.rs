@@ -33,6 +33,13 @@ const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
 
 const MAX_VERDICTS: usize = 4_096;
 
+/// Whether commits with the application's statements may share a database transaction.
+#[derive(Clone, Copy)]
+pub(super) enum SqlTransactions {
+    Shared,
+    Separate,
+}
+
 /// The verdicts on recent statements. Those that differ only in their literals have the same one.
 #[derive(Default)]
 pub(super) struct Sharing {

@@ -17,8 +17,9 @@ use super::database::Database;
 use super::failure::{Failure, Fault};
 use super::schema::optional::OptionalObjects;
 use super::sequence::Sequence;
+use super::sharing::SqlTransactions;
 use super::snapshots::SnapshotMonitor;
-use super::statement::{Job as _, Session, Statement};
+use super::statement::{Session, Statement, Work as _};
 use super::{index, number, schema, text};
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
@@ -87,6 +88,19 @@ impl Single {
         old: Option<u64>,
         new: Option<Record>,
     ) -> StorageFuture<'a, ()> {
+        if self.has_rows {
+            return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new)).await.map(drop) });
+        }
+        Box::pin(self.replace_without_batching(grain, old, new))
+    }
+
+    /// Needs only the table of states, for a database that lacks the commit function.
+    async fn replace_without_batching(
+        &self,
+        grain: &ClusterIdentity,
+        old: Option<u64>,
+        new: Option<Record>,
+    ) -> Result<(), StorageError> {
         const INSERT: &str = "INSERT INTO gristmill_state VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING";
         const UPDATE: &str = "WITH own AS (
                 SELECT FROM gristmill_state WHERE kind = $1 AND identity = $2 AND version = $6
@@ -99,38 +113,48 @@ impl Single {
             )
             DELETE FROM gristmill_state
             WHERE kind = $1 AND identity = $2 AND version = $3 AND EXISTS (SELECT FROM own)";
-        if self.has_rows {
-            return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new)).await.map(drop) });
-        }
-        Box::pin(async move {
-            let mut values = vec![text(&grain.kind), text(&grain.identity)];
-            let Some(Record { version, schema, data }) = new else {
-                return match old {
-                    Some(old) => {
-                        values.push(number(old));
-                        self.database.change(DELETE, 0, values).await
-                    }
-                    None if self.load(grain).await?.is_some() => Err(StorageError::StaleWriter),
-                    None => Ok(()),
-                };
+
+        let mut values = vec![text(&grain.kind), text(&grain.identity)];
+        let Some(Record { version, schema, data }) = new else {
+            return match old {
+                Some(old) => {
+                    values.push(number(old));
+                    self.database.change(DELETE, 0, values).await
+                }
+                None if self.load(grain).await?.is_some() => Err(StorageError::StaleWriter),
+                None => Ok(()),
             };
-            let size = data.len();
-            values.extend([
-                number(version),
-                (Box::new(schema.cast_signed()) as _, Type::INT4),
-                (Box::new(Vec::from(data)) as _, Type::BYTEA),
-            ]);
-            values.extend(old.map(number));
-            self.database.change(if old.is_none() { INSERT } else { UPDATE }, size, values).await
-        })
+        };
+
+        let size = data.len();
+        values.extend([
+            number(version),
+            (Box::new(schema.cast_signed()) as _, Type::INT4),
+            (Box::new(Vec::from(data)) as _, Type::BYTEA),
+        ]);
+        match old {
+            Some(old) => {
+                values.push(number(old));
+                self.database.change(UPDATE, size, values).await
+            }
+            None => self.database.change(INSERT, size, values).await,
+        }
     }
 
-    pub(super) fn commit(&self, commit: &Commit, shares_transactions: bool) -> StorageFuture<'_, Vec<Appended>> {
-        match commit.sql.is_empty() {
-            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
-            true => Box::pin(self.commits.run(commit.clone())),
-            false if shares_transactions => Box::pin(self.sql_commits.run(commit.clone())),
-            false => Box::pin(self.sql_commits.run_alone(commit.clone())),
+    pub(super) fn commit(
+        &self,
+        commit: &Commit,
+        sql_transactions: SqlTransactions,
+    ) -> StorageFuture<'_, Vec<Appended>> {
+        if !self.has_rows {
+            return Box::pin(ready(Err(StorageError::NoTurns)));
+        }
+        if commit.sql.is_empty() {
+            return Box::pin(self.commits.run(commit.clone()));
+        }
+        match sql_transactions {
+            SqlTransactions::Shared => Box::pin(self.sql_commits.run(commit.clone())),
+            SqlTransactions::Separate => Box::pin(self.sql_commits.run_alone(commit.clone())),
         }
     }
 
@@ -140,9 +164,11 @@ impl Single {
     }
 
     pub(super) fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Rows> {
+        if !self.has_rows {
+            return Box::pin(ready(Err(StorageError::NoTurns)));
+        }
         match order {
-            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
-            Order::Ascending => Box::pin(self.scans.run((keys.start.into()..keys.end.into(), limit))),
+            Order::Ascending => Box::pin(self.scans.run(scan::Scan::new(keys, limit))),
             Order::Descending => Box::pin(scan::alone(&self.database, keys, order, limit)),
         }
     }
@@ -153,7 +179,7 @@ impl Single {
     }
 
     pub(super) fn append_horizon(&self) -> Option<u64> {
-        self.has_rows.then(|| self.snapshots.horizon())?
+        if self.has_rows { self.snapshots.horizon() } else { None }
     }
 
     /// Returns warnings about missing functions and indexes, and begins to use those that have appeared.
@@ -170,7 +196,7 @@ pub(super) async fn load_from_primary(
     const LOAD: &str = "SELECT version, schema, data, read_only::boolean
         FROM current_setting('transaction_read_only') AS read_only
         LEFT JOIN gristmill_state ON kind = $1 AND identity = $2";
-    let (rows, _) = Statement::read(LOAD, vec![text(&grain.kind), text(&grain.identity)]).run(session).await?;
+    let rows = Statement::read(LOAD, vec![text(&grain.kind), text(&grain.identity)]).run(session).await?.rows;
     if rows.iter().any(|row| row.get("read_only")) {
         return Err(Failure { fault: Fault::Retryable("the server is read-only".into()), closes_connection: true });
     }

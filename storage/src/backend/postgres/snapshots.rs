@@ -17,7 +17,6 @@ use tokio_postgres::Row;
 
 use super::database::Database;
 use super::statement::Statement;
-use crate::error::StorageError;
 use crate::sync::lock;
 
 /// The interval between samples of the oldest snapshot. One that is found twice may count as old.
@@ -54,13 +53,18 @@ pub(super) struct SnapshotMonitor {
 
 #[derive(Default)]
 struct MonitorState {
-    /// The `xmin` of the oldest snapshot, and the last sequence number when it was first found.
-    oldest: Option<(String, u64)>,
+    oldest: Option<OldestSnapshot>,
     /// `Some` while that snapshot is old.
     horizon: Option<Horizon>,
     /// When the next sample of each kind is due. One in flight sets a distant time.
     next_oldest: Option<Instant>,
     next_horizon: Option<Instant>,
+}
+
+struct OldestSnapshot {
+    xmin: String,
+    /// The last number of the sequence when the snapshot was first seen.
+    sequence: u64,
 }
 
 #[derive(Debug, Default)]
@@ -141,9 +145,14 @@ impl SnapshotMonitor {
 
     /// Returns the last sequence number, and the row that begins with it.
     async fn read(&self, text: &'static str) -> Option<(u64, Row)> {
-        let rows = self.database.run(Statement::read(text, Vec::new()).prepared()).await;
-        let failed = |error: &StorageError| logging::debug!(%error, "failed to check for old snapshots");
-        let row = rows.inspect_err(failed).ok()?.0.pop()?;
+        let result = self.database.run(Statement::read(text, Vec::new()).prepared()).await;
+        let row = match result {
+            Ok(mut output) => output.rows.pop()?,
+            Err(error) => {
+                logging::debug!(%error, "failed to check for old snapshots");
+                return None;
+            }
+        };
         Some((row.get::<_, i64>(0).cast_unsigned(), row))
     }
 }
@@ -152,11 +161,11 @@ impl MonitorState {
     /// Records the oldest snapshot, and returns whether it is old.
     fn found(&mut self, xmin: String, age: i32, last: u64) -> bool {
         match &self.oldest {
-            Some((known, first)) if *known == xmin => {
-                last.saturating_sub(*first).max(age.unsigned_abs().into()) >= MIN_AGE
+            Some(known) if known.xmin == xmin => {
+                last.saturating_sub(known.sequence).max(age.unsigned_abs().into()) >= MIN_AGE
             }
             _ => {
-                self.oldest = Some((xmin, last));
+                self.oldest = Some(OldestSnapshot { xmin, sequence: last });
                 false
             }
         }
@@ -171,7 +180,8 @@ impl Horizon {
         self.awaited.retain(|transaction| running.contains(transaction));
         if self.awaited.is_empty() {
             self.settled = if running.is_empty() { last } else { last.min(self.next) };
-            (self.next, self.awaited) = (last, running);
+            self.next = last;
+            self.awaited = running;
         }
         last != before
     }
@@ -188,7 +198,9 @@ fn take_due(next: &mut Option<Instant>) -> bool {
 }
 
 fn spawn(sample: impl Future<Output = ()> + Send + 'static) {
-    drop(Handle::try_current().map(|runtime| runtime.spawn(sample)));
+    if let Ok(runtime) = Handle::try_current() {
+        runtime.spawn(sample);
+    }
 }
 
 #[cfg(test)]

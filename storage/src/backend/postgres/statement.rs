@@ -38,7 +38,7 @@ pub(super) struct Statement {
     is_prepared: bool,
 }
 
-/// A connection, for the duration of a job.
+/// A connection, for the duration of a unit of work.
 #[derive(Clone, Copy)]
 pub(super) struct Session<'a> {
     pub(super) client: &'a Client,
@@ -65,15 +65,18 @@ pub(super) enum Access {
 }
 
 /// The result rows and the number of affected rows.
-pub(super) type StatementOutput = (Vec<Row>, u64);
+pub(super) struct StatementOutput {
+    pub(super) rows: Vec<Row>,
+    pub(super) affected: u64,
+}
 
 /// One transaction on a connection.
-pub(super) trait Job: Send + Sync + 'static {
+pub(super) trait Work: Send + Sync + 'static {
     type Response: Send + 'static;
 
     fn access(&self) -> Access;
 
-    /// Returns whether the job may change session state, so that its connection must not be reused.
+    /// Returns whether the work may change session state, so that its connection must not be reused.
     fn changes_session(&self) -> bool {
         false
     }
@@ -107,7 +110,10 @@ impl Statement {
 
     /// Returns the prepared statement, if there is to be one.
     pub(super) async fn prepare(&self, session: Session<'_>) -> Result<Option<Prepared>, Failure> {
-        let Some(cache) = session.cache.filter(|_| self.is_prepared) else { return Ok(None) };
+        if !self.is_prepared {
+            return Ok(None);
+        }
+        let Some(cache) = session.cache else { return Ok(None) };
         if let Some((_, prepared)) = lock(&cache.statements).iter().find(|(text, _)| *text == self.text) {
             return Ok(Some(prepared.clone()));
         }
@@ -157,7 +163,7 @@ impl Session<'_> {
     }
 }
 
-impl Job for Statement {
+impl Work for Statement {
     type Response = StatementOutput;
 
     fn access(&self) -> Access {
@@ -176,11 +182,12 @@ impl Job for Statement {
         let declared = (limit > MAX_UNDECLARED_TIMEOUT).then(|| declare_timeout(session.comment, limit));
         let session = declared.as_deref().map_or(session, |comment| Session { comment, cache: None, ..session });
         let prepared = self.prepare(session).await?;
+
         let failure = if self.access == Access::Write { Failure::from } else { Failure::without_changes };
         let mut rows = pin!(with_timeout(limit, self.send(session, prepared)).await?.map_err(failure)?);
         let limit = if self.access == Access::Write { limit } else { TRANSFER_TIMEOUT };
         let all = with_timeout(limit, rows.as_mut().try_collect()).await?.map_err(failure)?;
-        Ok((all, rows.rows_affected().unwrap_or_default()))
+        Ok(StatementOutput { rows: all, affected: rows.rows_affected().unwrap_or_default() })
     }
 }
 

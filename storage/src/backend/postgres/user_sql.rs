@@ -26,7 +26,7 @@ use super::database::Database;
 use super::failure::{Failure, ends_session, with_timeout};
 use super::sharing::SchemaCheck;
 use super::silence::{LINK_TIMEOUT, declare_timeout, transaction_settings};
-use super::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
+use super::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work};
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow, SqlValue, time};
@@ -101,8 +101,7 @@ impl Transaction<'_> {
     /// to and including one that fails.
     pub(super) async fn run(&self, session: Session<'_>, times: &mut Vec<Duration>) -> Result<Vec<Row>, Failure> {
         let Self { first, rest, .. } = self;
-        let sizes = rest.iter().chain([first]).map(|own| own.size).chain(self.statements.iter().map(|sql| sql.size()));
-        let limit = Statement::timeout(sizes.sum());
+        let limit = Statement::timeout(self.size());
         // The text of a cached statement cannot declare a longer timeout.
         let prepared_first = first.prepare(session).await?.filter(|_| limit == Statement::timeout(0));
         let Dialect { begin_write, write_settings, .. } = self.dialect;
@@ -123,33 +122,52 @@ impl Transaction<'_> {
             rows = first.send(session, prepared_first).await?.try_collect().await?;
             Ok(())
         };
-        // The statements of several commits have to share the time that one may take.
-        let shares = if self.schema_check.is_some() { self.statements.len() + 1 } else { 1 };
-        // The server's timer already runs while the values arrive.
-        let mebibytes = self.statements.iter().map(|sql| sql.size() >> 20).max().unwrap_or(0);
-        let timeout = STATEMENT_TIMEOUT_MS / shares + 1_000 * mebibytes;
+        let timeout = self.statement_timeout_ms();
         let set_timeout = format!("{comment}SET LOCAL statement_timeout = {timeout}");
         let mut steps = vec![first.boxed()];
-        steps
-            .extend(rest.iter().map(|own| {
-                async move { own.send(session, None).await?.try_for_each(|_| ready(Ok(()))).await }.boxed()
-            }));
+        for own in rest {
+            let step = async move { own.send(session, None).await?.try_for_each(|_| ready(Ok(()))).await };
+            steps.push(step.boxed());
+        }
         if timeout != STATEMENT_TIMEOUT_MS {
             steps.push(client.batch_execute(&set_timeout).boxed());
         }
         let own_steps = steps.len();
-        steps.extend(self.statements.iter().map(|sql| {
+
+        for sql in self.statements {
             let prepared = prepared.iter().find(|(other, _)| is_same(sql, other)).map(|(_, prepared)| prepared);
-            execute(client, comment, sql, prepared).boxed()
-        }));
+            steps.push(execute(client, comment, sql, prepared).boxed());
+        }
         if let Some(check) = &self.schema_check {
             steps.push(check.run(session).boxed());
         }
+
         let mut step_times = Vec::new();
         let ended = commit_all(session, steps, &reset, limit, &mut step_times).await;
         times.extend(step_times.into_iter().skip(own_steps).take(self.statements.len()));
-        match ended? {
-            Ended::Committed => Ok(rows),
+        self.check_outcome(ended?, own_steps)?;
+        Ok(rows)
+    }
+
+    fn size(&self) -> usize {
+        let rest: usize = self.rest.iter().map(|own| own.size).sum();
+        let statements: usize = self.statements.iter().map(|sql| sql.size()).sum();
+        self.first.size + rest + statements
+    }
+
+    /// The time that the server allows for each of the application's statements.
+    fn statement_timeout_ms(&self) -> usize {
+        // The statements of several commits have to share the time that one may take.
+        let shares = if self.schema_check.is_some() { self.statements.len() + 1 } else { 1 };
+        // The server's timer already runs while the values arrive.
+        let mebibytes = self.statements.iter().map(|sql| sql.size() >> 20).max().unwrap_or(0);
+        STATEMENT_TIMEOUT_MS / shares + 1_000 * mebibytes
+    }
+
+    /// Classifies an error by the step that caused it. The application's statements follow the first `own_steps`.
+    fn check_outcome(&self, ended: Ended, own_steps: usize) -> Result<(), Failure> {
+        match ended {
+            Ended::Committed => Ok(()),
             Ended::StepFailed(step, error) if step >= own_steps => Err((self.dialect.user_failure)(error)),
             Ended::StepFailed(_, error) if error.as_db_error().is_some_and(ends_session) => {
                 Err(Failure::from(error).before_changes())
@@ -163,12 +181,15 @@ impl Transaction<'_> {
     /// parameters from changing. An invalid one aborts the transaction, so that its first step fails.
     async fn prepare(&self, session: Session<'_>) -> Result<Vec<(&Sql, Prepared)>, Failure> {
         let mut repeated: Vec<&Sql> = Vec::new();
-        for sql in self.statements.iter().filter(|_| session.is_direct() && self.schema_check.is_some()) {
-            let executions = || self.statements.iter().filter(|other| is_same(sql, other));
-            if !repeated.iter().any(|other| is_same(sql, other)) && executions().nth(MIN_PREPARED - 1).is_some() {
-                repeated.push(sql);
+        if session.is_direct() && self.schema_check.is_some() {
+            for sql in self.statements {
+                let executions = || self.statements.iter().filter(|other| is_same(sql, other));
+                if !repeated.iter().any(|other| is_same(sql, other)) && executions().nth(MIN_PREPARED - 1).is_some() {
+                    repeated.push(sql);
+                }
             }
         }
+
         let prepare = repeated.into_iter().map(|sql| async move {
             let types: Vec<_> = sql.values().iter().map(|value| TextParameter(value).sent_as()).collect();
             Some((sql, session.client.prepare_typed(&format!("{}{}", session.comment, sql.text()), &types).await.ok()?))
@@ -178,7 +199,7 @@ impl Transaction<'_> {
     }
 }
 
-impl Job for Select {
+impl Work for Select {
     type Response = Vec<SqlRow>;
 
     fn access(&self) -> Access {
@@ -209,21 +230,30 @@ impl Job for Select {
         let declare = format!("{comment}DECLARE gristmill NO SCROLL CURSOR FOR ");
         let mut found = Vec::new();
         let fetch = format!("{comment}FETCH ALL FROM gristmill");
-        let fetch = client.simple_query(&fetch).map(|all| all.map(|all| found = all));
+        let fetch = async {
+            found = client.simple_query(&fetch).await?;
+            Ok(())
+        };
         let steps = vec![execute(client, &declare, &self.sql, None).boxed(), fetch.boxed()];
         match commit_all(session, steps, &reset, limit, &mut Vec::new()).await? {
             Ended::Committed => {}
             Ended::StepFailed(_, error) => return Err((self.dialect.user_failure)(error)),
             Ended::CommitFailed(error) => return Err((self.dialect.commit_failure)(error)),
         }
-        let mut columns: Option<Arc<[String]>> = None;
-        let rows = found.iter().filter_map(|message| {
-            let SimpleQueryMessage::Row(row) = message else { return None };
-            let columns = columns.get_or_insert_with(|| row.columns().iter().map(|it| it.name().into()).collect());
-            Some(SqlRow::new(Arc::clone(columns), (0..row.len()).map(|at| row.get(at).into()).collect()))
-        });
-        Ok(rows.collect())
+        Ok(rows_of(&found))
     }
+}
+
+fn rows_of(messages: &[SimpleQueryMessage]) -> Vec<SqlRow> {
+    let mut columns: Option<Arc<[String]>> = None;
+    let mut rows = Vec::new();
+    for message in messages {
+        let SimpleQueryMessage::Row(row) = message else { continue };
+        let columns = columns.get_or_insert_with(|| row.columns().iter().map(|it| it.name().into()).collect());
+        let values = (0..row.len()).map(|at| row.get(at).into()).collect();
+        rows.push(SqlRow::new(Arc::clone(columns), values));
+    }
+    rows
 }
 
 /// Begins a transaction and awaits the result, because after a failed `BEGIN` each later statement would autocommit.

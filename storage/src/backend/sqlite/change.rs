@@ -8,6 +8,13 @@ use super::writer::Applied;
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 use crate::reminder::Reminder;
 
+/// Whether a commit returns the positions of its appended rows, which costs a query for each.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Positions {
+    Report,
+    Omit,
+}
+
 /// Executes a statement and returns the number of changed rows.
 fn run(connection: &Connection, statement: &str, values: impl Params) -> Result<usize> {
     connection.prepare_cached(statement)?.execute(values)
@@ -20,7 +27,7 @@ fn number(connection: &Connection, statement: &str, values: impl Params) -> Resu
 }
 
 /// Applies a commit. With `locates`, the result has the positions of the appended rows.
-pub(super) fn commit(connection: &Connection, commit: &Commit, locates: bool) -> Result<Option<Applied>> {
+pub(super) fn commit(connection: &Connection, commit: &Commit, positions: Positions) -> Result<Option<Applied>> {
     const READ_COUNTER: &str = "SELECT value FROM gristmill_numbers WHERE name = 'appended'";
     const WRITE_COUNTER: &str = "UPDATE gristmill_numbers SET value = ?1 WHERE name = 'appended'";
     if let Some(change) = &commit.state
@@ -28,6 +35,7 @@ pub(super) fn commit(connection: &Connection, commit: &Commit, locates: bool) ->
     {
         return Ok(None);
     }
+
     let prefixes = commit.rows.iter().filter(|(_, change)| matches!(change, RowChange::Append(_))).map(|(key, _)| key);
     let before = match prefixes.clone().next() {
         Some(_) => number(connection, READ_COUNTER, [])?.ok_or(rusqlite::Error::QueryReturnedNoRows)?,
@@ -42,9 +50,10 @@ pub(super) fn commit(connection: &Connection, commit: &Commit, locates: bool) ->
     if counter != before {
         run(connection, WRITE_COUNTER, [counter.cast_signed()])?;
     }
+
     let mut applied = Applied::default();
     // This comes last, because a later change of the commit may add a row before an appended one.
-    if locates {
+    if positions == Positions::Report {
         let positions = prefixes.zip(before + 1..).map(|(prefix, number)| locate(connection, prefix, number));
         applied.appended = positions.collect::<Result<_>>()?;
     }

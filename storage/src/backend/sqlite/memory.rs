@@ -22,7 +22,9 @@ impl SqliteStorage {
         connection.execute_batch(file::CREATE).map_err(failed)?;
         connection.execute_batch(&answers::index_definition()).map_err(failed)?;
         user_sql::install_hooks(&mut connection).map_err(failed)?;
-        scripts.iter().try_for_each(|text| script::run(&path, text))?;
+        for text in scripts {
+            script::run(&path, text)?;
+        }
         Ok(Self { path, executor: Executor::Inline(Arc::new(Mutex::new(connection))) })
     }
 }

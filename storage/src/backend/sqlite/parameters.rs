@@ -15,6 +15,7 @@ pub(super) fn prepare_and_bind<'a>(connection: &'a Connection, sql: &Sql) -> Res
     let [only] = statements.as_slice() else {
         return Err(invalid_sql(format!("each Sql must be one statement, but this one has {}", statements.len())));
     };
+
     let mut statement = connection.prepare_cached(sql.text())?;
     let numbers = value_numbers(&statement, &only.parameters)?;
     let needed = numbers.iter().copied().max().unwrap_or_default();
@@ -22,6 +23,7 @@ pub(super) fn prepare_and_bind<'a>(connection: &'a Connection, sql: &Sql) -> Res
     if needed != given {
         return Err(invalid_sql(format!("the statement takes {needed} values, but {given} are bound")));
     }
+
     let mut used = vec![false; given];
     for (position, number) in (1_usize..).zip(numbers) {
         let index = number.wrapping_sub(1);
@@ -29,24 +31,29 @@ pub(super) fn prepare_and_bind<'a>(connection: &'a Connection, sql: &Sql) -> Res
             return Err(invalid_sql("parameters begin at $1"));
         };
         *is_used = true;
-        match value {
-            SqlValue::Null => statement.raw_bind_parameter(position, Null),
-            SqlValue::Bool(value) => statement.raw_bind_parameter(position, *value),
-            SqlValue::Integer(value) => statement.raw_bind_parameter(position, *value),
-            SqlValue::Real(value) if value.is_nan() => {
-                Err(invalid_sql(format!("value {number} is NaN, which SQLite would store as NULL")))
-            }
-            SqlValue::Real(value) => statement.raw_bind_parameter(position, *value),
-            SqlValue::Text(text) => statement.raw_bind_parameter(position, text.as_str()),
-            SqlValue::Bytes(bytes) => statement.raw_bind_parameter(position, bytes.as_slice()),
-            SqlValue::Time(value) => statement.raw_bind_parameter(position, time::format(*value).map_err(invalid_sql)?),
-        }?;
+        bind(&mut statement, position, number, value)?;
     }
     match used.iter().position(|is_used| !is_used) {
         Some(index) => {
             Err(invalid_sql(format!("a value is bound for ${}, which the statement does not use", index + 1)))
         }
         None => Ok(statement),
+    }
+}
+
+/// `position` is SQLite's index of the parameter, and `number` that of the value in the [`Sql`].
+fn bind(statement: &mut CachedStatement<'_>, position: usize, number: usize, value: &SqlValue) -> Result<()> {
+    match value {
+        SqlValue::Null => statement.raw_bind_parameter(position, Null),
+        SqlValue::Bool(value) => statement.raw_bind_parameter(position, *value),
+        SqlValue::Integer(value) => statement.raw_bind_parameter(position, *value),
+        SqlValue::Real(value) if value.is_nan() => {
+            Err(invalid_sql(format!("value {number} is NaN, which SQLite would store as NULL")))
+        }
+        SqlValue::Real(value) => statement.raw_bind_parameter(position, *value),
+        SqlValue::Text(text) => statement.raw_bind_parameter(position, text.as_str()),
+        SqlValue::Bytes(bytes) => statement.raw_bind_parameter(position, bytes.as_slice()),
+        SqlValue::Time(value) => statement.raw_bind_parameter(position, time::format(*value).map_err(invalid_sql)?),
     }
 }
 

@@ -34,19 +34,15 @@ pub(super) fn run(path: &Path, text: &str) -> Result<(), StorageError> {
         failed(format_args!("line {line} of the script: {}", file::describe_error(path, &error)))
     };
     let mut statements = syntax::statements(text).map_err(failed)?;
-    // Scripts written for 0.1.1 use `COMMIT; …; BEGIN` to run statements outside a transaction.
-    if statements.first().is_some_and(|first| first.has(0, &["COMMIT"]))
-        && let Some(begin) = statements.iter().position(|statement| statement.has(0, &["BEGIN"]))
-    {
-        statements.remove(begin);
-        statements.remove(0);
-    }
+    remove_leading_commit(&mut statements);
+
     let connection = file::connect(path).map_err(file_error)?;
     if let [only] = statements.as_slice()
         && is_maintenance(only)
     {
         return maintain(&connection, only).map_err(|error| script_error(only, error));
     }
+
     let enforces_foreign_keys = !needs_foreign_keys_off(&statements);
     let begin = format!("PRAGMA foreign_keys = {enforces_foreign_keys}; BEGIN IMMEDIATE");
     connection.execute_batch(&begin).map_err(file_error)?;
@@ -65,6 +61,16 @@ pub(super) fn run(path: &Path, text: &str) -> Result<(), StorageError> {
     script.commit(before).map_err(file_error)
 }
 
+/// Scripts written for 0.1.1 use `COMMIT; …; BEGIN` to run statements outside a transaction.
+fn remove_leading_commit(statements: &mut Vec<ParsedStatement<'_>>) {
+    if statements.first().is_some_and(|first| first.has(0, &["COMMIT"]))
+        && let Some(begin) = statements.iter().position(|statement| statement.has(0, &["BEGIN"]))
+    {
+        statements.remove(begin);
+        statements.remove(0);
+    }
+}
+
 impl ScriptRunner<'_> {
     fn execute(&mut self, statement: &ParsedStatement<'_>, later: &[ParsedStatement<'_>]) -> Result<()> {
         if let Some(parameter) = statement.parameters.first() {
@@ -81,6 +87,7 @@ impl ScriptRunner<'_> {
         if statement.has(0, &["BEGIN", "COMMIT", "END", "ROLLBACK"]) && !to_savepoint {
             return self.begin_or_end(statement);
         }
+
         // An insert causes no cascade, so the check before the commit is enough for it.
         let only_inserts = statement.has(0, &["INSERT"]) && !statement.has(2, &["REPLACE"]);
         if statement.has(0, &CHANGES) && !only_inserts && self.wants_foreign_keys != self.enforces_foreign_keys {
@@ -93,6 +100,7 @@ impl ScriptRunner<'_> {
                 "a temporary trigger ends with the script, so this one would never fire: remove TEMP",
             ));
         }
+
         let is_last = || later.iter().all(|it| it.has(0, &["DETACH", "PRAGMA", "COMMIT", "END"]));
         match run_to_end(self.connection, statement.text) {
             // The transaction still uses that database. Closing the connection detaches it.
@@ -138,10 +146,13 @@ impl ScriptRunner<'_> {
 /// Returns whether any change follows a `PRAGMA foreign_keys = OFF`.
 fn needs_foreign_keys_off(statements: &[ParsedStatement<'_>]) -> bool {
     let mut is_on = true;
-    statements.iter().any(|statement| {
+    for statement in statements {
         is_on = Pragma::parse(statement).and_then(|pragma| pragma.foreign_keys()).unwrap_or(is_on);
-        !is_on && statement.has(0, &CHANGES)
-    })
+        if !is_on && statement.has(0, &CHANGES) {
+            return true;
+        }
+    }
+    false
 }
 
 fn violations(connection: &Connection) -> Result<Violations> {

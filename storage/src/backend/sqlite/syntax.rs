@@ -43,6 +43,10 @@ pub(super) fn statements(script: &str) -> Result<Vec<ParsedStatement<'_>>, Strin
     if script.contains('\r') && tokens_and_comments(script).any(hides_a_line) {
         return Err("SQLite does not end a comment at a carriage return: save the SQL with LF or CRLF line ends".into());
     }
+    Ok(split(script))
+}
+
+fn split(script: &str) -> Vec<ParsedStatement<'_>> {
     let mut all = Vec::new();
     let mut current = ParsedStatement::default();
     let mut previous = ["", ""];
@@ -67,7 +71,7 @@ pub(super) fn statements(script: &str) -> Result<Vec<ParsedStatement<'_>>, Strin
     }
     all.push(current);
     all.retain(|statement| !statement.head.is_empty());
-    Ok(all)
+    all
 }
 
 /// Returns the tokens with their offsets, skipping whitespace and comments.

@@ -113,7 +113,9 @@ impl Writer<'_> {
                 changes = self.finish(changes);
                 continue;
             };
-            let (locked, now) = (file::is_locked(&error), Instant::now());
+
+            let locked = file::is_locked(&error);
+            let now = Instant::now();
             let gives_up = |change: &mut PendingWrite| !locked || change.deadline <= now || change.caller.is_closed();
             for PendingWrite { caller, .. } in changes.extract_if(.., gives_up) {
                 drop(caller.send(Err(self.unavailable(&error))));
@@ -132,13 +134,15 @@ impl Writer<'_> {
             Err(error @ (StorageError::Constraint { .. } | StorageError::Statement(_)))
                 if outcomes.len() < changes.len() =>
             {
-                drop(changes.remove(outcomes.len()).caller.send(Err(error)));
+                let culprit = changes.remove(outcomes.len());
+                drop(culprit.caller.send(Err(error)));
                 return changes.into_iter().chain(deferred).collect();
             }
             // A deferred constraint failed. Bisect the batch to find the write that violates it.
             Err(StorageError::Constraint { .. }) if changes.len() > 1 => {
                 let second = changes.split_off(changes.len() / 2);
-                [changes, second].into_iter().for_each(|half| self.write(half, None));
+                self.write(changes, None);
+                self.write(second, None);
                 return deferred;
             }
             Err(error) => vec![Err(error); changes.len()],
@@ -166,10 +170,12 @@ impl Writer<'_> {
                 deferred.extend(changes.extract_if(outcomes.len().., |it| it.is_background() == is_background));
                 continue;
             }
+
             // All later writes get one too, so that their failure does not repeat slow statements.
             uses_savepoints |= change.needs_savepoint;
             let changes_before = self.connection.total_changes();
-            match if uses_savepoints { self.apply_in_savepoint(change) } else { self.apply(change) } {
+            let outcome = if uses_savepoints { self.apply_in_savepoint(change) } else { self.apply(change) };
+            match outcome {
                 // Some errors, such as a full disk, roll back the whole transaction.
                 Err(error) if self.connection.is_autocommit() => return Err(error),
                 Err(error)
@@ -184,6 +190,11 @@ impl Writer<'_> {
                 outcome => outcomes.push(outcome),
             }
         }
+        self.end_transaction()
+    }
+
+    /// Commits, or rolls back if that fails.
+    fn end_transaction(&self) -> Result<Ended, StorageError> {
         let Err(error) = self.run("COMMIT") else { return Ok(Ended::Committed) };
         if !self.connection.is_autocommit() {
             drop(self.run("ROLLBACK"));

@@ -15,7 +15,7 @@ use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::schema::optional::OptionalObjects;
 use crate::backend::postgres::sequence::{Sequence, unless_behind};
 use crate::backend::postgres::snapshots::SnapshotMonitor;
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
+use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
 use crate::backend::postgres::user_sql::{Dialect, POSTGRES};
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 
@@ -71,7 +71,7 @@ impl Batching for Commits {
     }
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
-        let (rows, _) = self.statement(commits)?.run(session).await?;
+        let rows = self.statement(commits)?.run(session).await?.rows;
         Ok(self.positions(commits, &rows))
     }
 }
@@ -93,35 +93,23 @@ impl CommitStatements for Commits {
 impl Commits {
     fn statement(&self, commits: &[Commit]) -> Result<Statement, Failure> {
         let size = commits.iter().map(size).sum();
-        if let ([commit], true) = (commits, self.objects.has_functions())
+        if let [commit] = commits
+            && self.objects.has_functions()
             && let Some(values) = self.small(commit)
         {
             return Ok(Statement::write(COMMIT_SMALL, values, size).prepared());
         }
+
         check_overlap(commits)?;
         let mut values = states(commits.iter().filter_map(|commit| commit.state.as_ref()));
-        let mut columns: [Vec<Bytea>; 8] = Default::default();
-        for (key, change) in commits.iter().flat_map(|commit| &commit.rows) {
-            let [removed, cleared, set, set_values, added, added_values, prefixes, appended_values] = &mut columns;
-            let (keys, value) = match change {
-                RowChange::Remove => (removed, None),
-                RowChange::Clear => (cleared, None),
-                RowChange::Set(value) => (set, Some((set_values, value))),
-                RowChange::Add(value) => (added, Some((added_values, value))),
-                RowChange::Append(value) => (prefixes, Some((appended_values, value))),
-            };
-            keys.push(Bytea(key.clone()));
-            if let Some((values, value)) = value {
-                values.push(Bytea(value.clone()));
-            }
-        }
-        let [.., prefixes, _] = &columns;
+        let columns = RowColumns::of(commits);
+        let prefixes = &columns.prefixes;
         let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
         let expected = self.sequence.expected(prefixes.len());
-        let array = |column: Vec<Bytea>| (Box::new(Some(column).filter(|it| !it.is_empty())) as _, Type::BYTEA_ARRAY);
-        values.extend(columns.map(array));
+        columns.append_to(&mut values);
         values.push((Box::new(probes), Type::BOOL_ARRAY));
         values.push(expected);
+
         let text = if self.objects.has_functions() { COMMIT } else { COMMIT_1 };
         Ok(Statement::write(text, values, size).prepared())
     }
@@ -131,6 +119,7 @@ impl Commits {
         let StateChange { grain, old, new } = state.as_ref()?;
         let old = (*old)?;
         let (version, record) = parts(new);
+
         let mut removed = None;
         let mut added = None;
         let mut appended = None;
@@ -141,8 +130,11 @@ impl Commits {
                 RowChange::Append(value) => appended.replace((key, value)).is_none(),
                 RowChange::Set(_) | RowChange::Clear => false,
             };
-            is_first.then_some(())?;
+            if !is_first {
+                return None;
+            }
         }
+
         let bytea = |bytes: Option<&Bytes>| (Box::new(bytes.cloned().map(Bytea)) as _, Type::BYTEA);
         let (added, added_value) = added.unzip();
         let (prefix, appended_value) = appended.unzip();
@@ -167,6 +159,55 @@ impl Commits {
     /// every row that its inbox has had since.
     fn probes(&self) -> bool {
         !self.snapshots.is_old()
+    }
+}
+
+/// The row changes of a batch, as the array parameters of [`COMMIT`].
+#[derive(Default)]
+struct RowColumns {
+    removed: Vec<Bytea>,
+    cleared: Vec<Bytea>,
+    set: Vec<Bytea>,
+    set_values: Vec<Bytea>,
+    added: Vec<Bytea>,
+    added_values: Vec<Bytea>,
+    prefixes: Vec<Bytea>,
+    appended_values: Vec<Bytea>,
+}
+
+impl RowColumns {
+    fn of(commits: &[Commit]) -> Self {
+        let mut columns = Self::default();
+        for (key, change) in commits.iter().flat_map(|commit| &commit.rows) {
+            let key = Bytea(key.clone());
+            match change {
+                RowChange::Remove => columns.removed.push(key),
+                RowChange::Clear => columns.cleared.push(key),
+                RowChange::Set(value) => {
+                    columns.set.push(key);
+                    columns.set_values.push(Bytea(value.clone()));
+                }
+                RowChange::Add(value) => {
+                    columns.added.push(key);
+                    columns.added_values.push(Bytea(value.clone()));
+                }
+                RowChange::Append(value) => {
+                    columns.prefixes.push(key);
+                    columns.appended_values.push(Bytea(value.clone()));
+                }
+            }
+        }
+        columns
+    }
+
+    /// An empty array is sent as `NULL`.
+    fn append_to(self, values: &mut Values) {
+        let Self { removed, cleared, set, set_values, added, added_values, prefixes, appended_values } = self;
+        let columns = [removed, cleared, set, set_values, added, added_values, prefixes, appended_values];
+        values.extend(columns.map(|column| {
+            let array = (!column.is_empty()).then_some(column);
+            (Box::new(array) as _, Type::BYTEA_ARRAY)
+        }));
     }
 }
 
@@ -195,7 +236,9 @@ pub(in crate::backend::postgres) fn size(commit: &Commit) -> usize {
 /// An inbox that gets several calls at once is busy, so that a probe would be wasted.
 fn occur_once(prefixes: &[Bytea]) -> Vec<bool> {
     let mut is_once = HashMap::with_capacity(prefixes.len());
-    prefixes.iter().for_each(|prefix| _ = is_once.entry(&prefix.0).and_modify(|it| *it = false).or_insert(true));
+    for prefix in prefixes {
+        is_once.entry(&prefix.0).and_modify(|it| *it = false).or_insert(true);
+    }
     prefixes.iter().map(|prefix| is_once.get(&prefix.0) == Some(&true)).collect()
 }
 
@@ -207,9 +250,9 @@ pub(in crate::backend::postgres) fn check_overlap(commits: &[Commit]) -> Result<
     let mut grains = HashSet::with_capacity(commits.len());
     let mut keys = HashSet::with_capacity(2 * commits.len());
     let mut rows = commits.iter().flat_map(|commit| &commit.rows);
-    if commits.iter().filter_map(|commit| commit.state.as_ref()).any(|state| !grains.insert(&state.grain))
-        || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key))
-    {
+    let repeats_grain =
+        commits.iter().filter_map(|commit| commit.state.as_ref()).any(|state| !grains.insert(&state.grain));
+    if repeats_grain || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key)) {
         let fault = Fault::Retryable("two commits of a batch change the same row".into());
         return Err(Failure { fault, closes_connection: false });
     }

@@ -6,7 +6,7 @@ use tokio_postgres::types::Type;
 
 use super::{Batching, share};
 use crate::backend::postgres::failure::Failure;
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
+use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
 use crate::commit::Record;
 
 /// Fewer than for other requests, because a response may be large.
@@ -33,7 +33,7 @@ impl Batching for Loads {
 
     async fn run(&self, grains: &[ClusterIdentity], session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
         let statement = Statement::read(if grains.len() == 1 { ONE } else { MANY }, values(grains));
-        Ok(records(grains.len(), &statement.run(session).await?.0))
+        Ok(records(grains.len(), &statement.run(session).await?.rows))
     }
 }
 

@@ -70,13 +70,12 @@ impl Latency {
 
 impl<T> Default for BatchQueue<T> {
     fn default() -> Self {
-        let (retries, foreground, background, senders) = Default::default();
         Self {
-            retries,
-            foreground,
-            background,
+            retries: Vec::new(),
+            foreground: VecDeque::new(),
+            background: VecDeque::new(),
             weight: 0,
-            senders,
+            senders: Vec::new(),
             next_sender: 0,
             latency: Latency { average: Duration::ZERO, lowest: STALL_TIMEOUT },
             is_busy: false,
@@ -95,7 +94,11 @@ impl<T> Queued<T> {
 impl<T> BatchQueue<T> {
     pub(super) fn push(&mut self, request: Queued<T>) {
         self.weight += request.weight;
-        if request.is_background() { &mut self.background } else { &mut self.foreground }.push_back(request);
+        if request.is_background() {
+            self.background.push_back(request);
+        } else {
+            self.foreground.push_back(request);
+        }
     }
 
     /// Queues the two halves of a failed batch.
@@ -107,20 +110,28 @@ impl<T> BatchQueue<T> {
     /// Takes the next batch for a sender. Background work gets half of it, and more only if nothing else is waiting.
     pub(super) fn take(&mut self, sender: u64, now: Instant) -> Vec<Queued<T>> {
         self.last_error = None;
-        self.senders.iter_mut().filter(|it| it.id == sender).for_each(|it| (it.since, it.has_batch) = (now, true));
+        if let Some(state) = self.senders.iter_mut().find(|state| state.id == sender) {
+            state.since = now;
+            state.has_batch = true;
+        }
         if let Some(batch) = self.retries.pop() {
             return batch;
         }
+
         let mut batch = Vec::new();
         let mut weight = 0;
-        for (is_background, limit) in [(true, BATCH_WEIGHT / 2), (false, BATCH_WEIGHT), (true, BATCH_WEIGHT)] {
-            let queue = if is_background { &mut self.background } else { &mut self.foreground };
+        let mut fill_from = |queue: &mut VecDeque<Queued<T>>, limit| {
             while let Some(request) = queue.pop_front_if(|request| weight + request.weight <= limit) {
                 weight += request.weight;
                 batch.push(request);
             }
-        }
-        (self.weight, self.is_busy) = (self.weight - weight, batch.len() > 1);
+        };
+        fill_from(&mut self.background, BATCH_WEIGHT / 2);
+        fill_from(&mut self.foreground, BATCH_WEIGHT);
+        fill_from(&mut self.background, BATCH_WEIGHT);
+
+        self.weight -= weight;
+        self.is_busy = batch.len() > 1;
         batch
     }
 
@@ -145,11 +156,12 @@ impl<T> BatchQueue<T> {
 
     /// Returns the id of a new sender if one is needed.
     pub(super) fn add_sender(&mut self, now: Instant, max_senders: usize) -> Option<u64> {
-        (self.senders.len() < max_senders && self.needs_sender(now)).then(|| {
-            self.next_sender += 1;
-            self.senders.push(SenderState { id: self.next_sender, since: now, has_batch: false });
-            self.next_sender
-        })
+        if self.senders.len() >= max_senders || !self.needs_sender(now) {
+            return None;
+        }
+        self.next_sender += 1;
+        self.senders.push(SenderState { id: self.next_sender, since: now, has_batch: false });
+        Some(self.next_sender)
     }
 
     /// Returns whether a sender that has finished its batch is needed for another. If not, it is removed.
@@ -160,7 +172,9 @@ impl<T> BatchQueue<T> {
         self.is_busy |= !self.is_empty();
         self.remove_sender(id);
         let is_needed = self.needs_sender(now);
-        self.senders.extend(is_needed.then_some(SenderState { id, since: now, has_batch: false }));
+        if is_needed {
+            self.senders.push(SenderState { id, since: now, has_batch: false });
+        }
         is_needed
     }
 

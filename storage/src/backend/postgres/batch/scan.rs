@@ -11,7 +11,7 @@ use super::{Batching, share};
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::schema::optional::OptionalObjects;
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
+use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
 use crate::backend::postgres::{bytes, clamp_limit, key_and_value, number};
 use crate::commit::Order;
 use crate::error::StorageError;
@@ -26,7 +26,16 @@ const WITHOUT_FUNCTION: &str = "SELECT number, key, value
     ) AS page";
 
 /// A request for the first rows of a half-open key range.
-pub(in crate::backend::postgres) type Scan = (Range<Vec<u8>>, usize);
+pub(in crate::backend::postgres) struct Scan {
+    pub(in crate::backend::postgres) keys: Range<Vec<u8>>,
+    limit: usize,
+}
+
+impl Scan {
+    pub(in crate::backend::postgres) fn new(keys: Range<&[u8]>, limit: usize) -> Self {
+        Self { keys: keys.start.into()..keys.end.into(), limit }
+    }
+}
 
 pub(in crate::backend::postgres) struct Scans(pub(in crate::backend::postgres) Arc<OptionalObjects>);
 
@@ -41,11 +50,12 @@ impl Batching for Scans {
     }
 
     async fn run(&self, scans: &[Self::Request], session: Session<'_>) -> Result<Vec<Rows>, Failure> {
-        let statement = match self.0.has_functions() {
-            true => Statement::read(SCAN, values(scans)).prepared(),
-            false => Statement::read(WITHOUT_FUNCTION, values(scans)),
+        let statement = if self.0.has_functions() {
+            Statement::read(SCAN, values(scans)).prepared()
+        } else {
+            Statement::read(WITHOUT_FUNCTION, values(scans))
         };
-        Ok(pages(scans.len(), &statement.run(session).await?.0))
+        Ok(pages(scans.len(), &statement.run(session).await?.rows))
     }
 }
 
@@ -65,8 +75,9 @@ pub(in crate::backend::postgres) async fn alone(
 
 /// Returns arrays of the starts, the ends and the limits.
 pub(in crate::backend::postgres) fn values(scans: &[Scan]) -> Values {
-    let (starts, ends): (Vec<_>, Vec<_>) = scans.iter().map(|(keys, _)| (keys.start.clone(), keys.end.clone())).unzip();
-    let limits: Vec<_> = scans.iter().map(|(_, limit)| i64::try_from(*limit).unwrap_or(i64::MAX)).collect();
+    let starts: Vec<_> = scans.iter().map(|scan| scan.keys.start.clone()).collect();
+    let ends: Vec<_> = scans.iter().map(|scan| scan.keys.end.clone()).collect();
+    let limits: Vec<_> = scans.iter().map(|scan| i64::try_from(scan.limit).unwrap_or(i64::MAX)).collect();
     vec![
         (Box::new(starts), Type::BYTEA_ARRAY),
         (Box::new(ends), Type::BYTEA_ARRAY),
@@ -83,6 +94,8 @@ pub(in crate::backend::postgres) fn pages(scans: usize, rows: &[Row]) -> Vec<Row
         }
     }
     // SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
-    pages.iter_mut().for_each(|page| page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other)));
+    for page in &mut pages {
+        page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    }
     pages
 }

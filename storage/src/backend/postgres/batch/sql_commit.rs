@@ -144,9 +144,13 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
         };
         let mut times = Vec::with_capacity(statements.len());
         let result = transaction.run(session, &mut times).await;
+
         // A failure counts once bisection has isolated it. Before that, it may be due to the shorter timeout of a
         // batch.
-        if let (Err(Failure { fault, .. }), [_], Some(last)) = (&result, commits, times.last_mut()) {
+        if let Err(Failure { fault, .. }) = &result
+            && commits.len() == 1
+            && let Some(last) = times.last_mut()
+        {
             let is_violation = matches!(fault, Fault::Rejected(StorageError::Constraint { .. }));
             *last = if is_violation { VIOLATION_COST } else { FAILURE_COST };
         }

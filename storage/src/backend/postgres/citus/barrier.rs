@@ -14,7 +14,7 @@ use crate::backend::postgres::batch::Batching;
 use crate::backend::postgres::compartment::{Compartment, Workers};
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::{Failure, Fault};
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement};
+use crate::backend::postgres::statement::{Access, Session, Statement, Work as _};
 use crate::error::StorageError;
 
 /// After this time the connection is released, and the barrier begins again.
@@ -69,12 +69,12 @@ pub(super) async fn await_user_tables(session: Session<'_>) -> Result<(), Failur
 }
 
 async fn pass(workers: Statement, session: Session<'_>) -> Result<(), Failure> {
-    for row in workers.run(session).await?.0 {
+    for row in workers.run(session).await?.rows {
         let part: i32 = row.get(0);
         let worker: &str = row.get(1);
         let statement = Statement::read(PREPARED, vec![(Box::new(part), Type::INT4)]);
         let prepared = async || -> Result<Vec<String>, Failure> {
-            Ok(statement.run(session).await?.0.first().map(|row| row.get(0)).unwrap_or_default())
+            Ok(statement.run(session).await?.rows.first().map(|row| row.get(0)).unwrap_or_default())
         };
         let mut awaited = prepared().await?;
         let deadline = Instant::now() + TIMEOUT;
@@ -93,7 +93,7 @@ async fn pass(workers: Statement, session: Session<'_>) -> Result<(), Failure> {
 
 /// Returns the value of a part on each worker that has any, with the worker's address.
 pub(super) async fn workers(database: &Arc<Database>) -> Result<Vec<(i32, String)>, StorageError> {
-    Ok(database.run(list_workers(WORKERS)).await?.0.iter().map(|row| (row.get(0), row.get(1))).collect())
+    Ok(database.run(list_workers(WORKERS)).await?.rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
 
 fn list_workers(text: &'static str) -> Statement {

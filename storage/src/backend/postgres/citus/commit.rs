@@ -21,7 +21,7 @@ use crate::backend::postgres::batch::sql_commit::CommitStatements;
 use crate::backend::postgres::compartment::Compartment;
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::sequence::{Sequence, unless_behind};
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
+use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
 use crate::backend::postgres::user_sql::{Dialect, Transaction};
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 
@@ -92,6 +92,16 @@ struct Changes<'a> {
     cleared: Vec<Bytea>,
     added: Vec<Values>,
     set: Vec<Values>,
+}
+
+/// The statements of a transaction, in the order in which they run.
+///
+/// All states precede all rows, so that a commit that has waited for an index build sees the entries of that build.
+#[derive(Default)]
+struct Stages {
+    locks: Vec<Statement>,
+    records: Vec<Statement>,
+    rows: Vec<Statement>,
 }
 
 impl Batching for Commits {
@@ -166,10 +176,9 @@ fn parts(commit: &Commit) -> impl Iterator<Item = Part> {
 }
 
 async fn numbers(sequence: &Sequence, count: usize, session: Session<'_>) -> Result<Vec<i64>, Failure> {
-    let drawn = Statement::read(NUMBERS, vec![(Box::new(count as i64), Type::INT8), sequence.expected(count)])
-        .run(session)
-        .await;
-    let numbers: Vec<i64> = drawn.map_err(before_commit)?.0.iter().map(|row| row.get(0)).collect();
+    let statement = Statement::read(NUMBERS, vec![(Box::new(count as i64), Type::INT8), sequence.expected(count)]);
+    let drawn = statement.run(session).await.map_err(before_commit)?;
+    let numbers: Vec<i64> = drawn.rows.iter().map(|row| row.get(0)).collect();
     sequence.record(numbers.last().map_or(0, |last| last.unsigned_abs()));
     Ok(numbers)
 }
@@ -184,12 +193,43 @@ fn before_commit(failure: Failure) -> Failure {
 
 /// `numbers` are those of the appended rows.
 fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
+    let parts = changes_by_part(commits, numbers);
+    let has_two_phases = parts.len() > 1 || commits.iter().any(|commit| !commit.sql.is_empty());
+    let mut stages = Stages::default();
+    for (part, changes) in parts {
+        changes.encode(part, &mut stages);
+    }
+
+    // The timeout of a large commit grows like that of its response, except for the application's statements.
+    let mebibytes = commits.iter().map(size).sum::<usize>() >> 20;
+    let set_timeout = |seconds| Statement::write(format!("SET LOCAL statement_timeout = '{seconds}s'"), Vec::new(), 0);
+
+    let mut statements = Vec::new();
+    if mebibytes > 0 {
+        statements.push(set_timeout(TIMEOUT_SECONDS + mebibytes));
+    }
+    if has_two_phases {
+        statements.extend(stages.locks);
+    }
+    statements.extend(stages.records);
+    statements.extend(stages.rows);
+    if has_two_phases {
+        statements.push(Statement::write(USE_TWO_PHASES, Vec::new(), 0));
+    }
+    if mebibytes > 0 {
+        statements.push(set_timeout(TIMEOUT_SECONDS));
+    }
+    statements
+}
+
+fn changes_by_part(commits: &[Commit], numbers: Vec<i64>) -> BTreeMap<Part, Changes<'_>> {
     let mut parts = BTreeMap::<Part, Changes<'_>>::new();
-    let mut numbers = numbers.into_iter();
     for state in commits.iter().filter_map(|commit| commit.state.as_ref()) {
         let Place { part, lock } = Place::of_grain(&state.grain);
         parts.entry(part).or_default().add_state(state, lock);
     }
+
+    let mut numbers = numbers.into_iter();
     for commit in commits {
         // A hidden commit of a grain also hides its version, so that the next one fails. Its indexes are elsewhere.
         let is_versioned = commit.state.as_ref().is_some_and(|state| state.old.is_some());
@@ -203,20 +243,7 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
             parts.entry(part).or_default().add_row(key, change, lock, is_fenced);
         }
     }
-    let has_two_phases = parts.len() > 1 || commits.iter().any(|commit| !commit.sql.is_empty());
-    let mut stages: [Vec<Statement>; 3] = Default::default();
-    for (part, changes) in parts {
-        changes.encode(part, &mut stages);
-    }
-    // All states precede all rows, so that a commit that has waited for an index build sees the entries of that build.
-    let [locks, states, rows] = stages;
-    let locks = locks.into_iter().filter(|_| has_two_phases);
-    let two_phases = has_two_phases.then(|| Statement::write(USE_TWO_PHASES, Vec::new(), 0));
-    // The timeout of a large commit grows like that of its response, except for the application's statements.
-    let mebibytes = commits.iter().map(size).sum::<usize>() >> 20;
-    let set_timeout = |seconds| Statement::write(format!("SET LOCAL statement_timeout = '{seconds}s'"), Vec::new(), 0);
-    let [raise, restore] = [mebibytes, 0].map(|more| (mebibytes > 0).then(|| set_timeout(TIMEOUT_SECONDS + more)));
-    raise.into_iter().chain(locks).chain(states).chain(rows).chain(two_phases).chain(restore).collect()
+    parts
 }
 
 impl<'a> Changes<'a> {
@@ -250,7 +277,9 @@ impl<'a> Changes<'a> {
         match change {
             RowChange::Remove => self.removed.push(Bytea(key)),
             RowChange::Clear => {
-                self.awaited.extend((!is_fenced).then(|| row(key.clone(), &Bytes::new())));
+                if !is_fenced {
+                    self.awaited.push(row(key.clone(), &Bytes::new()));
+                }
                 self.cleared.push(Bytea(key));
             }
             RowChange::Add(value) | RowChange::Append(value) => self.added.push(row(key, value)),
@@ -258,7 +287,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn encode(self, part: Part, [locks, records, rows]: &mut [Vec<Statement>; 3]) {
+    fn encode(self, part: Part, Stages { locks, records, rows }: &mut Stages) {
         let statement = |text, mut values: Values| {
             values.push(part.parameter());
             Statement::write(text, values, 0)
@@ -266,15 +295,22 @@ impl<'a> Changes<'a> {
         if !self.locks.is_empty() {
             locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
         }
-        let change =
-            |text, changes: Vec<_>| (!changes.is_empty()).then(|| statement(text, states(changes.into_iter())));
-        records.extend(change(UPDATE_STATES, self.updated));
-        records.extend(change(DELETE_STATES, self.deleted));
+
+        for (text, changes) in [(UPDATE_STATES, self.updated), (DELETE_STATES, self.deleted)] {
+            if !changes.is_empty() {
+                records.push(statement(text, states(changes.into_iter())));
+            }
+        }
         records.extend(inserts("gristmill_state", self.inserted, part, ""));
-        records.extend(change(DELETE_PLACEHOLDERS, self.absent));
+        if !self.absent.is_empty() {
+            records.push(statement(DELETE_PLACEHOLDERS, states(self.absent.into_iter())));
+        }
+
         rows.extend(inserts("gristmill_rows", self.awaited, part, AWAIT_INSERT));
         for (text, keys) in [(REMOVE_ROWS, self.removed), (CLEAR_ROWS, self.cleared)] {
-            rows.extend((!keys.is_empty()).then(|| statement(text, vec![(Box::new(keys), Type::BYTEA_ARRAY)])));
+            if !keys.is_empty() {
+                rows.push(statement(text, vec![(Box::new(keys), Type::BYTEA_ARRAY)]));
+            }
         }
         rows.extend(inserts("gristmill_rows", self.added, part, ""));
         rows.extend(inserts("gristmill_rows", self.set, part, OVERWRITE));

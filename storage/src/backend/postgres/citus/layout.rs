@@ -85,11 +85,12 @@ impl Place {
     /// Returns `None` unless all keys of the range are in one part.
     pub(super) fn of_range(Range { start, end }: Range<&[u8]>) -> Option<Self> {
         let is_within = |length| start.get(..length).is_some_and(|prefix| *end <= *keys::behind(prefix));
-        match (Self::with_prefix(start)?, slot_of(start)) {
-            ((place, length), _) if is_within(length) => Some(place),
-            (_, Some(part)) if is_within(2) => Some(Self { part, lock: None }),
-            _ => None,
+        let (place, length) = Self::with_prefix(start)?;
+        if is_within(length) {
+            return Some(place);
         }
+        let part = slot_of(start)?;
+        is_within(2).then_some(Self { part, lock: None })
     }
 
     /// Also returns the length of the prefix that determines the place.
@@ -152,7 +153,8 @@ mod tests {
             for range in tables.map(|table| table.of_grain(&grain)).into_iter().chain(own) {
                 assert_eq!((of_range(&range), Place::of_key(&keys::after(&range.start))), (Some(place), place));
             }
-            let (slot, unlocked) = (keys::slot(&grain), Place { lock: None, ..place });
+            let slot = keys::slot(&grain);
+            let unlocked = Place { lock: None, ..place };
             assert_eq!(Place::of_key(&keys::due(&Table::Schedule.key(&grain, &[&[1; 16]]), 7)), unlocked);
             let rest = Table::Inbox.of_grain(&grain).start..Table::Inbox.of_slot(slot).end;
             for range in [rest, Table::Inbox.of_slot(slot), keys::due_until(slot, 7)] {

@@ -16,7 +16,7 @@ use crate::backend::postgres::batch::{Batching, share};
 use crate::backend::postgres::compartment::Compartment;
 use crate::backend::postgres::failure::{Failure, with_timeout};
 use crate::backend::postgres::silence::{declare_locks, transaction_settings};
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, TRANSFER_TIMEOUT};
+use crate::backend::postgres::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work as _};
 use crate::commit::{Order, Record};
 
 /// The read needs a snapshot from after the lock, so it is a statement of its own, at this isolation level.
@@ -97,9 +97,14 @@ impl Batching for Scans {
         let Self { part, order, .. } = *self;
         let statement =
             Statement::read(if order == Order::Ascending { FIRST_ROWS } else { LAST_ROWS }, scan::values(scans));
-        let locks = scans.iter().filter_map(|(keys, _)| Place::of_range(&keys.start..&keys.end)?.lock).collect();
+        let locks =
+            scans.iter().filter_map(|Scan { keys, .. }| Place::of_range(&keys.start..&keys.end)?.lock).collect();
         let mut pages = scan::pages(scans.len(), &read(part, locks, statement, session).await?);
-        pages.iter_mut().filter(|_| order == Order::Descending).for_each(|page| page.reverse());
+        if order == Order::Descending {
+            for page in &mut pages {
+                page.reverse();
+            }
+        }
         Ok(pages)
     }
 }
@@ -125,8 +130,9 @@ async fn read(
 ) -> Result<Vec<Row>, Failure> {
     read.values.push(part.parameter());
     if locks.is_empty() {
-        return Ok(read.run(session).await?.0);
+        return Ok(read.run(session).await?.rows);
     }
+
     let lock = Statement::read(LOCK, vec![(Box::new(Vec::from_iter(locks)), Type::INT4_ARRAY), part.parameter()]);
     let comment = &declare_locks(session.comment);
     let session = Session { comment, ..session };
@@ -136,6 +142,6 @@ async fn read(
         done.map_err(Failure::without_changes)
     };
     let end = async { with_timeout(TRANSFER_TIMEOUT, execute("COMMIT")).await? };
-    let ((), _, (rows, _), ()) = tokio::try_join!(biased; execute(&begin), lock.run(session), read.run(session), end)?;
-    Ok(rows)
+    let ((), _, output, ()) = tokio::try_join!(biased; execute(&begin), lock.run(session), read.run(session), end)?;
+    Ok(output.rows)
 }

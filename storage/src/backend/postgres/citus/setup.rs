@@ -93,11 +93,12 @@ pub(in crate::backend::postgres) async fn prepare(
     let fail = |problem: &str| Err(StorageError::Failed(problem.into()));
     let has_parts = async || Ok::<bool, StorageError>(read_one(database, HAS_PARTS).await?.get(0));
     if !is_installed {
-        return match distributes || has_parts().await? {
-            true => fail("distributed tables need the extension citus: run CREATE EXTENSION citus on all servers"),
-            false => Ok(false),
-        };
+        if distributes || has_parts().await? {
+            return fail("distributed tables need the extension citus: run CREATE EXTENSION citus on all servers");
+        }
+        return Ok(false);
     }
+
     let cluster = read_one(database, CLUSTER).await?;
     let is_distributed = cluster.get::<_, i64>("distributed") > 0;
     // A worker would get a sequence of its own, or tables that keep the coordinator from creating them.
@@ -106,11 +107,13 @@ pub(in crate::backend::postgres) async fn prepare(
     {
         return fail("this server is a Citus worker: connect to the coordinator");
     }
+
     if distributes {
         let index = ANSWERED.definition("gristmill_rows");
         schema::create_missing(database, &format!("{TABLES}; CREATE INDEX IF NOT EXISTS {index}; {DISTRIBUTE}"))
             .await?;
     }
+
     match (has_parts().await?, read_one(database, CLUSTER).await?.get::<_, i64>("distributed")) {
         (true, 2) => check(database).await.map(|_| true),
         (true, _) => {

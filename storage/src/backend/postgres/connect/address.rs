@@ -127,6 +127,7 @@ fn config(parameters: &Parameters, environment: &Environment, mode: TlsMode) -> 
     if let Some(name) = parameters.get("application_name").or(parameters.text("fallback_application_name")) {
         config.application_name(name);
     }
+
     let bindings = [
         ("disable", ChannelBinding::Disable),
         ("prefer", ChannelBinding::Prefer),
@@ -141,6 +142,12 @@ fn config(parameters: &Parameters, environment: &Environment, mode: TlsMode) -> 
         }
         config.ssl_negotiation(SslNegotiation::Direct);
     }
+
+    configure_tcp(&mut config, parameters)?;
+    Ok(config)
+}
+
+fn configure_tcp(config: &mut Config, parameters: &Parameters) -> Result<(), String> {
     config.keepalives(parameters.integer("keepalives")? != Some(0));
     // The system's defaults would take two hours to notice a server that vanishes during a response.
     config.keepalives_idle(seconds(parameters.positive("keepalives_idle")?.unwrap_or(5)));
@@ -149,7 +156,7 @@ fn config(parameters: &Parameters, environment: &Environment, mode: TlsMode) -> 
     if let Some(limit) = parameters.positive("tcp_user_timeout")? {
         config.tcp_user_timeout(Duration::from_millis(limit.into()));
     }
-    Ok(config)
+    Ok(())
 }
 
 fn seconds(seconds: u32) -> Duration {

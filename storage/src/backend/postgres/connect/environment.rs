@@ -34,10 +34,13 @@ impl Environment {
     /// Returns an environment without variables or files.
     #[cfg(test)]
     pub(super) fn empty() -> Self {
-        let user = Some("me".into());
-        let default_host = "/sockets".into();
-        let system_directory = "/nonexistent".into();
-        Self { variables: HashMap::new(), home: None, user, default_host, system_directory }
+        Self {
+            variables: HashMap::new(),
+            home: None,
+            user: Some("me".into()),
+            default_host: "/sockets".into(),
+            system_directory: "/nonexistent".into(),
+        }
     }
 
     /// A file in `~/.postgresql`, which may not exist.

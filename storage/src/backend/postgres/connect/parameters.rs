@@ -131,17 +131,20 @@ impl Parameters {
         }
         // The name in tokio-postgres, which earlier versions accepted.
         let keyword = if keyword == "keepalives_retries" { "keepalives_count" } else { keyword };
-        let keyword = known(keyword).ok_or_else(|| match keyword {
-            _ if self.follows_secret => {
-                "the parameter after the password is unknown: quote or encode the password".into()
-            }
-            _ if !keyword.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) => {
-                "the address is neither a postgres:// URI nor a list of keyword=value".into()
-            }
-            _ => format!("unknown parameter {keyword:?}"),
-        })?;
+        let keyword = known(keyword).ok_or_else(|| self.describe_unknown(keyword))?;
         self.follows_secret = is_secret(keyword);
         self.insert(keyword, value, None)
+    }
+
+    /// Quotes the keyword only if it cannot be part of a password.
+    fn describe_unknown(&self, keyword: &str) -> String {
+        if self.follows_secret {
+            "the parameter after the password is unknown: quote or encode the password".into()
+        } else if !keyword.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) {
+            "the address is neither a postgres:// URI nor a list of keyword=value".into()
+        } else {
+            format!("unknown parameter {keyword:?}")
+        }
     }
 
     /// Fills in the parameters that the address omits.

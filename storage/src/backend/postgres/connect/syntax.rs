@@ -62,6 +62,7 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
     if credentials.is_none() && database.contains('@') {
         return Err("write / in a password as %2F, and @ in the name of a database as %40".into());
     }
+
     let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
     let hosts = hosts.join(",");
     let ports = ports.join(",");
@@ -72,6 +73,10 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
     for (keyword, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
         parameters.set(keyword, decode(value)?)?;
     }
+    uri_query(query, parameters)
+}
+
+fn uri_query(query: &str, parameters: &mut Parameters) -> Result<(), String> {
     for pair in query.split_terminator('&') {
         let (keyword, value) = pair.split_once('=').ok_or("a parameter of the URI has no \"=\"")?;
         if value.contains('=') && !["options", "password"].contains(&keyword) {

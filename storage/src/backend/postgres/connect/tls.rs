@@ -66,21 +66,7 @@ enum Roots {
 
 impl Tls {
     pub(super) fn new(parameters: &Parameters, environment: &Environment) -> Result<Self, String> {
-        const MODES: [(&str, TlsMode); 6] = [
-            ("disable", TlsMode::Disable),
-            ("allow", TlsMode::Allow),
-            ("prefer", TlsMode::Prefer),
-            ("require", TlsMode::Require),
-            ("verify-ca", TlsMode::VerifyCa),
-            ("verify-full", TlsMode::VerifyFull),
-        ];
-        let named_roots = parameters.text("sslrootcert");
-        let is_system = named_roots == Some("system");
-        let mode = parameters.choice("sslmode", &MODES)?;
-        let mode = mode.unwrap_or(if is_system { TlsMode::VerifyFull } else { TlsMode::Prefer });
-        if is_system && mode != TlsMode::VerifyFull {
-            return Err(format!("{} is too weak for sslrootcert=system: use verify-full", parameters.name("sslmode")));
-        }
+        let mode = mode(parameters)?;
         let file = |keyword, default| {
             let named = parameters.text(keyword).map(PathBuf::from);
             if let Some(file) = named.as_ref().filter(|file| mode != TlsMode::Disable && !file.exists()) {
@@ -88,15 +74,18 @@ impl Tls {
             }
             named.or_else(|| environment.tls_file(default))
         };
+
+        let named_roots = parameters.text("sslrootcert");
         // libpq rejects `verify-full` without a root file, but released versions document using the system's roots.
         let has_no_file = named_roots.is_none() && environment.tls_file("root.crt").is_none_or(|file| !file.exists());
-        let roots = if is_system || mode == TlsMode::VerifyFull && has_no_file {
+        let roots = if named_roots == Some("system") || mode == TlsMode::VerifyFull && has_no_file {
             Roots::System(rustls_native_certs::load_native_certs().certs.into())
         } else if mode > TlsMode::Require || mode == TlsMode::Require && named_roots.is_some() {
             Roots::Required(file("sslrootcert", "root.crt"))
         } else {
             Roots::Optional(file("sslrootcert", "root.crt"))
         };
+
         let crl_directory = parameters.text("sslcrldir").map(PathBuf::from);
         let has_crl =
             parameters.text("sslcrl").is_some() || crl_directory.is_none() && !matches!(roots, Roots::System(_));
@@ -128,6 +117,7 @@ impl Tls {
             Some(certificate) => pem::identity(certificate, self.key.as_deref(), &provider)?,
             None => None,
         };
+
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&self.versions);
         let builder = builder.map_err(|error| error_chain(&error))?.dangerous();
         let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
@@ -154,6 +144,24 @@ impl Tls {
         };
         Ok(Some(Trust { roots, crls: pem::crls(self.crl.as_deref(), self.crl_directory.as_deref())? }))
     }
+}
+
+fn mode(parameters: &Parameters) -> Result<TlsMode, String> {
+    const MODES: [(&str, TlsMode); 6] = [
+        ("disable", TlsMode::Disable),
+        ("allow", TlsMode::Allow),
+        ("prefer", TlsMode::Prefer),
+        ("require", TlsMode::Require),
+        ("verify-ca", TlsMode::VerifyCa),
+        ("verify-full", TlsMode::VerifyFull),
+    ];
+    let is_system = parameters.text("sslrootcert") == Some("system");
+    let mode = parameters.choice("sslmode", &MODES)?;
+    let mode = mode.unwrap_or(if is_system { TlsMode::VerifyFull } else { TlsMode::Prefer });
+    if is_system && mode != TlsMode::VerifyFull {
+        return Err(format!("{} is too weak for sslrootcert=system: use verify-full", parameters.name("sslmode")));
+    }
+    Ok(mode)
 }
 
 fn versions(parameters: &Parameters) -> Result<Vec<&'static SupportedProtocolVersion>, String> {

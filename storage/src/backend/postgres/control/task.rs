@@ -28,7 +28,7 @@ pub(super) enum Operation {
     Commit(Commit),
 }
 
-pub(super) struct Request {
+pub(super) struct ControlRequest {
     pub(super) operation: Operation,
     pub(super) caller: oneshot::Sender<Reply>,
 }
@@ -66,11 +66,14 @@ impl ControlTask {
     }
 
     /// Runs until the backend is dropped.
-    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<ControlRequest>) {
         loop {
             match timeout(IDLE_TIMEOUT, requests.recv()).await {
                 Ok(Some(request)) if request.caller.is_closed() => {}
-                Ok(Some(request)) => drop(request.caller.send(self.serve(&request.operation).await)),
+                Ok(Some(request)) => {
+                    let reply = self.serve(&request.operation).await;
+                    let _ = request.caller.send(reply);
+                }
                 Ok(None) => return,
                 Err(_) => self.release(),
             }
@@ -92,7 +95,10 @@ impl ControlTask {
         if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
             self.database.check_requested.notify_one();
         }
-        response.map_or_else(|failure| Reply::Failed(failure.fault), Reply::Done)
+        match response {
+            Ok(record) => Reply::Done(record),
+            Err(failure) => Reply::Failed(failure.fault),
+        }
     }
 
     async fn connect(&mut self) -> Result<ReservedConnection, Reply> {
@@ -103,6 +109,7 @@ impl ControlTask {
         if Instant::now() < self.refused_until {
             return Err(Reply::NoConnection);
         }
+
         let pool = &self.database.connections;
         pool.set_reserved(1 + self.reservation.abandoned.writers());
         if let Some(connection) = self.connection.take().filter(ReservedConnection::is_reusable) {
@@ -130,6 +137,7 @@ impl ControlTask {
             let text = "an earlier statement got no response: it waits for a lock, a worker or a synchronous standby";
             return Err(Failure { fault: Fault::Retryable(text.into()), closes_connection: false });
         }
+
         match (&*self.tables, operation) {
             (Tables::Single(_), Operation::Load(key)) => {
                 with_timeout(READ_TIMEOUT, single::load_from_primary(key, session)).await?

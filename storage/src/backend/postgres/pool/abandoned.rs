@@ -58,6 +58,12 @@ struct AbandonedEntry {
     is_confirmed: bool,
 }
 
+/// An entry as it was when a check began.
+struct CheckedEntry {
+    number: u64,
+    writes: bool,
+}
+
 impl AbandonedTransactions {
     pub(in crate::backend::postgres) fn new() -> Self {
         let prefix = format!("/* gristmill {:08x} ", rand::random::<u32>());
@@ -114,7 +120,8 @@ impl AbandonedTransactions {
     /// Fails if the connection fails.
     pub(in crate::backend::postgres) async fn check(&self, session: Session<'_>) -> Result<(), Failure> {
         let Some(pending) = self.take_due() else { return Ok(()) };
-        let values: Vec<_> = pending.iter().map(|(number, writes)| format!("({number}, {writes})")).collect();
+        let values: Vec<_> =
+            pending.iter().map(|CheckedEntry { number, writes }| format!("({number}, {writes})")).collect();
         let select = async |what: &str| {
             // After SET ROLE the statements of the login role would be hidden.
             let text = format!(
@@ -131,6 +138,7 @@ impl AbandonedTransactions {
                 Err(error) => Err(Failure::from(error)),
             }
         };
+
         let number = |message: &SimpleQueryMessage| match message {
             SimpleQueryMessage::Row(row) => row.get(0)?.parse::<u64>().ok(),
             _ => None,
@@ -139,23 +147,34 @@ impl AbandonedTransactions {
         if !running.is_empty() {
             select(STOP).await?;
         }
+        self.remove_ended(&pending, &running);
+        Ok(())
+    }
+
+    /// Entries that were added during the check remain.
+    fn remove_ended(&self, checked: &[CheckedEntry], running: &[u64]) {
         let mut state = lock(&self.state);
         state.entries.retain_mut(|entry| {
             let runs = running.contains(&entry.number);
             entry.is_confirmed |= runs;
-            runs || pending.iter().all(|(number, _)| *number != entry.number)
+            runs || checked.iter().all(|checked| checked.number != entry.number)
         });
         if state.entries.is_empty() {
             state.next_check = None;
         }
-        Ok(())
     }
 
     /// If a check is due, returns the number of each abandoned transaction and whether it writes.
-    fn take_due(&self) -> Option<Vec<(u64, bool)>> {
+    fn take_due(&self) -> Option<Vec<CheckedEntry>> {
         let mut state = lock(&self.state);
         let next = state.next_check.as_mut().filter(|next| **next <= Instant::now())?;
         *next = Instant::now() + CHECK_INTERVAL;
-        Some(state.entries.iter().map(|entry| (entry.number, entry.permits.writes())).collect())
+        Some(
+            state
+                .entries
+                .iter()
+                .map(|entry| CheckedEntry { number: entry.number, writes: entry.permits.writes() })
+                .collect(),
+        )
     }
 }

@@ -66,7 +66,8 @@ impl Limit {
         let added = wanted.saturating_sub(size.actual);
         let excess = size.actual.saturating_sub(wanted);
         self.semaphore.add_permits(added);
-        *size = LimitSize { wanted, actual: size.actual + added - self.semaphore.forget_permits(excess) };
+        let removed = self.semaphore.forget_permits(excess);
+        *size = LimitSize { wanted, actual: size.actual + added - removed };
         size.actual == wanted
     }
 }

@@ -7,7 +7,7 @@ use deadpool_postgres::{Object, Pool};
 
 use super::abandoned::AbandonedTransactions;
 use super::permits::{Limit, Permits};
-use super::{ConnectionPool, Lease, PoolSource, PooledConnection, take_from};
+use super::{ConnectionPool, Lease, PoolSource, PooledConnection, Tagged, take_from};
 use crate::backend::postgres::connect::ConnectError;
 use crate::sync::lock;
 
@@ -66,7 +66,8 @@ impl Reservation {
             PoolSource::External(pool) => {
                 // Only a pool without idle connections opens a new one. Its manager would skip its hooks.
                 pool.retain(|_, _| false);
-                PooledConnection::External(Box::new((take_from(pool).await?, tag)), pool.clone())
+                let client = take_from(pool).await?;
+                PooledConnection::External(Box::new(Tagged { client, tag }), pool.clone())
             }
         };
         Ok(ReservedConnection { lease: Lease { connection, permits: Permits::default() } })
@@ -89,8 +90,8 @@ impl ReservedConnection {
         let is_exhausted = connections.is_external_exhausted.swap(false, Ordering::Relaxed);
         self.lease.connection = match self.lease.connection {
             PooledConnection::External(connection, pool) if is_exhausted => {
-                let (object, tag) = *connection;
-                PooledConnection::Detached(Box::new((Object::take(object), tag)), pool)
+                let Tagged { client, tag } = *connection;
+                PooledConnection::Detached(Box::new(Tagged { client: Object::take(client), tag }), pool)
             }
             connection => connection,
         };
@@ -103,7 +104,7 @@ impl ReservedConnection {
         let is_replaced = match &self.lease.connection {
             PooledConnection::BuiltIn(..) => false,
             PooledConnection::External(connection, pool) => {
-                pool.is_closed() || room_in(pool) > 0 && Object::metrics(&connection.0).recycle_count > 0
+                pool.is_closed() || room_in(pool) > 0 && Object::metrics(&connection.client).recycle_count > 0
             }
             PooledConnection::Detached(_, pool) => pool.is_closed() || room_in(pool) > MIN_UNRESERVED,
         };

@@ -56,6 +56,7 @@ impl OptionalObjects {
         let found = find(database).await?;
         let schema: &str = found.get("schema");
         let may_create: bool = found.get("may_create");
+
         let mut scripts = Vec::new();
         if may_create && found.get::<_, Option<bool>>("may_execute").is_none() {
             scripts.push(
@@ -74,6 +75,7 @@ impl OptionalObjects {
                 String::from_iter(missing(&found).map(create))
             ));
         }
+
         for script in scripts {
             // The next check reports what is still missing.
             if let Err(error) = database.run(Script::new(&script)).await {
@@ -94,6 +96,7 @@ impl OptionalObjects {
         let may_execute: Option<bool> = found.get("may_execute");
         self.has_functions.store(may_execute == Some(true), Ordering::Relaxed);
         self.has_indexes.store(missing(&found).next().is_none(), Ordering::Relaxed);
+
         let mut warnings = Vec::new();
         match may_execute {
             Some(true) => {}
@@ -106,6 +109,7 @@ impl OptionalObjects {
                  one member of this version as a user that has CREATE on it"
             )),
         }
+
         // An interrupted build leaves an invalid index.
         let rebuild = |index: &Index| {
             let name = index.name;
@@ -125,7 +129,7 @@ impl OptionalObjects {
 
 async fn find(database: &Arc<Database>) -> Result<Row, StorageError> {
     let names = Vec::from(functions::ALL.map(|(name, _)| name));
-    let (mut rows, _) = database.run(Statement::read(FIND, vec![(Box::new(names), Type::TEXT_ARRAY)])).await?;
+    let mut rows = database.run(Statement::read(FIND, vec![(Box::new(names), Type::TEXT_ARRAY)])).await?.rows;
     rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }
 

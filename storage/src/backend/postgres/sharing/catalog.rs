@@ -11,7 +11,7 @@ use tokio_postgres::types::{FromSql, Oid, Type};
 
 use super::text::Names;
 use crate::backend::postgres::failure::{Failure, error_chain};
-use crate::backend::postgres::statement::{Job as _, Session, Statement, Values};
+use crate::backend::postgres::statement::{Session, Statement, Values, Work as _};
 use crate::error::StorageError;
 
 /// The checksum of the catalog rows for the names in `$1` and the objects in `$2`. It is a sum, so that one statement
@@ -123,7 +123,7 @@ impl Dependencies {
         let mut found = Self { names: names.to_vec(), ..Self::default() };
         let mut statement = Statement::read(RESOLVE, values(names.to_vec(), Vec::new()));
         loop {
-            let (rows, _) = statement.run(session).await?;
+            let rows = statement.run(session).await?.rows;
             if column(&rows, "runs_alone")? {
                 return Ok(None);
             }

@@ -33,12 +33,15 @@ pub(super) async fn commit_all(
         let fault = Fault::Retryable("the connection closed after the start of a transaction".into());
         return Err(Failure { fault, closes_connection: true });
     }
+
     let mut end = "COMMIT";
     for step in &mut steps {
         // The first poll sends the step. If it fails before that, the server does not know and must be told to roll
         // back.
         if let Some(outcome) = step.now_or_never() {
-            end = if outcome.is_ok() { end } else { "ROLLBACK" };
+            if outcome.is_err() {
+                end = "ROLLBACK";
+            }
             *step = ready(outcome).boxed();
         }
     }

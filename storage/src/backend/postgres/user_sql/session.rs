@@ -12,7 +12,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use crate::backend::postgres::compartment::{Compartment, Fingerprint};
 use crate::backend::postgres::failure::{Failure, Fault, error_chain, with_timeout};
 use crate::backend::postgres::silence::{LINK_TIMEOUT, declare_timeout, transaction_settings};
-use crate::backend::postgres::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
+use crate::backend::postgres::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work};
 use crate::error::StorageError;
 use crate::sql::Sql;
 
@@ -47,7 +47,7 @@ impl Script {
     }
 }
 
-impl Job for Script {
+impl Work for Script {
     type Response = ();
 
     fn access(&self) -> Access {

@@ -50,6 +50,7 @@ impl<'a> Search<'a> {
             let is_trusted = self.trusted.iter().any(|trusted| trusted.der == last.der);
             return if is_trusted { self.check_revocation(last, last) } else { Err(error) };
         }
+
         let mut is_first = true;
         for issuer in self.trusted.iter().chain(self.sent).filter(|issuer| last.names_issuer(issuer)) {
             if chain.iter().any(|link| link.der == issuer.der) {
@@ -60,7 +61,10 @@ impl<'a> Search<'a> {
             chain.push(issuer);
             match linked.and_then(|()| self.extend(issuer, chain, budget)) {
                 Ok(()) => return Ok(()),
-                Err(found) if is_first => (error, is_first) = (found, false),
+                Err(found) if is_first => {
+                    error = found;
+                    is_first = false;
+                }
                 Err(_) => {}
             }
             chain.pop();
