@@ -211,9 +211,8 @@ pub(crate) fn entries<'a>(
     record: Option<&Record>,
 ) -> BTreeSet<Bytes> {
     let mut indexes = indexes.into_iter().peekable();
-    let (Some(record), Some(first)) = (record.filter(|record| has_state(record)), indexes.peek()) else {
-        return BTreeSet::new();
-    };
+    let Some(record) = record.filter(|record| has_state(record)) else { return BTreeSet::new() };
+    let Some(first) = indexes.peek() else { return BTreeSet::new() };
     let Some(state) = (first.decode)(record.data.clone()) else {
         logging::error!(index = %first.id, grain, "grain not indexed: its state cannot be decoded");
         return BTreeSet::new();

@@ -115,7 +115,9 @@ impl Peers {
     /// Closes the connections with a member, which learns the reason in its next handshake.
     pub(crate) fn disconnect(&self, member: MemberId, reason: &str) {
         if let Some((_, connections)) = self.open.remove(&member) {
-            connections.iter().for_each(|connection| connection.close(reason));
+            for connection in &connections {
+                connection.close(reason);
+            }
         }
     }
 
@@ -148,10 +150,15 @@ impl Peers {
     pub(crate) fn forget_all(&self, reason: &str) {
         self.closed.store(true, Ordering::SeqCst);
         let peers: Vec<_> = self.endpoints.iter().map(|entry| *entry.key()).collect();
-        peers.into_iter().for_each(|peer| self.forget(peer, reason));
+        for peer in peers {
+            self.forget(peer, reason);
+        }
+
         // The acceptor closes inbound connections too, unless it has panicked.
         let members: Vec<_> = self.open.iter().map(|entry| *entry.key()).collect();
-        members.into_iter().for_each(|member| self.disconnect(member, reason));
+        for member in members {
+            self.disconnect(member, reason);
+        }
     }
 
     /// Sends a request to the node at `address`, on an existing control connection or a new one.
@@ -166,43 +173,41 @@ impl Peers {
         let live = self.endpoints.iter().find_map(|endpoint| at(&endpoint));
         let connection = match live {
             Some(connection) => connection,
-            None => {
-                let dialed = tokio::time::timeout_at(deadline, self.dialer.dial(address, Lane::Control, None)).await;
-                let connection = match dialed.map_err(|_| ContactError::unreachable("no answer in time"))? {
-                    // No particular member was expected, so this node has dialed itself.
-                    Err(ConnectError::MetAnother { .. }) => return Err(ContactError::Itself),
-                    dialed => dialed?,
-                };
-                let peer = connection.peer();
-                // A name may resolve to several hosts, each with its own advertised address.
-                let advertised = peer.address.clone().unwrap_or_else(|| address.clone());
-                let endpoint = self.endpoint(peer.member, &advertised);
-                match endpoint.connected(Lane::Control) {
-                    Some(live) => {
-                        connection.close("a connection already exists");
-                        live
-                    }
-                    // All later messages go to the advertised address, so verify it now.
-                    None if advertised != *address && self.dialer.is_member() => {
-                        connection.close("reconnecting to the advertised address");
-                        let connected = endpoint.connection(Lane::Control, deadline).await;
-                        connected.map_err(|error| {
-                            ContactError::unreachable(format!(
-                                "it advertises {advertised}, which is unreachable: {error}"
-                            ))
-                        })?
-                    }
-                    None => {
-                        endpoint.adopt(&connection);
-                        self.forget_if_closed(peer.member);
-                        Arc::new(connection)
-                    }
-                }
-            }
+            None => self.connect_to(address, deadline).await?,
         };
         let peer = connection.peer().member;
         let outcome = connection.call(system_request(actor, request), deadline).await;
         Ok((peer, answer(outcome)?))
+    }
+
+    /// Returns a control connection to whichever member listens at the address.
+    async fn connect_to(&self, address: &Address, deadline: Instant) -> Result<Arc<Connection>, ContactError> {
+        let dialed = tokio::time::timeout_at(deadline, self.dialer.dial(address, Lane::Control, None)).await;
+        let connection = match dialed.map_err(|_| ContactError::unreachable("no answer in time"))? {
+            // No particular member was expected, so this node has dialed itself.
+            Err(ConnectError::MetAnother { .. }) => return Err(ContactError::Itself),
+            dialed => dialed?,
+        };
+
+        let peer = connection.peer();
+        // A name may resolve to several hosts, each with its own advertised address.
+        let advertised = peer.address.clone().unwrap_or_else(|| address.clone());
+        let endpoint = self.endpoint(peer.member, &advertised);
+        if let Some(live) = endpoint.connected(Lane::Control) {
+            connection.close("a connection already exists");
+            return Ok(live);
+        }
+        // All later messages go to the advertised address, so verify it now.
+        if advertised != *address && self.dialer.is_member() {
+            connection.close("reconnecting to the advertised address");
+            return endpoint.connection(Lane::Control, deadline).await.map_err(|error| {
+                ContactError::unreachable(format!("it advertises {advertised}, which is unreachable: {error}"))
+            });
+        }
+
+        endpoint.adopt(&connection);
+        self.forget_if_closed(peer.member);
+        Ok(Arc::new(connection))
     }
 
     /// Sends a request to a system actor of a member.

@@ -408,28 +408,25 @@ impl Events {
     }
 
     pub(crate) fn publish(&self, event: ClusterEvent) {
-        self.publish_unless_closed(event, false);
+        event.log();
+        self.record(&event);
+        if self.subscribers.receiver_count() == 0 {
+            return;
+        }
+
+        let closed = lock(&self.closed);
+        if !*closed {
+            // Fails only without subscribers.
+            drop(self.subscribers.send(event));
+        }
     }
 
     /// Publishes the last event. Later events, such as those of closing connections, are dropped.
     pub(crate) fn publish_last(&self, event: ClusterEvent) {
-        self.publish_unless_closed(event, true);
-    }
-
-    fn publish_unless_closed(&self, event: ClusterEvent, last: bool) {
-        if !last {
-            event.log();
-            self.record(&event);
-            if self.subscribers.receiver_count() == 0 {
-                return;
-            }
-        }
         let mut closed = lock(&self.closed);
         if !*closed {
-            *closed = last;
-            if last {
-                event.log();
-            }
+            *closed = true;
+            event.log();
             // Fails only without subscribers.
             drop(self.subscribers.send(event));
         }

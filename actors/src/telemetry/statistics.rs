@@ -61,12 +61,18 @@ pub(crate) struct Statistics {
     pub(crate) calls: Calls,
     pub(crate) served: Served,
     pub(crate) running: LongRunning,
-    /// The start of the previous window and of the current one.
-    windows: Mutex<Option<[Instant; 2]>>,
+    windows: Mutex<Option<Windows>>,
     pub(crate) failures: Failures,
     pub(crate) pauses: Mutex<Pauses>,
     /// The most recent topologies with their start times, oldest first.
     pub(crate) views: Mutex<VecDeque<(u64, Arc<Rendezvous>)>>,
+}
+
+/// The start times of the last two windows.
+#[derive(Debug, Clone, Copy)]
+struct Windows {
+    previous: Instant,
+    current: Instant,
 }
 
 /// The stalls of a node: periods of at least 100 ms in which it did not run.
@@ -100,7 +106,7 @@ impl Statistics {
 
     /// The time that the previous window and the current one cover.
     pub(crate) fn window(&self) -> Duration {
-        lock(&self.windows).map_or(Duration::ZERO, |[previous, _]| previous.elapsed())
+        lock(&self.windows).map_or(Duration::ZERO, |windows| windows.previous.elapsed())
     }
 
     /// Detects stalls and rolls over the windows and the per-minute counts, until it is dropped.
@@ -112,7 +118,8 @@ impl Statistics {
             sleep(TICK).await;
             let stall = before.elapsed().saturating_sub(TICK);
             if stall >= STALL_THRESHOLD {
-                let (mut pauses, last) = (lock(&self.pauses), milliseconds(stall));
+                let mut pauses = lock(&self.pauses);
+                let last = milliseconds(stall);
                 *pauses = Pauses { count: pauses.count + 1, total: pauses.total + last, last, at: time_of_day() };
             }
             if stall >= LOGGED_STALL_THRESHOLD {
@@ -123,14 +130,20 @@ impl Statistics {
     }
 
     fn tick(&self, now: Instant, storage: Option<&StorageMonitor>) {
+        // Lock order: `windows`, then one lock of `served` or `storage` at a time.
         let mut windows = lock(&self.windows);
-        let [_, current] = *windows.get_or_insert([now; 2]);
+        let current = windows.get_or_insert(Windows { previous: now, current: now }).current;
         self.served.tick();
-        storage.inspect(|storage| storage.tick(now));
+        if let Some(storage) = storage {
+            storage.tick(now);
+        }
+
         if now - current >= WINDOW {
-            *windows = Some([current, now]);
+            *windows = Some(Windows { previous: current, current: now });
             self.served.rotate();
-            storage.inspect(|storage| storage.rotate(current));
+            if let Some(storage) = storage {
+                storage.rotate(current);
+            }
         }
     }
 }

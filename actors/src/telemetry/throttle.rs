@@ -33,12 +33,20 @@ struct Window {
 impl Throttle {
     /// Counts an occurrence, and returns whether it should be reported.
     pub(crate) fn admit(&self) -> bool {
-        let (mut window, now) = (lock(&self.0), Instant::now());
+        let mut window = lock(&self.0);
+        let now = Instant::now();
         if window.end.is_none_or(|end| end <= now) {
-            (window.end, window.admitted) = (Some(now + PERIOD), 0);
+            window.end = Some(now + PERIOD);
+            window.admitted = 0;
         }
+
         let is_admitted = window.admitted < LIMIT;
-        *(if is_admitted { &mut window.admitted } else { &mut window.suppressed }) += 1;
+        if is_admitted {
+            window.admitted += 1;
+        } else {
+            window.suppressed += 1;
+        }
+
         is_admitted
     }
 

@@ -104,7 +104,9 @@ impl Key for bool {
 fn write_bytes(bytes: &[u8], to: &mut Vec<u8>) {
     for byte in bytes {
         to.push(*byte);
-        to.extend((*byte == 0).then_some(u8::MAX));
+        if *byte == 0 {
+            to.push(u8::MAX);
+        }
     }
     to.extend([0, 0]);
 }

@@ -168,9 +168,12 @@ impl Endpoint {
     /// Creates the endpoint of a member. It connects when the first message is sent.
     pub(super) fn member(peer: MemberId, address: &Address, dialer: &Arc<Dialer>) -> Arc<Self> {
         let dialing = Dialing { dialer: Arc::clone(dialer), lanes: Default::default() };
-        let address = Some(address.clone());
-        let dialing = Mutex::new(Some(dialing));
-        Arc::new(Self { peer, address, connections: Default::default(), dialing })
+        Arc::new(Self {
+            peer,
+            address: Some(address.clone()),
+            connections: Default::default(),
+            dialing: Mutex::new(Some(dialing)),
+        })
     }
 
     /// The endpoint of a client.
@@ -258,30 +261,36 @@ impl Endpoint {
     /// Starts a connection attempt, unless one is in flight. The attempt continues even if its callers stop waiting.
     fn dial(self: &Arc<Self>, lane: Lane, waiter: Waiter) {
         let mut dialing = self.lock();
-        let (Some(Dialing { dialer, lanes }), Some(address)) = (&mut *dialing, &self.address) else { return };
+        let Some(Dialing { dialer, lanes }) = &mut *dialing else { return };
+        let Some(address) = &self.address else { return };
         // An attempt may have just succeeded.
         if let Some(connection) = self.connected(lane) {
-            return drop(waiter.send(Ok(connection)));
+            let _ = waiter.send(Ok(connection));
+            return;
         }
+
         let attempts = pick(lanes.each_mut(), lane);
         let now = Instant::now();
         if let Some(failed) = attempts.failed.as_ref().filter(|failed| failed.until > now) {
-            return drop(waiter.send(Err(failed.error.aged(now - failed.at))));
-        }
-        attempts.waiters.push(waiter);
-        if attempts.waiters.len() > 1 {
+            let _ = waiter.send(Err(failed.error.aged(now - failed.at)));
             return;
         }
+        attempts.waiters.push(waiter);
+        if attempts.waiters.len() == 1 {
+            self.spawn_attempt(lane, address.clone(), Arc::clone(dialer));
+        }
+    }
+
+    /// The task does not keep the endpoint alive.
+    fn spawn_attempt(self: &Arc<Self>, lane: Lane, address: Address, dialer: Arc<Dialer>) {
         let endpoint = Arc::downgrade(self);
         let peer = self.peer;
-        let address = address.clone();
-        let dialer = Arc::clone(dialer);
         dialer.runtime_of(lane).clone().spawn(async move {
             let dial = AssertUnwindSafe(dialer.dial(&address, lane, Some(peer))).catch_unwind();
-            let dialed = dial.await.map_or_else(
-                |_| Err(ContactError::unreachable("the network panicked")),
-                |dialed| dialed.map_err(ContactError::from),
-            );
+            let dialed = match dial.await {
+                Ok(dialed) => dialed.map_err(ContactError::from),
+                Err(_) => Err(ContactError::unreachable("the network panicked")),
+            };
             match (endpoint.upgrade(), dialed) {
                 (Some(endpoint), dialed) => endpoint.dialed(lane, dialed),
                 (None, Ok(connection)) => connection.close("the peer was forgotten"),

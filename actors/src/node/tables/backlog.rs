@@ -80,7 +80,9 @@ impl Backlog {
         if messages.peek().is_none() {
             return;
         }
-        let (mut queues, now) = (lock(&self.queues), Instant::now());
+
+        let mut queues = lock(&self.queues);
+        let now = Instant::now();
         let Queues { by_grain, messages: count, bytes } = &mut *queues;
         let queue = by_grain.entry(Arc::clone(grain)).or_default();
         for mut message in messages {
@@ -121,7 +123,10 @@ impl Backlog {
             *count -= 1;
             *bytes -= message.data.len();
         }
-        returned.into_iter().rev().for_each(|late| messages.push_front(late));
+
+        for late in returned.into_iter().rev() {
+            messages.push_front(late);
+        }
         messages.extend(refused);
         if messages.is_empty() && lost == 0 {
             by_grain.remove(grain);

@@ -26,7 +26,8 @@ impl InFlight {
     pub(crate) fn enter(&self) -> Option<Entered<'_>> {
         // Increment before checking, so that the closing thread sees every call that was admitted.
         self.shards.local().begun.fetch_add(1, SeqCst);
-        Some(Entered(self)).filter(|_| !self.is_closed())
+        let entered = Entered(self);
+        if self.is_closed() { None } else { Some(entered) }
     }
 
     pub(crate) fn close(&self) {

@@ -32,7 +32,12 @@ impl Lease {
     /// the expiry, so that the shared value is rarely read.
     #[inline]
     pub(crate) fn holds(&self, now: Instant, known: &mut Option<Instant>) -> bool {
-        known.is_some_and(|end| now < end) || now < *known.insert(self.0.borrow().first())
+        if known.is_some_and(|end| now < end) {
+            return true;
+        }
+        let end = self.0.borrow().first();
+        *known = Some(end);
+        now < end
     }
 
     /// Whether other members may have evicted this node.

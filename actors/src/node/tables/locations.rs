@@ -81,7 +81,7 @@ impl Recipient {
 /// replaces the earlier one, which is then looked up again.
 #[derive(Debug)]
 pub(crate) struct PidCache {
-    entries: DashMap<u64, Entry, FnvBuildHasher>,
+    entries: DashMap<u64, CacheEntry, FnvBuildHasher>,
     /// Randomizes the keys, so that crafted names cannot cluster in the table.
     seed: u64,
     len: AtomicUsize,
@@ -90,7 +90,7 @@ pub(crate) struct PidCache {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct CacheEntry {
     identity: Arc<ClusterIdentity>,
     cached: Option<Arc<CachedPid>>,
     /// Boxed, since most grains receive no one-way messages.
@@ -105,7 +105,7 @@ struct Recipients {
     is_stale: bool,
 }
 
-impl Entry {
+impl CacheEntry {
     const fn new(identity: Arc<ClusterIdentity>) -> Self {
         Self { identity, cached: None, recipients: None }
     }
@@ -120,8 +120,9 @@ impl Entry {
 
     /// Invalidates the cached PID if `condition` holds for it, and returns whether it did.
     fn invalidate_if(&mut self, condition: impl FnOnce(&Pid) -> bool) -> bool {
-        let cached = self.cached.take_if(|cached| condition(&cached.pid));
-        cached.inspect(|cached| cached.state.store(INVALIDATED, Ordering::Relaxed)).is_some()
+        let Some(cached) = self.cached.take_if(|cached| condition(&cached.pid)) else { return false };
+        cached.state.store(INVALIDATED, Ordering::Relaxed);
+        true
     }
 
     fn add_recipient(&mut self, pid: &Pid, sequence: u64) {
@@ -139,7 +140,7 @@ impl Entry {
     }
 }
 
-impl Drop for Entry {
+impl Drop for CacheEntry {
     fn drop(&mut self) {
         self.invalidate_if(|_| true);
     }
@@ -147,9 +148,13 @@ impl Drop for Entry {
 
 impl PidCache {
     pub(crate) fn new(capacity: usize) -> Self {
-        let len = AtomicUsize::new(0);
-        let next_sequence = AtomicU64::new(0);
-        Self { entries: DashMap::default(), seed: rand::random(), len, capacity, next_sequence }
+        Self {
+            entries: DashMap::default(),
+            seed: rand::random(),
+            len: AtomicUsize::new(0),
+            capacity,
+            next_sequence: AtomicU64::new(0),
+        }
     }
 
     const fn key(&self, hash: u64) -> u64 {
@@ -197,12 +202,14 @@ impl PidCache {
     ) -> Vec<Recipient> {
         let entry = self.entries.get_mut(&self.key(hash));
         let Some(mut entry) = entry.filter(|entry| *entry.identity == *identity) else { return Vec::new() };
-        let all = entry.recipients.iter_mut().flat_map(|recipients| &mut recipients.list);
-        let begin = |recipient: &mut Recipient| {
-            recipient.flush_deadline.get_or_insert_with(&deadline);
-            *recipient
-        };
-        let former: Vec<_> = all.filter(|recipient| !recipient.is(next)).map(begin).collect();
+
+        let mut former = Vec::new();
+        if let Some(recipients) = &mut entry.recipients {
+            for recipient in recipients.list.iter_mut().filter(|recipient| !recipient.is(next)) {
+                recipient.flush_deadline.get_or_insert_with(&deadline);
+                former.push(*recipient);
+            }
+        }
         // Further messages to a former recipient have to be recorded again.
         entry.invalidate_if(|cached| former.iter().any(|recipient| recipient.is(cached)));
         former
@@ -237,7 +244,8 @@ impl PidCache {
     pub(crate) fn sweep(&self) {
         self.retain(|entry| {
             let is_cached = entry.cached.is_some();
-            let was_stale = entry.recipients.as_mut().is_none_or(|it| std::mem::replace(&mut it.is_stale, !is_cached));
+            let Some(recipients) = &mut entry.recipients else { return is_cached };
+            let was_stale = std::mem::replace(&mut recipients.is_stale, !is_cached);
             is_cached || !was_stale
         });
     }
@@ -262,7 +270,7 @@ impl PidCache {
     }
 
     /// Updates the entry of an identity, creating it if necessary. A full table first evicts one entry in sixteen.
-    fn upsert(&self, hash: u64, identity: Arc<ClusterIdentity>, change: impl FnOnce(&mut Entry)) {
+    fn upsert(&self, hash: u64, identity: Arc<ClusterIdentity>, change: impl FnOnce(&mut CacheEntry)) {
         if self.len.load(Ordering::Relaxed) >= self.capacity && !self.entries.contains_key(&self.key(hash)) {
             let mut index = 0_usize;
             self.retain(|_| {
@@ -273,18 +281,18 @@ impl PidCache {
         match self.entries.entry(self.key(hash)) {
             Slot::Occupied(mut slot) => {
                 if slot.get().identity != identity {
-                    slot.insert(Entry::new(identity));
+                    slot.insert(CacheEntry::new(identity));
                 }
                 change(slot.get_mut());
             }
             Slot::Vacant(slot) => {
                 self.len.fetch_add(1, Ordering::Relaxed);
-                change(&mut slot.insert(Entry::new(identity)));
+                change(&mut slot.insert(CacheEntry::new(identity)));
             }
         }
     }
 
-    fn retain(&self, mut keep: impl FnMut(&mut Entry) -> bool) {
+    fn retain(&self, mut keep: impl FnMut(&mut CacheEntry) -> bool) {
         let mut removed = 0;
         self.entries.retain(|_, entry| {
             let kept = keep(entry);

@@ -48,32 +48,28 @@ impl Events {
             }
             E::PartFailed { part, reason } => Note::new(Members, Error, "has failed", format!("{part}: {reason}")),
             E::Ordered { operation, user, reason } => {
-                let text = match operation {
-                    Operation::Drain => format!("was asked by {user} to drain"),
-                    Operation::Host => format!("was asked by {user} to resume hosting"),
-                    Operation::End(grain) => format!("was asked by {user} to deactivate {grain}"),
-                    Operation::RetryCalls(calls) => format!("was asked by {user} to retry {calls}"),
-                    Operation::DiscardCalls(calls) => format!("was asked by {user} to discard {calls}"),
-                    Operation::Erase(grain) => format!("was asked by {user} to erase {grain}"),
-                };
-                Note::new(Operators, Info, text, reason)
+                Note::new(Operators, Info, describe_command(operation, user), reason)
             }
             E::UnknownReminder { grain, method } => {
                 let why = format!("{grain} has no method {method}");
-                return self.log.add_throttled(Note::new(Grains, Warning, "cannot deliver a reminder", why));
+                self.log.add_throttled(Note::new(Grains, Warning, "cannot deliver a reminder", why));
+                return;
             }
             E::HandoverPending { identities, .. } => {
                 let why = format!("{identities} grains may still be active on other members");
-                return self.log.add_throttled(Note::new(Grains, Warning, event_text::HANDOVER_PENDING, why));
+                self.log.add_throttled(Note::new(Grains, Warning, event_text::HANDOVER_PENDING, why));
+                return;
             }
             E::ConnectionRefused { from, reason } => {
                 let why = format!("from {from}: {reason}");
-                return self.log.add_throttled(Note::new(Members, Warning, "refused a connection", why));
+                self.log.add_throttled(Note::new(Members, Warning, "refused a connection", why));
+                return;
             }
             _ => return,
         };
         self.log.add(note);
     }
+
     /// Adds a membership event to the event log. The member list calls this, because only it knows which changes are
     /// new.
     pub(crate) fn record_membership(&self, event: &ClusterEvent) {
@@ -93,5 +89,16 @@ impl Events {
             _ => return,
         };
         self.log.add(note.about(&member.address));
+    }
+}
+
+fn describe_command(operation: &Operation, user: &str) -> String {
+    match operation {
+        Operation::Drain => format!("was asked by {user} to drain"),
+        Operation::Host => format!("was asked by {user} to resume hosting"),
+        Operation::End(grain) => format!("was asked by {user} to deactivate {grain}"),
+        Operation::RetryCalls(calls) => format!("was asked by {user} to retry {calls}"),
+        Operation::DiscardCalls(calls) => format!("was asked by {user} to discard {calls}"),
+        Operation::Erase(grain) => format!("was asked by {user} to erase {grain}"),
     }
 }

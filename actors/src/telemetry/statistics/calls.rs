@@ -92,7 +92,8 @@ impl Calls {
 
     /// Takes a snapshot of the counters if a new minute has begun.
     pub(super) fn end_minute(&self, now: u64) {
-        let (mut history, at) = (lock(&self.history), now - now % MINUTE);
+        let mut history = lock(&self.history);
+        let at = now - now % MINUTE;
         if history.begun.at != at {
             let calls = self.totals();
             let ended = history.running(&calls);

@@ -52,7 +52,20 @@ pub(crate) struct Failures {
     /// Kept separately, because rejections are routine and would evict the failures.
     rejections: Mutex<VecDeque<Failure>>,
     /// The first and the last failure of each kind that keeps failing. The list forgets the first.
-    streaks: Mutex<BTreeMap<String, (u64, u64)>>,
+    streaks: Mutex<BTreeMap<String, Streak>>,
+}
+
+/// The times of the first and the last of a series of failures.
+#[derive(Debug)]
+struct Streak {
+    first: u64,
+    last: u64,
+}
+
+impl Streak {
+    const fn continues_at(&self, now: u64) -> bool {
+        now < self.last + DUPLICATE_WINDOW
+    }
 }
 
 impl Failures {
@@ -67,37 +80,50 @@ impl Failures {
         if outcome.is_failure() {
             self.extend_streak(&grain.kind, at);
         }
+
         let list = if outcome.is_failure() { &self.failures } else { &self.rejections };
         let Ok(mut list) = list.try_lock() else { return };
         let repeats = |it: &&mut Failure| {
             it.grain == *grain && it.method == method && it.outcome() == outcome && at < it.at + DUPLICATE_WINDOW
         };
         if let Some(known) = list.iter_mut().rev().take(DUPLICATE_SEARCH_LIMIT).find(repeats) {
-            (known.times, known.at, known.text) = (known.times + 1, at, text);
+            known.times += 1;
+            known.at = at;
+            known.text = text;
             return;
         }
-        let grain = grain.clone();
-        let method = truncated(method);
-        let outcome = outcome.into();
-        push_bounded(&mut list, MAX_ENTRIES, Failure { grain, method, outcome, text, times: 1, since: at, at });
+
+        let failure = Failure {
+            grain: grain.clone(),
+            method: truncated(method),
+            outcome: outcome.into(),
+            text,
+            times: 1,
+            since: at,
+            at,
+        };
+        push_bounded(&mut list, MAX_ENTRIES, failure);
     }
 
     /// The time since which each kind has had failures without a pause of a minute.
     pub(crate) fn failing_since(&self) -> BTreeMap<String, u64> {
-        let (streaks, now) = (lock(&self.streaks), time_of_day());
-        let current = streaks.iter().filter(|(_, (_, last))| now < last + DUPLICATE_WINDOW);
-        current.map(|(kind, (first, _))| (kind.clone(), *first)).collect()
+        let streaks = lock(&self.streaks);
+        let now = time_of_day();
+        let current = streaks.iter().filter(|(_, streak)| streak.continues_at(now));
+        current.map(|(kind, streak)| (kind.clone(), streak.first)).collect()
     }
 
     fn extend_streak(&self, kind: &str, at: u64) {
         let Ok(mut streaks) = self.streaks.try_lock() else { return };
-        if let Some((_, last)) = streaks.get_mut(kind).filter(|(_, last)| at < last + DUPLICATE_WINDOW) {
-            *last = at;
+        if let Some(streak) = streaks.get_mut(kind)
+            && streak.continues_at(at)
+        {
+            streak.last = at;
             return;
         }
-        streaks.retain(|_, (_, last)| at < *last + DUPLICATE_WINDOW);
+        streaks.retain(|_, streak| streak.continues_at(at));
         if streaks.len() < MAX_ENTRIES {
-            streaks.insert(kind.into(), (at, at));
+            streaks.insert(kind.into(), Streak { first: at, last: at });
         }
     }
 

@@ -74,7 +74,9 @@ impl AtomicCounts {
         let mut sum = CallCounts { outcomes, buckets, microseconds: 0 };
         for Self { outcomes, microseconds, buckets } in all {
             let pairs = sum.outcomes.iter_mut().zip(outcomes).chain(sum.buckets.iter_mut().zip(buckets));
-            pairs.for_each(|(sum, counter)| *sum += counter.load(Relaxed));
+            for (sum, counter) in pairs {
+                *sum += counter.load(Relaxed);
+            }
             sum.microseconds += microseconds.load(Relaxed);
         }
         sum
@@ -83,18 +85,20 @@ impl AtomicCounts {
 
 /// The totals at the start of the previous window and of the current one. Reports cover both windows.
 #[derive(Debug, Default)]
-pub(super) struct WindowStarts([CallCounts; 2]);
+pub(super) struct WindowStarts {
+    previous: CallCounts,
+    current: CallCounts,
+}
 
 impl WindowStarts {
     /// Begins a window, and returns the calls of the one that has ended.
     pub(super) fn rotate(&mut self, totals: CallCounts) -> CallCounts {
-        let [previous, current] = &mut self.0;
-        *previous = std::mem::replace(current, totals);
-        current.since(previous)
+        self.previous = std::mem::replace(&mut self.current, totals);
+        self.current.since(&self.previous)
     }
 
     pub(super) fn recent(&self, totals: &CallCounts) -> CallCounts {
-        totals.since(&self.0[0])
+        totals.since(&self.previous)
     }
 }
 
@@ -142,7 +146,8 @@ impl CallCounts {
             if calls > 0.0 && rank <= calls {
                 return Some(lower + (upper - lower).mul_f64(rank / calls));
             }
-            (rank, lower) = (rank - calls, upper);
+            rank -= calls;
+            lower = upper;
         }
         None
     }
@@ -158,7 +163,9 @@ impl CallCounts {
     fn combine(&mut self, other: &Self, combine: fn(u64, u64) -> u64) {
         for (own, other) in [(&mut self.outcomes, &other.outcomes), (&mut self.buckets, &other.buckets)] {
             own.resize(own.len().max(other.len()), 0);
-            own.iter_mut().zip(other).for_each(|(own, other)| *own = combine(*own, *other));
+            for (own, other) in own.iter_mut().zip(other) {
+                *own = combine(*own, *other);
+            }
         }
         self.microseconds = combine(self.microseconds, other.microseconds);
     }

@@ -20,7 +20,14 @@ pub(crate) const LONG_RUNNING: Duration = Duration::from_secs(1);
 const REPORTED: usize = 10;
 
 /// Ordered by start. It has no more entries than there are tasks that run grain code.
-type Table = Arc<Mutex<BTreeMap<(Instant, u64), RunningCall>>>;
+type Table = Arc<Mutex<BTreeMap<CallKey, RunningCall>>>;
+
+/// Sorts the oldest call first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CallKey {
+    since: Instant,
+    id: u64,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct LongRunning {
@@ -32,7 +39,10 @@ pub(crate) struct LongRunning {
 
 /// Keeps a call or a step registered until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Registration(Table, (Instant, u64));
+pub(crate) struct Registration {
+    table: Table,
+    key: CallKey,
+}
 
 /// A call or a step that has not ended.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -80,26 +90,29 @@ impl LongRunning {
         since: Instant,
     ) -> Registration {
         let table = if matches!(work, RunningWork::Step(_)) { &self.steps } else { &self.calls };
-        let key = (since, self.next_id.fetch_add(1, Ordering::Relaxed));
+        let key = CallKey { since, id: self.next_id.fetch_add(1, Ordering::Relaxed) };
         let call = RunningCall::new(grain, method, work, since);
         lock(table).insert(key, call);
-        Registration(Arc::clone(table), key)
+        Registration { table: Arc::clone(table), key }
     }
 
     /// The oldest calls and the oldest steps.
     pub(crate) fn oldest(&self) -> Vec<RunningCall> {
-        let of_table = |table: &Table| -> Vec<_> {
-            let table = lock(table);
-            let long = table.iter().take(REPORTED).filter(|((since, _), _)| since.elapsed() >= LONG_RUNNING);
-            long.map(|((since, _), it)| RunningCall { milliseconds: milliseconds(since.elapsed()), ..it.clone() })
-                .collect()
-        };
-        [&self.calls, &self.steps].into_iter().flat_map(of_table).collect()
+        let mut oldest = Vec::new();
+        for table in [&self.calls, &self.steps] {
+            for (key, call) in lock(table).iter().take(REPORTED) {
+                let elapsed = key.since.elapsed();
+                if elapsed >= LONG_RUNNING {
+                    oldest.push(RunningCall { milliseconds: milliseconds(elapsed), ..call.clone() });
+                }
+            }
+        }
+        oldest
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        lock(&self.0).remove(&self.1);
+        lock(&self.table).remove(&self.key);
     }
 }

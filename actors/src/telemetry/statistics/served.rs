@@ -110,9 +110,12 @@ impl KindSlot {
 impl Served {
     pub(crate) fn slot(&self, kind: &str) -> KindSlot {
         let new = || {
-            let methods = [const { OnceLock::new() }; METHODS];
-            let (other, grains) = Default::default();
-            Box::new(KindCounters { kind: kind.into(), methods, other, grains })
+            Box::new(KindCounters {
+                kind: kind.into(),
+                methods: [const { OnceLock::new() }; METHODS],
+                other: OnceLock::new(),
+                grains: Mutex::default(),
+            })
         };
         let index = self.kinds.iter().position(|slot| *slot.get_or_init(new).kind == *kind);
         index.and_then(|index| index.try_into().ok()).map_or(KindSlot::NONE, KindSlot)
@@ -156,7 +159,9 @@ impl Served {
             lock(&kind.grains).rotate();
             for method in kind.methods() {
                 lock(&method.windows).rotate(method.totals());
-                method.shards.iter().for_each(|it| it.window_start.store(it.counts.of(Outcome::Ok), Relaxed));
+                for shard in method.shards.iter() {
+                    shard.window_start.store(shard.counts.of(Outcome::Ok), Relaxed);
+                }
             }
         }
     }
@@ -186,11 +191,16 @@ impl Served {
     }
 
     fn report(&self, calls: impl Fn(&MethodCounters) -> CallCounts) -> Vec<MethodCalls> {
-        let methods = self.kinds().flat_map(|kind| kind.methods().map(move |method| (kind, method)));
-        let methods = methods.map(|(kind, it)| (kind, it, calls(it))).filter(|(.., calls)| calls.total() > 0);
-        methods
-            .map(|(kind, it, calls)| MethodCalls { kind: (*kind.kind).into(), method: (*it.method).into(), calls })
-            .collect()
+        let mut report = Vec::new();
+        for kind in self.kinds() {
+            for counters in kind.methods() {
+                let calls = calls(counters);
+                if calls.total() > 0 {
+                    report.push(MethodCalls { kind: (*kind.kind).into(), method: (*counters.method).into(), calls });
+                }
+            }
+        }
+        report
     }
 }
 
@@ -218,10 +228,16 @@ impl KindCounters {
         }
         let new = |method| Box::new(MethodCounters { method, ..MethodCounters::default() });
         let exists = error.is_none_or(|error| error.code != ErrorCode::Unimplemented);
-        let (before, after) = self.methods.split_at(Self::first_slot(method));
-        let slots = after.iter().chain(before).filter(|_| exists && method.len() <= MAX_METHOD_BYTES);
-        let found = slots.map(|slot| slot.get_or_init(|| new(method.clone()))).find(|it| it.method == *method);
-        Some(found.unwrap_or_else(|| self.other.get_or_init(|| new(OTHER.into()))))
+        if exists && method.len() <= MAX_METHOD_BYTES {
+            let (before, after) = self.methods.split_at(Self::first_slot(method));
+            for slot in after.iter().chain(before) {
+                let counters = slot.get_or_init(|| new(method.clone()));
+                if counters.method == *method {
+                    return Some(counters);
+                }
+            }
+        }
+        Some(self.other.get_or_init(|| new(OTHER.into())))
     }
 
     /// Records a call that stands for `calls`. A fast one is left out of the grains' ranking if that is locked.

@@ -56,11 +56,17 @@ pub(crate) struct Operation<'a> {
 #[derive(Debug, Default)]
 struct Condition {
     /// The numbers of successes and failures at the last tick.
-    seen: (u64, u64),
+    seen: Completed,
     trouble: Option<Trouble>,
     slow_since: Option<Instant>,
     last_error: Option<(Instant, String)>,
     windows: WindowStarts,
+}
+
+#[derive(Debug, Default)]
+struct Completed {
+    succeeded: u64,
+    failed: u64,
 }
 
 /// A period in which operations were attempted and none has succeeded.
@@ -126,7 +132,8 @@ pub struct Withdrawal {
 impl StorageMonitor {
     pub(super) fn tick(&self, now: Instant) {
         let was_down = lock(&self.reads.condition).down_since().is_some();
-        [&self.reads, &self.writes].into_iter().for_each(|operations| operations.tick(now));
+        self.reads.tick(now);
+        self.writes.tick(now);
         // There may be no further write that would show the recovery.
         if was_down && lock(&self.reads.condition).trouble.is_none() {
             lock(&self.writes.condition).trouble = None;
@@ -165,13 +172,17 @@ impl Operations {
     }
 
     fn tick(&self, now: Instant) {
-        let (mut condition, counts) = (lock(&self.condition), &self.counts);
-        let succeeded = counts.of(Outcome::Ok);
-        let failed = counts.of(Outcome::Failed);
-        let before = std::mem::replace(&mut condition.seen, (succeeded, failed));
-        let ticks = if failed > before.1 { FAILURE_TICKS } else { (self.in_flight.load(Relaxed) > 0).into() };
+        let mut condition = lock(&self.condition);
+        let succeeded = self.counts.of(Outcome::Ok);
+        let failed = self.counts.of(Outcome::Failed);
+        let before = std::mem::replace(&mut condition.seen, Completed { succeeded, failed });
+        if succeeded > before.succeeded {
+            condition.trouble = None;
+            return;
+        }
+
+        let ticks = if failed > before.failed { FAILURE_TICKS } else { (self.in_flight.load(Relaxed) > 0).into() };
         condition.trouble = match condition.trouble {
-            _ if succeeded > before.0 => None,
             None => (ticks > 0).then_some(Trouble { since: now, ticks, span: 1, idle_ticks: 0 }),
             Some(it) if ticks > 0 => Some(Trouble {
                 ticks: it.ticks.saturating_add(ticks),
@@ -184,7 +195,8 @@ impl Operations {
     }
 
     fn report(&self) -> OperationsReport {
-        let (condition, totals) = (lock(&self.condition), AtomicCounts::sum([&self.counts]));
+        let condition = lock(&self.condition);
+        let totals = AtomicCounts::sum([&self.counts]);
         let time = |at: Instant| wall_clock().saturating_sub(milliseconds(at.elapsed()));
         let error = condition.last_error.as_ref().filter(|(at, _)| at.elapsed() < ERROR_RETENTION);
         OperationsReport {
