@@ -30,7 +30,7 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-pub use challenge::CHALLENGE_POLLS;
+pub use challenge::{CHALLENGE_POLLS, Challenge, ChallengeStatus};
 pub use liveness::{LivenessCheck, LivenessStep};
 pub use machine::{Config, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
 pub use record::{MAX_OWNERS, Owner, Owners, Process, record};

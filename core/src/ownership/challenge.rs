@@ -13,7 +13,7 @@ pub const CHALLENGE_POLLS: u32 = 4;
 
 /// A challenge whose answer a member waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Challenge {
+pub struct Challenge {
     /// The member that wrote it. Concurrent challengers all wait for the challenge of the first.
     author: String,
     deadline: Timestamp,
@@ -21,7 +21,7 @@ pub(super) struct Challenge {
 
 /// What a read of the record means for a challenger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ChallengeStatus {
+pub enum ChallengeStatus {
     /// There is no challenge yet. The member must write one.
     Absent,
     /// The record has a challenge that the member does not wait for yet. It must wait for that one, because replacing
@@ -37,14 +37,16 @@ pub(super) enum ChallengeStatus {
 
 impl Challenge {
     /// A challenge that is known to be in the record at `now`.
-    pub(super) fn new(author: String, now: Timestamp, poll_interval: Duration) -> Self {
+    #[must_use]
+    pub fn new(author: String, now: Timestamp, poll_interval: Duration) -> Self {
         Self { author, deadline: now + poll_interval * CHALLENGE_POLLS }
     }
 }
 
 impl ChallengeStatus {
     /// Compares the challenge that the member waits for with the one in the record.
-    pub(super) fn of(awaited: Option<&Challenge>, challenged_by: &str, now: Timestamp) -> Self {
+    #[must_use]
+    pub fn of(awaited: Option<&Challenge>, challenged_by: &str, now: Timestamp) -> Self {
         match awaited {
             None if challenged_by.is_empty() => Self::Absent,
             Some(_) if challenged_by.is_empty() => Self::Answered,

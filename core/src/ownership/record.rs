@@ -97,7 +97,8 @@ impl Owners {
     }
 
     /// The poll interval to assume for the owners.
-    pub(super) fn poll_interval(&self, own: Duration) -> Duration {
+    #[must_use]
+    pub fn poll_interval(&self, own: Duration) -> Duration {
         own.max(Duration::from_millis(self.poll_milliseconds))
     }
 }

@@ -7,20 +7,25 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::Timestamp;
 use gristmill_core::membership::witness;
-use gristmill_core::ownership::{self, Owners};
+use gristmill_core::ownership::{self, Challenge, ChallengeStatus, Owners};
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::contents::{Comparison, GrainCursor, compare, or_empty, rows_after};
 use crate::commit::{Order, Record, version};
 use crate::error::StorageError;
 use crate::grain_storage::GrainStorage;
 
-/// How many times the ownership record is polled for a response. The total equals a starting member's default wait.
-const MAX_POLLS: u32 = 20;
+/// The author of the challenge, in place of a member id.
+const CHALLENGER: &str = "copy_storage";
 
+/// The poll interval of members with the default timing. It is assumed unless their record states a longer one.
+const MIN_OWNER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often the ownership record is polled for a response.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Rejects an unsuitable target. Otherwise removes the records that members have left in it.
@@ -84,21 +89,42 @@ pub(super) async fn registered_members(storage: &dyn GrainStorage) -> Result<Opt
 
 /// Challenges the listed members, as a starting member does. A live member responds by clearing the challenge.
 async fn live_members(storage: &dyn GrainStorage) -> Result<Option<Owners>, StorageError> {
-    let Some((old, owners)) = registered_members(storage).await? else { return Ok(None) };
-    let data = Owners { challenged_by: "copy_storage".into(), ..owners.clone() }.encode_to_vec().into();
-    match storage.replace(&ownership::record(), Some(old), Some(Record { version: version(), schema: 0, data })).await {
-        Err(StorageError::StaleWriter) => return Ok(Some(owners)),
-        result => result?,
-    }
-    for _ in 0..MAX_POLLS {
-        sleep(POLL_INTERVAL).await;
-        if let Some((_, answer)) =
-            registered_members(storage).await?.filter(|(_, owners)| owners.challenged_by.is_empty())
-        {
-            return Ok(Some(answer));
+    let Some((old, mut owners)) = registered_members(storage).await? else { return Ok(None) };
+    // Replacing the challenge of a starting member could hide the response from it.
+    if owners.challenged_by.is_empty() {
+        owners.challenged_by = CHALLENGER.into();
+        let record = Record { version: version(), schema: 0, data: owners.encode_to_vec().into() };
+        match storage.replace(&ownership::record(), Some(old), Some(record)).await {
+            Err(StorageError::StaleWriter) => return Ok(Some(owners)),
+            result => result?,
         }
     }
-    Ok(None)
+    await_response(storage, owners).await
+}
+
+/// Returns the members if they respond in time to the challenge in their record.
+async fn await_response(storage: &dyn GrainStorage, mut owners: Owners) -> Result<Option<Owners>, StorageError> {
+    let origin = Instant::now();
+    let now = || Timestamp::new(origin.elapsed());
+    let challenge_in = |owners: &Owners| {
+        Challenge::new(owners.challenged_by.clone(), now(), owners.poll_interval(MIN_OWNER_POLL_INTERVAL))
+    };
+
+    let mut awaited = challenge_in(&owners);
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let polled_at = now();
+        // If the listed members have left, others of their cluster may still respond.
+        if let Some((_, current)) = registered_members(storage).await? {
+            owners = current;
+        }
+        match ChallengeStatus::of(Some(&awaited), &owners.challenged_by, polled_at) {
+            ChallengeStatus::Pending => {}
+            ChallengeStatus::Concurrent => awaited = challenge_in(&owners),
+            ChallengeStatus::Answered | ChallengeStatus::Absent => return Ok(Some(owners)),
+            ChallengeStatus::Expired => return Ok(None),
+        }
+    }
 }
 
 /// Returns whether a record written to `to` appears in `from`. Used for backends that have no id yet.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use gristmill::{
     ClusterIdentity, Commit, GrainStorage, MemoryStorage, RowChange, SqliteStorage, StorageError, StorageFuture,
-    copy_storage,
+    Timing, copy_storage,
 };
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::TestCluster;
@@ -91,6 +91,27 @@ async fn a_target_is_refused_while_members_run() {
         assert_eq!(copy_storage(&from, &to).await, Ok(1));
         assert_eq!(copy_storage(&from, &to).await, Ok(1), "as after a failure");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_poll_rarely_have_time_to_respond() {
+    let mut slow = Timing::lan();
+    slow.membership.probe_interval *= 20;
+    slow.membership.isolated_after *= 20;
+    slow.membership.quarantine_ttl *= 20;
+    let from = source().await;
+    let to = MemoryStorage::new();
+    let storage = to.clone();
+    let builder = TestCluster::builder().members(1);
+    let mut cluster =
+        builder.configure(move |config| config.storage(storage.clone()).timing(slow.clone())).start().await;
+
+    // The second challenge directly follows a poll, so its response takes the longest.
+    assert_refused(&from, &to, "is in use by the cluster").await;
+    assert_refused(&from, &to, "is in use by the cluster").await;
+
+    cluster.crash(0).await;
+    assert_eq!(copy_storage(&from, &to).await, Ok(1));
 }
 
 #[tokio::test]
