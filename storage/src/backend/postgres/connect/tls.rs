@@ -4,7 +4,6 @@
 //! member is running.
 
 mod chain;
-mod der;
 mod pem;
 mod rejection;
 mod stream;

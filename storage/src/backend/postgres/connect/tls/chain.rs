@@ -3,9 +3,8 @@
 //! These differ from webpki's. The chain must end at a self-signed certificate, whose own validity and constraints are
 //! checked. Intermediates may come from the root file. The server's certificate may be version 1, or be a CA.
 
-use super::der::Time;
 use super::rejection::{Rejection, unsupported, untrusted};
-use super::x509::{Algorithms, Certificate, Crl};
+use super::x509::{Algorithms, Certificate, Crl, Time};
 
 /// Bounds the work that a server can cause.
 const MAX_SIGNATURES: usize = 100;
@@ -20,7 +19,7 @@ pub(super) struct Search<'a> {
     /// The intermediates that the server has sent.
     pub(super) sent: &'a [Certificate<'a>],
     /// The revocation lists. If set, each certificate in the chain needs a list from its issuer.
-    pub(super) crls: Option<&'a [Crl<'a>]>,
+    pub(super) crls: Option<&'a [Crl]>,
     pub(super) algorithms: &'a Algorithms,
     pub(super) now: Time,
 }

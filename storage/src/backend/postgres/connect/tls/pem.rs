@@ -56,7 +56,7 @@ pub(super) fn identity(
     let key = provider.key_provider.load_private_key(key).map_err(|error| problem("sslkey", file, error))?;
     // rustls makes the same check, but only for certificates of version 3.
     let certified = chain.first().and_then(|first| Certificate::parse(first)).map(|first| first.key.der);
-    if key.public_key().is_some_and(|public| certified != Some(public.as_ref())) {
+    if key.public_key().is_some_and(|public| certified.as_deref() != Some(public.as_ref())) {
         return Err(problem("sslkey", file, "it does not match the certificate in sslcert"));
     }
     Ok(Some(CertifiedKey::new(chain, key)))

@@ -13,9 +13,8 @@ use tokio_rustls::rustls::{
 };
 
 use super::chain::Search;
-use super::der::Time;
 use super::rejection::{Rejection, unsupported, untrusted};
-use super::x509::{Certificate, Crl};
+use super::x509::{Certificate, Crl, Time};
 
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -36,12 +35,10 @@ impl Verifier {
     fn verify(&self, server: &CertificateDer<'_>, sent: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Rejection> {
         let Some(Trust { roots, crls }) = &self.trust else { return Ok(()) };
         let server = parse(server)?;
-        let [trusted, sent] = [&**roots, sent].map(parse_all);
-        let crls = crls.as_ref().map(|crls| {
-            let parsed = crls.iter().map(|crl| Crl::parse(crl)).collect::<Option<Vec<_>>>();
-            parsed.ok_or_else(|| Rejection("a CRL in sslcrl is malformed".into()))
-        });
-        let crls = crls.transpose()?;
+        let trusted = parse_all(roots);
+        let sent = parse_all(sent);
+        let crls = crls.as_deref().map(parse_crls).transpose()?;
+
         let algorithms = self.algorithms.all;
         let search = Search { trusted: &trusted, sent: &sent, crls: crls.as_deref(), algorithms, now: time(now) };
         let chain = search.run(&server)?;
@@ -107,7 +104,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(message, &parse(certificate)?.key.der.into(), signed, &self.algorithms)
+        let key = parse(certificate)?.key;
+        verify_tls13_signature_with_raw_key(message, &key.der.as_ref().into(), signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -128,6 +126,11 @@ fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
 /// Parses certificates. Malformed ones are skipped, so they cannot be part of a chain.
 fn parse_all<'a>(certificates: &'a [CertificateDer<'a>]) -> Vec<Certificate<'a>> {
     certificates.iter().filter_map(|der| Certificate::parse(der)).collect()
+}
+
+fn parse_crls(crls: &[CertificateRevocationListDer<'_>]) -> Result<Vec<Crl>, Rejection> {
+    let parsed: Option<Vec<_>> = crls.iter().map(|crl| Crl::parse(crl)).collect();
+    parsed.ok_or_else(|| Rejection("a CRL in sslcrl is malformed".into()))
 }
 
 fn time(now: UnixTime) -> Time {
