@@ -22,8 +22,6 @@ use crate::time::Timestamp;
 use broadcast_queue::BroadcastQueue;
 use timer_queue::TimerQueue;
 
-pub(super) type MembershipOut = Outbox<Effect, Event>;
-
 /// The lifecycle phase of this node. A stopped machine cannot be restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
@@ -81,7 +79,8 @@ pub(super) struct Context {
     pub(super) timers: TimerQueue<Task>,
     pub(super) stats: Stats,
     pub(super) rng: Xoshiro256PlusPlus,
-    pub(super) out: MembershipOut,
+    /// The public effects and events of the current input.
+    pub(super) out: Outbox<Effect, Event>,
 }
 
 impl Context {

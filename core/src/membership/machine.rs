@@ -16,11 +16,12 @@ use rand::RngExt;
 
 use super::config::Config;
 use super::context::broadcast_queue::BroadcastQueue;
-use super::context::{Context, MembershipOut, Phase, Task};
+use super::context::{Context, Phase, Task};
 use super::detector::Detector;
 use super::detector::isolation::Isolation;
 use super::detector::suspicion::{Explanation, Suspicions};
 use super::detector::tombstones::Tombstones;
+use super::internal::{InternalEffect, InternalEvent, InternalInput, MembershipOut};
 use super::join::Joining;
 use super::partition::Partition;
 use super::partition::lease::Lease;
@@ -31,6 +32,7 @@ use super::table::TableDigest;
 use super::table::record::{Record, Stage};
 use super::witness::uses_witness;
 use crate::member::{Member, MemberStatus};
+use crate::outbox::Outbox;
 use crate::time::Timestamp;
 use crate::topology::{Topology, TopologyUpdated};
 use anti_entropy::AntiEntropy;
@@ -52,6 +54,7 @@ pub struct Membership {
     witnessed: Option<Witnessed>,
     /// The active or quarantined members may have changed since the last [`Event::TopologyChanged`].
     changed: bool,
+    /// The next topology is published as [`InternalEvent::ClustersMerged`].
     has_merged: bool,
 }
 
@@ -84,25 +87,43 @@ impl Membership {
     }
 
     /// Processes one input.
-    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut MembershipOut) {
-        self.step(now, out, |this| this.input(input));
+    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Outbox<Effect, Event>) {
+        let mut internal = Outbox::new();
+        self.handle_internal(now, input.into(), &mut internal);
+
+        for effect in internal.drain_effects() {
+            match effect {
+                InternalEffect::Public(effect) => out.effect(effect),
+                // The public API has no witness.
+                InternalEffect::StartOperation(_) => {}
+            }
+        }
+        for event in internal.drain_events() {
+            match event {
+                InternalEvent::Public(event) => out.event(event),
+                InternalEvent::ClustersMerged => out.event(Event::TopologyChanged),
+            }
+        }
     }
 
-    fn step(&mut self, now: Timestamp, out: &mut MembershipOut, process: impl FnOnce(&mut Self)) {
+    /// Like [`handle`](Self::handle), with the [complete enums](super::internal).
+    #[doc(hidden)]
+    pub fn handle_internal(&mut self, now: Timestamp, input: InternalInput, out: &mut MembershipOut) {
         self.cx.now = now;
         self.cx.may_be_forgotten = self.may_be_forgotten(now);
-        mem::swap(&mut self.cx.out, out);
-        process(self);
+
+        match input {
+            InternalInput::Public(input) => self.input(input),
+            InternalInput::OperationCompleted(_) if self.cx.phase == Phase::Stopped => return,
+            InternalInput::OperationCompleted(outcome) => self.apply_outcome(outcome),
+        }
         self.let_witness_take_charge();
-        self.withhold_farewells();
-        self.publish_topology();
-        if !self.cx.broadcasts.is_empty() && self.cx.timers.deadline(Task::Gossip).is_none() {
-            self.cx.timers.schedule(Task::Gossip, now + self.cx.config.gossip_interval);
-        }
-        if let Some(timer) = self.cx.timers.arm(now) {
-            self.cx.out.effect(Effect::SetTimer(timer));
-        }
-        mem::swap(&mut self.cx.out, out);
+
+        self.request_operation(out);
+        self.flush(out);
+        self.publish_topology(out);
+        self.set_timer(out);
+
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
@@ -290,6 +311,30 @@ impl Membership {
             }
             (_, Input::Leave) => self.leave(),
             (_, Input::Drained) => self.drained(),
+        }
+    }
+
+    /// Passes on what the parts of the machine have emitted during this input.
+    fn flush(&mut self, out: &mut MembershipOut) {
+        let mut emitted = mem::take(&mut self.cx.out);
+        for effect in emitted.drain_effects() {
+            if !self.withholds_farewell(&effect) {
+                out.effect(effect.into());
+            }
+        }
+        for event in emitted.drain_events() {
+            out.event(event.into());
+        }
+    }
+
+    /// Schedules a round of gossip if updates are pending, and sets the timer for the earliest task.
+    fn set_timer(&mut self, out: &mut MembershipOut) {
+        let cx = &mut self.cx;
+        if !cx.broadcasts.is_empty() && cx.timers.deadline(Task::Gossip).is_none() {
+            cx.timers.schedule(Task::Gossip, cx.now + cx.config.gossip_interval);
+        }
+        if let Some(timer) = cx.timers.arm(cx.now) {
+            out.effect(Effect::SetTimer(timer).into());
         }
     }
 

@@ -28,8 +28,7 @@
 //! failsafe mode. Decision record 0028 has the alternatives.
 //!
 //! # Driving it
-//! The released enums [`Input`](super::Input) and [`Effect`](super::Effect) are exhaustive, so storage operations pass
-//! through the methods `take_operation` and `operation_completed` of [`Membership`](super::Membership) instead.
+//! The storage operations are effects and inputs of the [`internal`](super::internal) enums.
 //!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the roster is stable.
 
@@ -111,7 +110,7 @@ pub(super) struct Witness {
     is_current: bool,
     /// A node registers only once: if it returned, members that saw it removed would not wait for its lease.
     was_listed: bool,
-    /// The operation that the driver has not taken yet.
+    /// The operation to request at the end of this input.
     next: Option<Operation>,
     /// When the operation in flight began, and whether it is a write.
     in_flight: Option<(Timestamp, bool)>,

@@ -43,7 +43,7 @@ use core::num::NonZeroU64;
 use core::time::Duration;
 
 use fnv::FnvBuildHasher;
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use hashbrown::HashMap;
 
 use super::handover::{Confirmation, Handover, HeldRequest};
@@ -54,10 +54,13 @@ use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 
+#[doc(hidden)]
+pub mod internal;
 mod table;
 #[cfg(test)]
 mod tests;
 
+use internal::{ActivationsOut, InternalEvent, InternalInput};
 use table::{Slot, SlotState, SlotTable};
 
 /// Timeouts and limits of one node's activations.
@@ -191,8 +194,6 @@ pub struct Activations {
     alarm: Alarm,
 }
 
-type ActivationsOut = Outbox<Effect, Event>;
-
 impl Activations {
     /// Creates an empty directory, which rejects all requests until its first topology. `since_1970` is the wall-clock
     /// time at [`Timestamp::ZERO`]; it matters only if this node forms the cluster.
@@ -213,7 +214,38 @@ impl Activations {
     }
 
     /// Processes one input, appending effects and events to `out`.
-    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut ActivationsOut) {
+    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Outbox<Effect, Event>) {
+        let mut internal = Outbox::new();
+        self.handle_internal(now, input.into(), &mut internal);
+
+        for effect in internal.drain_effects() {
+            out.effect(effect);
+        }
+        for event in internal.drain_events() {
+            match event {
+                InternalEvent::Public(event) => out.event(event),
+                // No public input causes it.
+                InternalEvent::Discarded(_) => {}
+            }
+        }
+    }
+
+    /// Like [`handle`](Self::handle), with the [complete enums](internal).
+    #[doc(hidden)]
+    pub fn handle_internal(&mut self, now: Timestamp, input: InternalInput, out: &mut ActivationsOut) {
+        match input {
+            InternalInput::Public(input) => self.input(now, input, out),
+            InternalInput::Discard { kinds, merge } => {
+                if let Some(version) = merge {
+                    self.handover.restart(now, version);
+                    self.settle(now, out);
+                }
+                self.discard(now, &kinds, out);
+            }
+        }
+    }
+
+    fn input(&mut self, now: Timestamp, input: Input, out: &mut ActivationsOut) {
         let touched = if cfg!(debug_assertions) { self.identity_of(&input) } else { None };
         self.handover.clock.advance(now);
         match input {
@@ -261,26 +293,18 @@ impl Activations {
         touched.and_then(|identity| self.table.of_identity(&identity)).into_iter().for_each(|slot| self.check(slot));
     }
 
-    /// Drains the activations of the selected kinds as [`Discarded`](DeactivationReason::Discarded), also those that
-    /// are draining for another reason. Returns their number.
-    #[doc(hidden)]
-    pub fn discard(&mut self, now: Timestamp, of_kind: impl Fn(&str) -> bool, out: &mut ActivationsOut) -> usize {
+    fn discard(&mut self, now: Timestamp, kinds: &[KindName], out: &mut ActivationsOut) {
+        let is_selected = |slot: &Slot| kinds.iter().any(|kind| kind.as_str() == slot.identity.kind);
         let mut activations = self.table.activations();
-        activations.retain(|id| self.table.of_activation(*id).is_some_and(|slot| of_kind(&slot.identity.kind)));
+        activations.retain(|id| self.table.of_activation(*id).is_some_and(is_selected));
+
         for activation in &activations {
             if self.retire(*activation, DeactivationReason::Discarded, out) {
                 self.draining.push_back((now + self.config.drain_timeout, *activation));
             }
             out.effect(Effect::Drain(*activation, DeactivationReason::Discarded));
         }
-        self.settle(now, out);
-        activations.len()
-    }
-
-    /// Activates nothing until every member has confirmed the topology with this version, or a later one.
-    #[doc(hidden)]
-    pub fn restart_handover(&mut self, now: Timestamp, version: TopologyVersion, out: &mut ActivationsOut) {
-        self.handover.restart(now, version);
+        out.event(InternalEvent::Discarded(activations.len()));
         self.settle(now, out);
     }
 
@@ -290,14 +314,14 @@ impl Activations {
             && self.is_empty()
         {
             self.phase = DirectoryPhase::Stopped;
-            out.event(Event::Drained(abandoned));
+            out.event(Event::Drained(abandoned).into());
         }
         if let Some(missing) = self.handover.ask(now) {
             missing.iter().for_each(|member| out.effect(Effect::AskConfirmation(*member)));
             if self.handover.held() > 0 && !missing.is_empty() {
                 let identities = self.handover.held();
                 let after = self.handover.since_change(now);
-                out.event(Event::Waiting { identities, members: missing, after });
+                out.event(Event::Waiting { identities, members: missing, after }.into());
             }
             let held = self.handover.take_held();
             self.release(held, out);
@@ -487,7 +511,7 @@ impl Activations {
             let kind = slot.kind;
             self.table.count_started(kind);
             answer(self.waiters.remove(&activation).unwrap_or_default(), &Ok(location), out);
-            out.event(Event::Started(location, identity));
+            out.event(Event::Started(location, identity).into());
         }
     }
 
@@ -506,7 +530,7 @@ impl Activations {
             Ok(reason) if has_started => {
                 // Only an activation that has started can be in a cache.
                 out.effect(Effect::Announce(location, Arc::clone(&identity), reason));
-                out.event(Event::Terminated(location, Arc::clone(&identity), reason));
+                out.event(Event::Terminated(location, Arc::clone(&identity), reason).into());
             }
             end => {
                 let early = |reason| match reason {
@@ -520,7 +544,7 @@ impl Activations {
                     let waiters = self.waiters.remove(&activation).unwrap_or_default();
                     answer(waiters, &Err(refusal.clone()), out);
                 }
-                out.event(Event::NotStarted(activation, Arc::clone(&identity), refusal));
+                out.event(Event::NotStarted(activation, Arc::clone(&identity), refusal).into());
             }
         }
         for request in self.waiters.remove(&activation).unwrap_or_default() {

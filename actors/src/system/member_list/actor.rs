@@ -3,11 +3,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fnv::FnvBuildHasher;
+use gristmill_core::membership::internal::{InternalEffect, InternalEvent, InternalInput, MembershipOut};
+use gristmill_core::membership::witness::Operation;
 use gristmill_core::membership::{
     Config, ContactFailure, Effect, Event, Input, JoinAnswer, Membership, Message, Phase, Quarantine, Record,
     SendFailure,
 };
-use gristmill_core::{Address, MemberStatus, Outbox, RequestId, Timestamp};
+use gristmill_core::topology::TopologyUpdated;
+use gristmill_core::{Address, MemberStatus, Outbox, RequestId};
 use gristmill_messages::cluster::TopologyRequest;
 use gristmill_messages::membership as wire;
 use gristmill_messages::remote::SystemActor;
@@ -32,7 +35,7 @@ pub(crate) struct MemberListActor;
 pub(crate) struct MemberListState {
     node: Arc<Node>,
     membership: Membership,
-    out: Outbox<Effect, Event>,
+    out: MembershipOut,
     joins: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
     /// The addresses to which a join request is in flight.
     pending_joins: HashSet<Address>,
@@ -93,7 +96,7 @@ impl Actor for MemberListActor {
             MemberListMessage::Revisit(addresses) => {
                 for address in addresses {
                     let joiner = state.membership.me().clone();
-                    state.perform(&myself, Effect::Join { address, joiner });
+                    state.request_join(&myself, address, joiner);
                 }
             }
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
@@ -104,7 +107,7 @@ impl Actor for MemberListActor {
                 state.step(&myself, input);
             }
             MemberListMessage::Witness(outcome) => {
-                state.run(&myself, |membership, now, out| membership.operation_completed(now, outcome, out));
+                state.step(&myself, InternalInput::OperationCompleted(outcome));
                 state.report_outage();
             }
             MemberListMessage::Panicked(panic) => return Err(panic.into()),
@@ -179,31 +182,12 @@ impl MemberListState {
         });
     }
 
-    fn step(&mut self, myself: &ActorRef<MemberListMessage>, input: Input) {
-        self.run(myself, |membership, now, out| membership.handle(now, input, out));
-    }
-
     /// Lets the machine take a step, and carries out its decisions.
-    fn run(
-        &mut self,
-        myself: &ActorRef<MemberListMessage>,
-        step: impl FnOnce(&mut Membership, Timestamp, &mut Outbox<Effect, Event>),
-    ) {
+    fn step(&mut self, myself: &ActorRef<MemberListMessage>, input: impl Into<InternalInput>) {
         let mut out = std::mem::take(&mut self.out);
-        step(&mut self.membership, self.node.clock.now(), &mut out);
+        self.membership.handle_internal(self.node.clock.now(), input.into(), &mut out);
         self.node.is_witness_in_charge.store(self.membership.is_witness_in_charge(), Ordering::SeqCst);
-        if let Some((operation, witness)) = self.membership.take_operation().zip(self.witness.as_ref()) {
-            let witness = Arc::clone(witness);
-            let actor = myself.clone();
-            let node = Arc::clone(&self.node);
-            let performed = async move {
-                let outcome = witness.perform_for(&node, operation).await;
-                drop(actor.cast(MemberListMessage::Witness(outcome)));
-            };
-            // The previous operation has ended; this frees its task.
-            self.operation = Tasks::default();
-            self.operation.spawn("witness operation", performed, myself, MemberListMessage::Panicked);
-        }
+
         for effect in out.drain_effects() {
             self.perform(myself, effect);
         }
@@ -212,7 +196,10 @@ impl MemberListState {
         }
         let changed = !out.is_empty();
         for event in out.drain_events() {
-            self.handle_event(event);
+            match event {
+                InternalEvent::Public(event) => self.handle_event(event),
+                InternalEvent::ClustersMerged => self.refresh_after_merge(),
+            }
         }
         self.out = out;
         if self.node.telemetry.metrics.is_on() {
@@ -278,63 +265,83 @@ impl MemberListState {
         }
     }
 
-    fn perform(&mut self, myself: &ActorRef<MemberListMessage>, effect: Effect) {
+    fn perform(&mut self, myself: &ActorRef<MemberListMessage>, effect: InternalEffect) {
         match effect {
-            // A busy member responds late, and a second request would only add to its load.
-            Effect::Join { address, .. } if self.pending_joins.contains(&address) => {}
-            Effect::Join { address, joiner } => {
-                self.pending_joins.insert(address.clone());
-                let node = Arc::clone(&self.node);
-                let myself = myself.clone();
-                let timing = &node.config.timing.membership;
-                let joins = node.view.load().topology().members().is_empty();
-                // While this node is joining, each request has a longer timeout than the last, because a seed that many
-                // nodes contact needs that long to respond.
-                let request_timeout =
-                    if joins { self.started_at.elapsed().max(timing.join_timeout / 2) } else { timing.join_retry_max };
-                let sent_at = Instant::now();
-                // By this time, connecting to an unreachable host would have failed.
-                let late = timing.join_timeout * 2 / 3;
-                tokio::spawn(async move {
-                    let answer = {
-                        let mut asked = std::pin::pin!(join(&node, &address, &joiner, sent_at + request_timeout));
-                        loop {
-                            match timeout(late, &mut asked).await {
-                                Ok(answer) => break answer,
-                                Err(_) => drop(myself.cast(MemberListMessage::Busy)),
-                            }
-                        }
-                    };
-                    if joins && answer.is_err() && sent_at.elapsed() > late / 2 && is_listening(&node, &address).await {
-                        drop(myself.cast(MemberListMessage::Busy));
-                    }
-                    drop(myself.cast(MemberListMessage::Membership(Input::JoinAnswered { address, answer })));
-                });
-            }
-            Effect::AnswerJoin { request, answer } => {
+            InternalEffect::StartOperation(operation) => self.start_operation(myself, operation),
+            InternalEffect::Public(Effect::Join { address, joiner }) => self.request_join(myself, address, joiner),
+            InternalEffect::Public(Effect::AnswerJoin { request, answer }) => {
                 if let Some(request) = self.joins.remove(&request) {
                     request.answer(&wire::JoinResponse::from(&answer));
                 }
             }
-            Effect::Send { to, address, message } => {
-                let node = Arc::clone(&self.node);
-                let myself = myself.clone();
-                tokio::spawn(async move {
-                    if let Err(error) = send(&node, to, &address, &message).await {
-                        node.telemetry.metrics.failed_sends.add_one();
-                        if node.view.load().topology().is_blocked(to) {
-                            // The member learns that it was declared dead when it reconnects.
-                            node.peers.disconnect(to, "it is blocked");
-                        }
-                        drop(myself.cast(MemberListMessage::Membership(failed(to, &error))));
-                    }
-                });
-            }
-            Effect::SetTimer(timer) => {
+            InternalEffect::Public(Effect::Send { to, address, message }) => self.send(myself, to, address, message),
+            InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let fired = Input::Timer(timer.epoch);
                 self.timer.set(myself, timer.after, move || MemberListMessage::Membership(fired));
             }
         }
+    }
+
+    fn start_operation(&mut self, myself: &ActorRef<MemberListMessage>, operation: Operation) {
+        let Some(witness) = self.witness.clone() else { return };
+        let actor = myself.clone();
+        let node = Arc::clone(&self.node);
+        let performed = async move {
+            let outcome = witness.perform_for(&node, operation).await;
+            drop(actor.cast(MemberListMessage::Witness(outcome)));
+        };
+        // The previous operation has ended; this frees its task.
+        self.operation = Tasks::default();
+        self.operation.spawn("witness operation", performed, myself, MemberListMessage::Panicked);
+    }
+
+    fn request_join(&mut self, myself: &ActorRef<MemberListMessage>, address: Address, joiner: Record) {
+        // A busy member responds late, and a second request would only add to its load.
+        if self.pending_joins.contains(&address) {
+            return;
+        }
+        self.pending_joins.insert(address.clone());
+        let node = Arc::clone(&self.node);
+        let myself = myself.clone();
+        let timing = &node.config.timing.membership;
+        let joins = node.view.load().topology().members().is_empty();
+        // While this node is joining, each request has a longer timeout than the last, because a seed that many
+        // nodes contact needs that long to respond.
+        let request_timeout =
+            if joins { self.started_at.elapsed().max(timing.join_timeout / 2) } else { timing.join_retry_max };
+        let sent_at = Instant::now();
+        // By this time, connecting to an unreachable host would have failed.
+        let late = timing.join_timeout * 2 / 3;
+        tokio::spawn(async move {
+            let answer = {
+                let mut asked = std::pin::pin!(join(&node, &address, &joiner, sent_at + request_timeout));
+                loop {
+                    match timeout(late, &mut asked).await {
+                        Ok(answer) => break answer,
+                        Err(_) => drop(myself.cast(MemberListMessage::Busy)),
+                    }
+                }
+            };
+            if joins && answer.is_err() && sent_at.elapsed() > late / 2 && is_listening(&node, &address).await {
+                drop(myself.cast(MemberListMessage::Busy));
+            }
+            drop(myself.cast(MemberListMessage::Membership(Input::JoinAnswered { address, answer })));
+        });
+    }
+
+    fn send(&self, myself: &ActorRef<MemberListMessage>, to: MemberId, address: Address, message: Message) {
+        let node = Arc::clone(&self.node);
+        let myself = myself.clone();
+        tokio::spawn(async move {
+            if let Err(error) = send(&node, to, &address, &message).await {
+                node.telemetry.metrics.failed_sends.add_one();
+                if node.view.load().topology().is_blocked(to) {
+                    // The member learns that it was declared dead when it reconnects.
+                    node.peers.disconnect(to, "it is blocked");
+                }
+                drop(myself.cast(MemberListMessage::Membership(failed(to, &error))));
+            }
+        });
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -400,19 +407,34 @@ impl MemberListState {
     }
 
     /// Publishes the topology if it has changed.
-    fn refresh(&mut self) {
+    fn refresh(&self) {
+        let last = Arc::clone(self.node.view.load().topology());
+        if let Some(updated) = self.membership.topology_after(&last, self.node.clock.now()) {
+            self.publish_topology(updated);
+        }
+    }
+
+    /// Like [`refresh`](Self::refresh), but first discards the activations that the other cluster may have outdated.
+    fn refresh_after_merge(&self) {
         let node = &self.node;
         let last = Arc::clone(node.view.load().topology());
         let updated = self.membership.topology_after(&last, node.clock.now());
-        let has_merged = self.membership.take_merge();
-        if let Some(parts) = node.parts().filter(|_| has_merged && node.config.storage.is_some()) {
-            parts.directory.discard(node, Some(updated.as_ref().map_or(&last, |new| &new.topology).version()));
+
+        if node.config.storage.is_some()
+            && let Some(parts) = node.parts()
+        {
+            let topology = updated.as_ref().map_or(&last, |updated| &updated.topology);
+            parts.directory.discard(node, Some(topology.version()));
         }
         if let Some(updated) = updated {
-            let block = |dead: Quarantine| (dead.member.id, Block { reason: dead.to_string(), until: dead.until });
-            node.blocks.store(Arc::new(self.membership.quarantined().into_iter().map(block).collect()));
-            publish(node, updated);
+            self.publish_topology(updated);
         }
+    }
+
+    fn publish_topology(&self, updated: TopologyUpdated) {
+        let block = |dead: Quarantine| (dead.member.id, Block { reason: dead.to_string(), until: dead.until });
+        self.node.blocks.store(Arc::new(self.membership.quarantined().into_iter().map(block).collect()));
+        publish(&self.node, updated);
     }
 
     /// Stops this node from serving, with immediate effect. The root actor then shuts it down or rejoins.

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use fnv::FnvBuildHasher;
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
-use gristmill_core::{KindName, Outbox, RequestId, Timestamp};
+use gristmill_core::{KindName, Outbox, RequestId};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{
@@ -51,7 +52,7 @@ pub(crate) struct Directory {
 
 struct DirectoryState {
     activations: Activations,
-    out: Outbox<Effect, Event>,
+    out: ActivationsOut,
     kinds: HashMap<KindName, Kind, FnvBuildHasher>,
     /// Local requests for an activation.
     locals: HashMap<RequestId, LocalRequest, FnvBuildHasher>,
@@ -77,6 +78,8 @@ enum DeferredAction {
     End(Ended),
     /// The grain has deactivated.
     Forget(ActivationId, Arc<ClusterIdentity>),
+    /// This many activations were discarded.
+    ReportDiscarded(usize),
 }
 
 impl Directory {
@@ -139,6 +142,7 @@ impl Directory {
             actions
         });
         let mut drains = Vec::new();
+        let mut discarded = 0;
         for action in actions.unwrap_or_default() {
             match action {
                 DeferredAction::Begin(handle) => handle.begin(),
@@ -159,26 +163,15 @@ impl Directory {
                         parts.delivery.send(DeliveryMessage::RenewTopic(identity.identity.clone()));
                     }
                 }
+                DeferredAction::ReportDiscarded(activations) => discarded = activations,
             }
         }
-        if drains.is_empty() {
-            return;
+
+        if !drains.is_empty() {
+            drain_in_batches(node, drains);
         }
-        let runtime = &node.runtime;
-        let node = Arc::clone(node);
-        let mut drains = drains.into_iter();
-        let mut drain_some = move || {
-            for (activation, reason) in drains.by_ref().take(DRAIN_BATCH) {
-                node.activation_handle(activation).into_iter().for_each(|handle| handle.drain(reason));
-            }
-            drains.len() > 0
-        };
-        if drain_some() {
-            runtime.spawn(async move {
-                while drain_some() {
-                    tokio::task::yield_now().await;
-                }
-            });
+        if discarded > 0 {
+            node.telemetry.event(ClusterEvent::ActivationsDiscarded { activations: discarded });
         }
     }
 
@@ -267,17 +260,12 @@ impl Activator for Directory {
     fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>) {
         // The caller may be on the control thread, where no task of a grain must run.
         let _runtime = node.runtime.enter();
-        let mut activations = 0;
         self.with(node, |inner| {
-            inner.apply(node, |directory, now, out| {
-                merge.into_iter().for_each(|version| directory.restart_handover(now, version, out));
-                // The library's other grains keep no stored state in memory.
-                activations = directory.discard(now, |kind| !is_reserved(kind) || kind == STORED_TOPIC_KIND, out);
-            })
+            // The library's other grains keep no stored state in memory.
+            let may_be_stale = |kind: &str| !is_reserved(kind) || kind == STORED_TOPIC_KIND;
+            let kinds = inner.kinds.keys().filter(|kind| may_be_stale(kind.as_str())).cloned().collect();
+            inner.step(node, InternalInput::Discard { kinds, merge })
         });
-        if activations > 0 {
-            node.telemetry.event(ClusterEvent::ActivationsDiscarded { activations });
-        }
     }
 
     fn halt(&self, node: &Arc<Node>) {
@@ -293,21 +281,22 @@ impl Activator for Directory {
 }
 
 impl DirectoryState {
-    fn step(&mut self, node: &Arc<Node>, input: Input) -> Vec<DeferredAction> {
-        self.apply(node, |activations, now, out| activations.handle(now, input, out))
-    }
-
-    fn apply(
-        &mut self,
-        node: &Arc<Node>,
-        change: impl FnOnce(&mut Activations, Timestamp, &mut Outbox<Effect, Event>),
-    ) -> Vec<DeferredAction> {
+    fn step(&mut self, node: &Arc<Node>, input: impl Into<InternalInput>) -> Vec<DeferredAction> {
         let mut out = std::mem::take(&mut self.out);
-        change(&mut self.activations, node.clock.now(), &mut out);
+        self.activations.handle_internal(node.clock.now(), input.into(), &mut out);
         node.telemetry.metrics.held_identities.set(self.activations.held() as u64);
-        let actions = out.drain_effects().filter_map(|effect| self.perform(node, effect)).collect();
+
+        let mut actions = Vec::new();
+        for effect in out.drain_effects() {
+            if let Some(action) = self.perform(node, effect) {
+                actions.push(action);
+            }
+        }
         for event in out.drain_events() {
-            self.publish(node, event);
+            match event {
+                InternalEvent::Public(event) => self.publish(node, event),
+                InternalEvent::Discarded(activations) => actions.push(DeferredAction::ReportDiscarded(activations)),
+            }
         }
         self.out = out;
         actions
@@ -430,6 +419,26 @@ impl DirectoryState {
                 }
             }
         }
+    }
+}
+
+/// Drains the first batch at once, and any others in a task.
+fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationReason)>) {
+    let runtime = &node.runtime;
+    let node = Arc::clone(node);
+    let mut drains = drains.into_iter();
+    let mut drain_some = move || {
+        for (activation, reason) in drains.by_ref().take(DRAIN_BATCH) {
+            node.activation_handle(activation).into_iter().for_each(|handle| handle.drain(reason));
+        }
+        drains.len() > 0
+    };
+    if drain_some() {
+        runtime.spawn(async move {
+            while drain_some() {
+                tokio::task::yield_now().await;
+            }
+        });
     }
 }
 

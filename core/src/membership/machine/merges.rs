@@ -1,7 +1,5 @@
 //! Detects that this node's cluster has merged with another one, which may have run the same grains.
 
-use core::mem;
-
 use gristmill_messages::MemberId;
 
 use super::Membership;
@@ -11,13 +9,6 @@ use crate::membership::table::Merged;
 use crate::membership::table::record::Stage;
 
 impl Membership {
-    /// Whether this node has met members of another cluster since the last call. The driver calls it on
-    /// [`Event::TopologyChanged`](crate::membership::Event::TopologyChanged).
-    #[doc(hidden)]
-    pub fn take_merge(&mut self) -> bool {
-        mem::take(&mut self.has_merged)
-    }
-
     /// Examines a change to the record of a member, before its suspicion is updated.
     pub(super) fn detect_merge(&mut self, id: MemberId, change: &Merged) {
         let is_merge = match change.from {

@@ -11,6 +11,7 @@ use crate::member::MemberStatus;
 use crate::membership::context::{Phase, Task};
 use crate::membership::detector::Finding;
 use crate::membership::detector::suspicion::{Accusation, SuspicionOutcome};
+use crate::membership::internal::{InternalEvent, MembershipOut};
 use crate::membership::protocol::event::{Event, Evidence, Quarantine, QuarantineReason};
 use crate::membership::protocol::message::{Body, ProbeSequence};
 use crate::membership::table::Merged;
@@ -175,12 +176,19 @@ impl Membership {
 
     /// Publishes the first change after a quiet period immediately, because a joiner waits for it, and batches later
     /// ones.
-    pub(super) fn publish_topology(&mut self) {
-        if self.cx.may_run_grains() && self.cx.timers.deadline(Task::Topology).is_none() && mem::take(&mut self.changed)
-        {
-            self.cx.out.event(Event::TopologyChanged);
-            self.cx.timers.schedule(Task::Topology, self.cx.now + self.cx.config.topology_window);
+    pub(super) fn publish_topology(&mut self, out: &mut MembershipOut) {
+        let is_batching = self.cx.timers.deadline(Task::Topology).is_some();
+        if !self.changed || is_batching || !self.cx.may_run_grains() {
+            return;
         }
+
+        self.changed = false;
+        if mem::take(&mut self.has_merged) {
+            out.event(InternalEvent::ClustersMerged);
+        } else {
+            out.event(Event::TopologyChanged.into());
+        }
+        self.cx.timers.schedule(Task::Topology, self.cx.now + self.cx.config.topology_window);
     }
 
     pub(super) fn emit_status_change(&mut self, id: MemberId, from: Option<MemberStatus>) {

@@ -11,15 +11,16 @@ use gristmill_messages::MemberId;
 
 use super::Membership;
 use crate::member::{Address, MemberStatus};
-use crate::membership::context::{MembershipOut, Phase, Task};
+use crate::membership::context::{Phase, Task};
 use crate::membership::detector::Finding;
+use crate::membership::internal::{InternalEffect, MembershipOut};
 use crate::membership::join::JoinProgress;
 use crate::membership::partition::Partition;
 use crate::membership::partition::lease::Lease;
 use crate::membership::protocol::event::{Event, Evidence, Fence, JoinError, QuarantineReason};
 use crate::membership::protocol::message::{Body, Effect, JoinAnswer, ProbeSequence};
 use crate::membership::table::record::{Record, Stage};
-use crate::membership::witness::{Operation, Outcome, Standing, Witness, uses_witness};
+use crate::membership::witness::{Outcome, Standing, Witness, uses_witness};
 use crate::time::Timestamp;
 
 /// The state of a node that uses the witness.
@@ -37,21 +38,9 @@ pub(super) struct Witnessed {
     is_reported: bool,
 }
 
-/// The interface for the driver of a node that hosts [`witness::KIND`](crate::membership::witness::KIND).
+/// Queries for the driver of a node that hosts [`witness::KIND`](crate::membership::witness::KIND).
 #[doc(hidden)]
 impl Membership {
-    /// The next storage operation. Call this after every input.
-    pub fn take_operation(&mut self) -> Option<Operation> {
-        self.witnessed.as_mut()?.witness.take_operation().filter(|_| self.cx.phase != Phase::Stopped)
-    }
-
-    /// Processes the outcome of the last operation.
-    pub fn operation_completed(&mut self, now: Timestamp, outcome: Outcome, out: &mut MembershipOut) {
-        if self.cx.phase != Phase::Stopped {
-            self.step(now, out, |this| this.apply_outcome(outcome));
-        }
-    }
-
     /// Whether all members use the witness, so that it alone decides on evictions.
     #[must_use]
     pub const fn is_witness_in_charge(&self) -> bool {
@@ -121,7 +110,17 @@ impl Membership {
         }
     }
 
-    fn apply_outcome(&mut self, outcome: Outcome) {
+    /// Requests the storage operation that the witness has started, unless the machine has stopped since.
+    pub(super) fn request_operation(&mut self, out: &mut MembershipOut) {
+        if let Some(witnessed) = &mut self.witnessed
+            && let Some(operation) = witnessed.witness.take_operation()
+            && self.cx.phase != Phase::Stopped
+        {
+            out.effect(InternalEffect::StartOperation(operation));
+        }
+    }
+
+    pub(super) fn apply_outcome(&mut self, outcome: Outcome) {
         let Some(Witnessed { witness, .. }) = &mut self.witnessed else { return };
         match witness.completed(outcome, &mut self.cx) {
             Some(Standing::Unlisted) => {}
@@ -252,16 +251,10 @@ impl Membership {
 
     /// Once this node has left, any message may carry its farewell. That frees the receiver from needing its acks, so
     /// it goes only to those that the roster lists.
-    pub(super) fn withhold_farewells(&mut self) {
-        if self.witnessed.is_none() || self.me().stage() < Stage::Removed {
-            return;
-        }
-        for effect in self.cx.out.drain_effects().collect::<Vec<_>>() {
-            let is_listed = |to| self.witnessed.as_ref().is_some_and(|it| it.witness.roster().lists(to));
-            if !matches!(effect, Effect::Send { to, .. } if self.needs_verdict(to) && !is_listed(to)) {
-                self.cx.out.effect(effect);
-            }
-        }
+    pub(super) fn withholds_farewell(&self, effect: &Effect) -> bool {
+        let Some(Witnessed { witness, .. }) = &self.witnessed else { return false };
+        let Effect::Send { to, .. } = *effect else { return false };
+        self.me().stage() == Stage::Removed && self.needs_verdict(to) && !witness.roster().lists(to)
     }
 
     /// Passes evidence that a member's process has exited to the witness.

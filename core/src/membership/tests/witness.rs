@@ -24,7 +24,7 @@ impl Witnessed {
     /// A node that starts at time 0, when these nodes are listed.
     fn start(listed: &[MemberId]) -> Self {
         let membership = Membership::new(Config::lan(), witnessed(ME, 0, Stage::Joining).member().clone(), 1);
-        let node = Node { membership, timer: None, effects: vec![], events: vec![] };
+        let node = Node { membership, timer: None, operation: None, effects: vec![], events: vec![] };
         let roster = Roster { members: listed.iter().copied().map(entry).collect(), ..Roster::default() };
         let mut this = Self { node, now: 0, version: 0, roster, is_down: false };
         this.node.input(0, Input::Start { seeds: vec![] });
@@ -48,7 +48,7 @@ impl Witnessed {
     }
 
     fn serve(&mut self) {
-        while let Some(operation) = self.node.membership.take_operation() {
+        while let Some(operation) = self.node.operation.take() {
             let outcome = match operation {
                 _ if self.is_down => Outcome::Failed("down".into()),
                 Operation::Replace { expected, .. } if expected != Some(self.version) => Outcome::Conflict,
@@ -60,10 +60,14 @@ impl Witnessed {
                 }
             };
             let mut out = Outbox::new();
-            self.node.membership.operation_completed(at(self.now), outcome, &mut out);
+            self.node.membership.handle_internal(at(self.now), InternalInput::OperationCompleted(outcome), &mut out);
             for effect in out.drain_effects() {
-                if let Effect::SetTimer(timer) = effect {
-                    self.node.timer = Some((at(self.now) + timer.after, timer.epoch));
+                match effect {
+                    InternalEffect::Public(Effect::SetTimer(timer)) => {
+                        self.node.timer = Some((at(self.now) + timer.after, timer.epoch));
+                    }
+                    InternalEffect::Public(_) => {}
+                    InternalEffect::StartOperation(operation) => self.node.operation = Some(operation),
                 }
             }
         }

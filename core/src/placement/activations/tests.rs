@@ -108,7 +108,9 @@ impl DirectoryNode {
     /// Discards the activations of a kind. Returns their number and all effects.
     fn discard(&mut self, kind: &str) -> (usize, Vec<Effect>) {
         let mut out = Outbox::new();
-        let discarded = self.activations.discard(self.now, |other| other == kind, &mut out);
+        let input = InternalInput::Discard { kinds: vec![kind.into()], merge: None };
+        self.activations.handle_internal(self.now, input, &mut out);
+        let Some(InternalEvent::Discarded(discarded)) = out.drain_events().next() else { panic!("no count") };
         self.activations.check_invariants();
         (discarded, out.drain_effects().collect())
     }
@@ -116,7 +118,8 @@ impl DirectoryNode {
     /// The effects of restarting the handover, without timers.
     fn restart_handover(&mut self, version: u64) -> Vec<Effect> {
         let mut out = Outbox::new();
-        self.activations.restart_handover(self.now, TopologyVersion::new(version), &mut out);
+        let input = InternalInput::Discard { kinds: vec![], merge: Some(TopologyVersion::new(version)) };
+        self.activations.handle_internal(self.now, input, &mut out);
         out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect()
     }
 

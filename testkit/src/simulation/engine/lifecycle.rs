@@ -9,6 +9,7 @@ use rand::RngExt;
 
 use super::Simulation;
 use super::event::SimulationEvent;
+use super::placement::TopologyChange;
 use crate::simulation::model::history::{End, Life, ProcessId};
 use crate::simulation::model::host::Host;
 use crate::simulation::model::process::Process;
@@ -46,7 +47,7 @@ impl Simulation {
             self.history.lives[id.0].joined = true;
             self.start_gossip(id);
             self.refresh_gossip(id);
-            self.refresh_placement(id);
+            self.refresh_placement(id, TopologyChange::Ordinary);
             self.start_placement(id);
             self.assume_confirmed(id);
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gristmill_core::membership::internal::InternalEffect;
 use gristmill_core::membership::{ContactFailure, Effect, Message, Record, SendFailure};
 use gristmill_core::{Address, RequestId, Timestamp};
 use gristmill_messages::{MemberId, membership as wire};
@@ -14,16 +15,18 @@ use crate::simulation::model::host::{Host, HostState};
 use crate::simulation::model::process::Process;
 
 impl Simulation {
-    pub(super) fn perform(&mut self, id: ProcessId, effect: Effect) {
+    pub(super) fn perform(&mut self, id: ProcessId, effect: InternalEffect) {
         let Process { host: here, clock, .. } = self.processes[id.0];
         match effect {
-            Effect::Send { to, message, .. } => self.send(id, to, message),
-            Effect::SetTimer(timer) => {
+            // Only the processes of `simulation::witness` use the witness.
+            InternalEffect::StartOperation(_) => {}
+            InternalEffect::Public(Effect::Send { to, message, .. }) => self.send(id, to, message),
+            InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let at = self.now + clock.real(timer.after);
                 self.push(at, SimulationEvent::Timer { process: id, epoch: timer.epoch });
             }
-            Effect::Join { address, joiner } => self.join(id, &address, joiner),
-            Effect::AnswerJoin { request, answer } => {
+            InternalEffect::Public(Effect::Join { address, joiner }) => self.join(id, &address, joiner),
+            InternalEffect::Public(Effect::AnswerJoin { request, answer }) => {
                 let Some((asker, _)) = self.joins.get(&request) else { return };
                 let asker = self.processes[asker.0].host;
                 if let [Some(after), _] = self.network.transmit(&mut self.network_rng, here, asker) {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::{Membership, Phase};
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::{Member, Outbox, RequestId, Timestamp};
@@ -52,6 +53,13 @@ pub struct GrainCounts {
     pub silence: Duration,
     /// The duration of each permitted overlap of two activations of one identity.
     pub overlaps: Vec<Duration>,
+}
+
+/// Whether a new topology has members of another cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TopologyChange {
+    Ordinary,
+    Merge,
 }
 
 /// The grains of the cluster and the calls to them.
@@ -146,20 +154,25 @@ impl Simulation {
     }
 
     /// Applies a membership change, which may move identities to other owners.
-    pub(super) fn refresh_placement(&mut self, id: ProcessId) {
+    pub(super) fn refresh_placement(&mut self, id: ProcessId, change: TopologyChange) {
         let process = &mut self.processes[id.0];
         let Some(placement_state) = &mut process.placement_state else { return };
-        let machine = process.node.machine_mut();
         let last = Arc::clone(placement_state.rendezvous.topology());
-        let updated = machine.topology_after(&last, process.clock.at(self.now)).map(|updated| updated.topology);
-        let topology = updated.as_ref().unwrap_or(&last);
+        let updated = process.node.machine().topology_after(&last, process.clock.at(self.now));
+
+        let topology = updated.as_ref().map_or(&last, |updated| &updated.topology);
         let entered = |member: &Member| (member.id, *placement_state.entered_at.get(&member.id).unwrap_or(&self.now));
         placement_state.entered_at = topology.members().iter().chain(topology.leaving()).map(entered).collect();
-        if machine.take_merge() && self.backend.is_some() && self.config.bug != Some(Bug::IgnoresMerge) {
-            self.discard(id, Some(topology.version()).filter(|_| self.config.bug != Some(Bug::SkipsMergeHandover)));
+
+        if change == TopologyChange::Merge && self.backend.is_some() {
+            match self.config.bug {
+                Some(Bug::IgnoresMerge) => {}
+                Some(Bug::SkipsMergeHandover) => self.discard(id, None),
+                _ => self.discard(id, Some(topology.version())),
+            }
         }
-        if let Some(topology) = updated {
-            self.feed_placement(id, Input::TopologyChanged(Arc::new(Rendezvous::new(topology))));
+        if let Some(updated) = updated {
+            self.feed_placement(id, Input::TopologyChanged(Arc::new(Rendezvous::new(updated.topology))));
         }
     }
 
@@ -170,9 +183,8 @@ impl Simulation {
         let now = process.clock.at(self.now);
         let mut out = Outbox::new();
         placement_state.settled.clear();
-        merge.into_iter().for_each(|version| placement_state.activations.restart_handover(now, version, &mut out));
-        let count = placement_state.activations.discard(now, |_| true, &mut out);
-        self.count_discard(id, count);
+        let input = InternalInput::Discard { kinds: vec!["grain".into()], merge };
+        placement_state.activations.handle_internal(now, input, &mut out);
         self.perform_placement(id, out);
     }
 
@@ -275,7 +287,7 @@ impl Simulation {
         self.perform_placement(id, out);
     }
 
-    fn perform_placement(&mut self, id: ProcessId, mut out: Outbox<Effect, Event>) {
+    fn perform_placement(&mut self, id: ProcessId, mut out: ActivationsOut) {
         let Process { id: me, clock, placement_state: Some(placement_state), .. } = &self.processes[id.0] else {
             return;
         };
@@ -283,8 +295,12 @@ impl Simulation {
         let clock = *clock;
         let topology = placement_state.activations.topology();
         let shared_clock = placement_state.activations.clock();
-        if out.drain_events().any(|event| matches!(event, Event::Drained(_))) {
-            self.push(self.now, SimulationEvent::Drained(id));
+        for event in out.drain_events() {
+            match event {
+                InternalEvent::Discarded(activations) => self.count_discard(id, activations),
+                InternalEvent::Public(Event::Drained(_)) => self.push(self.now, SimulationEvent::Drained(id)),
+                InternalEvent::Public(_) => {}
+            }
         }
         for effect in out.drain_effects() {
             match effect {

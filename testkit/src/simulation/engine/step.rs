@@ -2,11 +2,13 @@
 
 use std::mem;
 
+use gristmill_core::membership::internal::InternalEvent;
 use gristmill_core::membership::{Event, Input, Phase};
 use gristmill_core::{MemberStatus, Outbox};
 
 use super::Simulation;
 use super::event::SimulationEvent;
+use super::placement::TopologyChange;
 use crate::simulation::model::bug::Bug;
 use crate::simulation::model::history::{End, ProcessId};
 use crate::simulation::model::process::Process;
@@ -83,13 +85,18 @@ impl Simulation {
         let digest = process.node.machine().digest().get();
         self.mix(id.0 as u64 ^ digest);
         let mut end = None;
-        let mut changed = false;
+        let mut change = None;
         for event in out.drain_events() {
-            changed |= event == Event::TopologyChanged;
-            self.observe(id, &event, &mut end);
-            let mut checker = mem::take(&mut self.checker);
-            checker.observe(&self.view(), id, &event);
-            self.checker = checker;
+            match event {
+                InternalEvent::ClustersMerged => change = Some(TopologyChange::Merge),
+                InternalEvent::Public(Event::TopologyChanged) => change = Some(TopologyChange::Ordinary),
+                InternalEvent::Public(event) => {
+                    self.observe(id, &event, &mut end);
+                    let mut checker = mem::take(&mut self.checker);
+                    checker.observe(&self.view(), id, &event);
+                    self.checker = checker;
+                }
+            }
         }
         for effect in out.drain_effects() {
             self.perform(id, effect);
@@ -106,9 +113,9 @@ impl Simulation {
             if end != End::Fenced || self.config.bug != Some(Bug::NeverFences) {
                 self.stopped(id, end);
             }
-        } else if changed {
+        } else if let Some(change) = change {
             self.refresh_gossip(id);
-            self.refresh_placement(id);
+            self.refresh_placement(id, change);
             self.start_ownership(id);
         }
     }

@@ -3,16 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gristmill_core::membership::internal::{InternalEffect, InternalInput, MembershipOut};
 use gristmill_core::membership::witness::{Entry, Motion, Operation, Outcome, Roster};
-use gristmill_core::membership::{
-    Body, Effect, Event, Input, Membership, Message, Phase, ProbeSequence, Record, Stage,
-};
-use gristmill_core::{MemberStatus, Outbox, Timestamp};
+use gristmill_core::membership::{Body, Effect, Input, Membership, Message, Phase, ProbeSequence, Record, Stage};
+use gristmill_core::{MemberStatus, Timestamp};
 use gristmill_messages::MemberId;
 
 use super::plan::Family;
-
-type Out = Outbox<Effect, Event>;
 
 /// A defect injected into every process, to verify that a rule detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,8 +106,8 @@ impl Injector {
         Self { defect, ..Self::default() }
     }
 
-    pub(super) fn handle(&mut self, machine: &mut Membership, now: Timestamp, input: Input, out: &mut Out) {
-        let Some(defect) = self.defect else { return machine.handle(now, input, out) };
+    pub(super) fn handle(&mut self, machine: &mut Membership, now: Timestamp, input: Input, out: &mut MembershipOut) {
+        let Some(defect) = self.defect else { return machine.handle_internal(now, input.into(), out) };
         self.now = now;
         let received = match &input {
             Input::JoinRequested { .. } if defect == Defect::IgnoresChallenger && self.has_failed => return,
@@ -127,7 +124,7 @@ impl Injector {
             Input::Received { from, message } => Some((*from, message.body.clone())),
             _ => None,
         };
-        machine.handle(now, input, out);
+        machine.handle_internal(now, input.into(), out);
         match (defect, received) {
             (Defect::MoverAnswers, Some((from, Body::Ping { sequence }))) => acknowledge(machine, from, sequence, out),
             (Defect::AnswersInDoubt, Some((from, Body::Ping { sequence }))) if self.is_in_doubt => {
@@ -141,12 +138,7 @@ impl Injector {
                 }
             }
             (Defect::HearsayShrinks, Some(_)) => forget_the_gone(machine, now, out),
-            (Defect::NoAnswers, _) if self.has_failed => {
-                let is_ping =
-                    |it: &Effect| matches!(it, Effect::Send { message: Message { body: Body::Ping { .. }, .. }, .. });
-                let kept: Vec<_> = out.drain_effects().filter(|effect| !is_ping(effect)).collect();
-                kept.into_iter().for_each(|effect| out.effect(effect));
-            }
+            (Defect::NoAnswers, _) if self.has_failed => drop_pings(out),
             _ => {}
         }
     }
@@ -185,7 +177,13 @@ impl Injector {
         Some(Operation::Replace { expected, roster })
     }
 
-    pub(super) fn complete(&mut self, machine: &mut Membership, now: Timestamp, mut outcome: Outcome, out: &mut Out) {
+    pub(super) fn complete(
+        &mut self,
+        machine: &mut Membership,
+        now: Timestamp,
+        mut outcome: Outcome,
+        out: &mut MembershipOut,
+    ) {
         (self.now, self.has_failed) = (now, matches!(outcome, Outcome::Failed(_)));
         let mut now = now;
         if let (Some(defect), Outcome::Stored { roster, .. }) = (self.defect, &mut outcome) {
@@ -215,20 +213,29 @@ impl Injector {
             }
             self.roster = roster.clone();
         }
-        machine.operation_completed(now, outcome, out);
+        machine.handle_internal(now, InternalInput::OperationCompleted(outcome), out);
     }
 }
 
 /// Sends an ack that the machine may have withheld.
-fn acknowledge(machine: &Membership, to: MemberId, sequence: ProbeSequence, out: &mut Out) {
+fn acknowledge(machine: &Membership, to: MemberId, sequence: ProbeSequence, out: &mut MembershipOut) {
     if let Some(record) = machine.records().find(|record| record.id() == to && !record.is_gone()) {
         let message = Message { updates: Vec::new(), digest: machine.digest(), body: Body::PingAck { sequence } };
-        out.effect(Effect::Send { to, address: record.member().address.clone(), message });
+        out.effect(Effect::Send { to, address: record.member().address.clone(), message }.into());
+    }
+}
+
+fn drop_pings(out: &mut MembershipOut) {
+    for effect in out.drain_effects().collect::<Vec<_>>() {
+        match effect {
+            InternalEffect::Public(Effect::Send { message: Message { body: Body::Ping { .. }, .. }, .. }) => {}
+            effect => out.effect(effect),
+        }
     }
 }
 
 /// Forges farewells from the members that are gone.
-fn forget_the_gone(machine: &mut Membership, now: Timestamp, out: &mut Out) {
+fn forget_the_gone(machine: &mut Membership, now: Timestamp, out: &mut MembershipOut) {
     let gone: Vec<_> = machine.records().skip(1).filter(|record| record.is_gone()).cloned().collect();
     for record in gone {
         let farewell = Arc::new(record.rewritten(Stage::Removed, record.incarnation()));
@@ -242,8 +249,8 @@ fn receive(
     from: MemberId,
     updates: Vec<Arc<Record>>,
     body: Body,
-    out: &mut Out,
+    out: &mut MembershipOut,
 ) {
     let message = Message { updates, digest: machine.digest(), body };
-    machine.handle(now, Input::Received { from, message }, out);
+    machine.handle_internal(now, Input::Received { from, message }.into(), out);
 }

@@ -7,8 +7,9 @@ mod network;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gristmill_core::membership::internal::{InternalEvent, MembershipOut};
 use gristmill_core::membership::witness::{KIND, Operation, Outcome, StorageAccess, uses_witness};
-use gristmill_core::membership::{Config, Effect, Event, Input, JoinError, Membership, Phase, SendFailure};
+use gristmill_core::membership::{Config, Event, Input, JoinError, Membership, Phase, SendFailure};
 use gristmill_core::{Address, Member, MemberStatus, Outbox, RequestId, Timestamp};
 use gristmill_messages::MemberId;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -325,7 +326,7 @@ impl World {
     }
 
     /// Lets a running process take a step, and performs its effects.
-    fn run(&mut self, number: usize, step: impl FnOnce(&mut Process, Timestamp, &mut Outbox<Effect, Event>)) {
+    fn run(&mut self, number: usize, step: impl FnOnce(&mut Process, Timestamp, &mut MembershipOut)) {
         let host = self.processes[number].host;
         if self.hosts[host.0].process != Some(number) {
             return;
@@ -336,11 +337,17 @@ impl World {
         step(process, clock.at(self.now), &mut out);
         let time = self.now.since_origin().as_nanos() as u64;
         self.trace = (self.trace.rotate_left(5) ^ time ^ process.machine.digest().get()).wrapping_mul(0x100_0000_01b3);
-        if let Some(operation) = process.machine.take_operation() {
-            self.submit(number, operation);
+
+        for effect in out.drain_effects() {
+            self.perform(number, effect);
         }
-        out.drain_effects().for_each(|effect| self.perform(number, effect));
-        out.drain_events().for_each(|event| self.observe(number, &event));
+        for event in out.drain_events() {
+            match event {
+                InternalEvent::Public(event) => self.observe(number, &event),
+                // Grains are not simulated here.
+                InternalEvent::ClustersMerged => {}
+            }
+        }
     }
 
     fn observe(&mut self, number: usize, event: &Event) {

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gristmill_core::membership::internal::{InternalEffect, MembershipOut};
 use gristmill_core::membership::{Body, Config, Effect, Event, Input, Membership, Message, Record, Stage};
-use gristmill_core::{Member, MemberStatus, Outbox, Timestamp};
+use gristmill_core::{Member, MemberStatus, Timestamp};
 use gristmill_messages::{Incarnation, MemberId};
 
 use crate::simulation::model::bug::Bug;
@@ -51,7 +52,7 @@ impl Node {
         self.machine.records().map(view).collect()
     }
 
-    pub(crate) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) {
+    pub(crate) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut MembershipOut) {
         let me = self.machine.me().id();
         if let Input::Received { message, .. } = &mut input {
             match self.bug {
@@ -63,7 +64,7 @@ impl Node {
             }
         }
         let confirms = matches!(&input, Input::Received { message, .. } if message.body == Body::Sync { complete: 0 });
-        self.machine.handle(now, input, out);
+        self.machine.handle_internal(now, input.into(), out);
         let Some(bug) = self.bug else { return };
         if matches!(bug, Bug::Resurrects | Bug::GoesBack) {
             for record in self.machine.records().filter(|record| !record.is_gone()) {
@@ -78,7 +79,7 @@ impl Node {
                     let digest = self.machine.digest();
                     let body = Body::Sync { complete: 0 };
                     let message = Message { updates: Vec::new(), digest, body };
-                    self.machine.handle(now, Input::Received { from, message }, out);
+                    self.machine.handle_internal(now, Input::Received { from, message }.into(), out);
                 }
             }
             Bug::NeverProbes => {
@@ -101,7 +102,7 @@ impl Node {
                 for member in self.machine.quarantined().into_iter().map(|quarantine| quarantine.member) {
                     let from = Some(MemberStatus::Dead);
                     let to = MemberStatus::Up;
-                    out.event(Event::StatusChanged { member, from, to, observed_at: now });
+                    out.event(Event::StatusChanged { member, from, to, observed_at: now }.into());
                 }
             }
             Bug::WritesForOthers => rewrite(out, |to, message| {
@@ -118,11 +119,11 @@ impl Node {
 }
 
 /// Passes each outgoing message to `change`, and drops it if that returns `false`.
-fn rewrite(out: &mut Outbox<Effect, Event>, mut change: impl FnMut(MemberId, &mut Message) -> bool) {
+fn rewrite(out: &mut MembershipOut, mut change: impl FnMut(MemberId, &mut Message) -> bool) {
     let effects: Vec<_> = out.drain_effects().collect();
     for mut effect in effects {
         let sent = match &mut effect {
-            Effect::Send { to, message, .. } => change(*to, message),
+            InternalEffect::Public(Effect::Send { to, message, .. }) => change(*to, message),
             _ => true,
         };
         if sent {

@@ -5,9 +5,10 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use gristmill_core::alarm::TimerEpoch;
-use gristmill_core::placement::activations::{Activations, Effect, Event, Input};
+use gristmill_core::placement::activations::internal::ActivationsOut;
+use gristmill_core::placement::activations::{Activations, Effect, Input};
 use gristmill_core::placement::{Confirmation, Rendezvous};
-use gristmill_core::{Member, Outbox, Timestamp};
+use gristmill_core::{Member, Timestamp};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 
 use crate::simulation::model::bug::Bug;
@@ -29,7 +30,7 @@ pub(crate) struct PlacementState {
 
 impl PlacementState {
     /// Handles one input. Returns whether one more identity now waits for other members.
-    pub(crate) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) -> bool {
+    pub(crate) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut ActivationsOut) -> bool {
         if let Input::TopologyChanged(rendezvous) = &input {
             self.rendezvous = Arc::clone(rendezvous);
             self.settled.retain(|identity| rendezvous.owner(identity).is_some_and(|owner| owner.id == self.me));
@@ -38,7 +39,7 @@ impl PlacementState {
         if let Some(bug) = self.bug {
             self.inject(bug, now, &mut input, out);
         }
-        self.activations.handle(now, input, out);
+        self.activations.handle_internal(now, input.into(), out);
         if let Some(bug) = self.bug {
             self.inject_into_effects(bug, out);
         }
@@ -46,7 +47,7 @@ impl PlacementState {
     }
 
     /// Injects the defect by changing an input, or by inserting other inputs before it.
-    fn inject(&mut self, bug: Bug, now: Timestamp, input: &mut Input, out: &mut Outbox<Effect, Event>) {
+    fn inject(&mut self, bug: Bug, now: Timestamp, input: &mut Input, out: &mut ActivationsOut) {
         let topology = Arc::clone(self.rendezvous.topology());
         let hash = topology.handover_hash();
         let clock = self.activations.clock();
@@ -84,10 +85,10 @@ impl PlacementState {
             (Bug::IgnoresHalt, Input::Halt) => *input = Input::TimerFired(TimerEpoch::default()),
             _ => {}
         }
-        before.into_iter().for_each(|input| self.activations.handle(now, input, out));
+        before.into_iter().for_each(|input| self.activations.handle_internal(now, input.into(), out));
     }
 
-    fn inject_into_effects(&mut self, bug: Bug, out: &mut Outbox<Effect, Event>) {
+    fn inject_into_effects(&mut self, bug: Bug, out: &mut ActivationsOut) {
         for mut effect in out.drain_effects().collect::<Vec<_>>() {
             match &mut effect {
                 Effect::AskConfirmation(_) if bug == Bug::NeverAsks => continue,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gristmill_core::RequestId;
+use gristmill_core::membership::internal::InternalEffect;
 use gristmill_core::membership::{ContactFailure, Effect, Input, JoinAnswer, Message, Record, SendFailure};
 use gristmill_messages::MemberId;
 
@@ -28,19 +29,20 @@ enum Content {
 }
 
 impl World {
-    pub(super) fn perform(&mut self, from: usize, effect: Effect) {
+    pub(super) fn perform(&mut self, from: usize, effect: InternalEffect) {
         let here = self.processes[from].host;
         let (address, content) = match effect {
-            Effect::SetTimer(timer) => {
+            InternalEffect::StartOperation(operation) => return self.submit(from, operation),
+            InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let after = self.hosts[here.0].clock.real(timer.after);
                 return self.after(after, Step::Feed(from, Input::Timer(timer.epoch)));
             }
-            Effect::AnswerJoin { request, answer } => {
+            InternalEffect::Public(Effect::AnswerJoin { request, answer }) => {
                 let Some((joiner, _)) = self.joins.get(&request) else { return };
                 return self.reply(here, *joiner, Step::AnswerJoin(*joiner, request, Ok(answer)));
             }
-            Effect::Send { to, address, message } => (address, Content::Message(to, message)),
-            Effect::Join { address, joiner } => {
+            InternalEffect::Public(Effect::Send { to, address, message }) => (address, Content::Message(to, message)),
+            InternalEffect::Public(Effect::Join { address, joiner }) => {
                 let request = RequestId::new(self.next_serial());
                 self.joins.insert(request, (from, address.clone()));
                 let silence = Err(ContactFailure::Unreachable("no answer".into()));

@@ -1,0 +1,52 @@
+//! The complete inputs and events of [`Activations`](super::Activations), for the drivers of Gristmill.
+//!
+//! The public enums are exhaustive and cannot grow, so new variants are added here. [`Effect`] is complete as it is.
+//! This module is not a stable API.
+
+use alloc::vec::Vec;
+
+use gristmill_messages::TopologyVersion;
+
+use super::{Effect, Event, Input};
+use crate::member::KindName;
+use crate::outbox::Outbox;
+
+/// The output of [`handle_internal`](super::Activations::handle_internal).
+pub type ActivationsOut = Outbox<Effect, InternalEvent>;
+
+/// Any input to the activation directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InternalInput {
+    /// An input of the public API.
+    Public(Input),
+    /// Drains activations as [`Discarded`](crate::placement::DeactivationReason::Discarded), also those that are
+    /// draining for another reason.
+    Discard {
+        /// The kinds whose activations may hold outdated state.
+        kinds: Vec<KindName>,
+        /// Set if two clusters have merged. Nothing is then activated until every member has confirmed the topology
+        /// with this version, or a later one.
+        merge: Option<TopologyVersion>,
+    },
+}
+
+/// Any event of the activation directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InternalEvent {
+    /// An event of the public API.
+    Public(Event),
+    /// An [`InternalInput::Discard`] has applied to this many activations, possibly none.
+    Discarded(usize),
+}
+
+impl From<Input> for InternalInput {
+    fn from(input: Input) -> Self {
+        Self::Public(input)
+    }
+}
+
+impl From<Event> for InternalEvent {
+    fn from(event: Event) -> Self {
+        Self::Public(event)
+    }
+}
