@@ -106,7 +106,9 @@ enum NodeSignal {
 }
 
 impl ClusterMessage {
-    const FENCED: Self = Self::Internal(Internal(NodeSignal::Fenced));
+    const fn signal(signal: NodeSignal) -> Self {
+        Self::Internal(Internal(signal))
+    }
 }
 
 /// How a node shuts down.

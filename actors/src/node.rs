@@ -33,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
-    Applied, DeliveryMessage, GossipExport, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage,
-    PlacementMessage, Published, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
+    DeliveryMessage, GossipExport, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage, PlacementMessage,
+    Published, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 pub(crate) use self::tables::in_flight::Entered;

@@ -44,7 +44,8 @@
 //! use gristmill_core::{Outbox, Timestamp};
 //! use gristmill_messages::MemberId;
 //!
-//! let (me, peer) = (MemberId::new(1), MemberId::new(2));
+//! let me = MemberId::new(1);
+//! let peer = MemberId::new(2);
 //! let mut gossip = Gossip::new(Config::lan(), me, 42);
 //! let mut out = Outbox::new();
 //! gossip.handle(Timestamp::ZERO, Input::Start, &mut out);
@@ -259,18 +260,26 @@ impl Gossip {
         if held.and_then(|held| held.value.as_ref()) == value.as_ref() {
             return;
         }
+        match self.check_limits(&key, value.as_ref()) {
+            Ok(()) => self.write(key, value, out),
+            Err(reason) => out.event(Event::SetRefused { key, reason }),
+        }
+    }
+
+    fn check_limits(&self, key: &GossipKey, value: Option<&GossipValue>) -> Result<(), SetRefusal> {
         let bytes = key.as_str().len();
-        let size = value.as_ref().map_or(0, GossipValue::bytes);
-        let reason = if bytes == 0 || bytes > GossipKey::MAX_BYTES {
-            SetRefusal::KeyLength { bytes }
-        } else if size > GossipValue::MAX_BYTES {
-            SetRefusal::ValueTooLarge { bytes: size }
-        } else if held.is_none() && self.state.keys(self.me) >= Self::MAX_KEYS {
-            SetRefusal::TooManyKeys
-        } else {
-            return self.write(key, value, out);
-        };
-        out.event(Event::SetRefused { key, reason });
+        if bytes == 0 || bytes > GossipKey::MAX_BYTES {
+            return Err(SetRefusal::KeyLength { bytes });
+        }
+        let bytes = value.map_or(0, GossipValue::bytes);
+        if bytes > GossipValue::MAX_BYTES {
+            return Err(SetRefusal::ValueTooLarge { bytes });
+        }
+        let is_new = self.state.entry(self.me, key.as_str()).is_none();
+        if is_new && self.state.keys(self.me) >= Self::MAX_KEYS {
+            return Err(SetRefusal::TooManyKeys);
+        }
+        Ok(())
     }
 
     fn write(&mut self, key: GossipKey, value: Option<GossipValue>, out: &mut GossipOut) {
@@ -310,10 +319,12 @@ impl Gossip {
                 self.take(entry, Some(from), out);
             }
         }
+
         let digests_equal = digest == self.state.digest();
         let diverged = !digests_equal && !full_state_wanted && sender_is_done && self.full_state_is_due(now, from);
         let ack = DeltaAck { id, digest: self.state.digest(), full_state_wanted: diverged };
         out.effect(Effect::Answer { request, answer: Ok(ack) });
+
         if digests_equal {
             self.mark_up_to_date(from);
         } else if full_state_wanted || diverged {
@@ -326,6 +337,7 @@ impl Gossip {
         let Some(delta) = peer.outstanding.take_if(|outstanding| outstanding.id == ack.id) else { return };
         peer.acknowledged = peer.acknowledged.max(delta.up_to);
         peer.full_state_wanted = false;
+
         if ack.digest == self.state.digest() {
             self.mark_up_to_date(from);
         } else if ack.full_state_wanted {

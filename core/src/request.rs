@@ -221,6 +221,7 @@ impl Request {
             Failure::UnknownOutcome(_) if self.idempotent => RetryStrategy::BackOff,
             Failure::UnknownOutcome(_) => RetryStrategy::GiveUp,
         };
+
         let wait = match next {
             RetryStrategy::GiveUp => None,
             _ if remaining.is_zero() => {
@@ -235,6 +236,7 @@ impl Request {
         let Some(after) = wait.filter(|_| !failure.is_overload() || may_add_load()) else {
             return Effect::GiveUp(self.maybe_ran.take().map_or(failure, Failure::UnknownOutcome));
         };
+
         if let Failure::UnknownOutcome(detail) = failure {
             self.maybe_ran.get_or_insert(detail);
         }

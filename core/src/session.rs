@@ -47,7 +47,9 @@
 //!     Handshake::initiator(local(1), Lane::Data, None, Nonce::new([1; 16])),
 //!     Handshake::acceptor(local(2), Nonce::new([2; 16])),
 //! ];
-//! let (mut turn, mut input, mut out) = (0, Input::Start, Outbox::new());
+//! let mut turn = 0;
+//! let mut input = Input::Start;
+//! let mut out = Outbox::new();
 //! let established = loop {
 //!     sides[turn].handle(input, &mut out);
 //!     if let Some(event) = out.drain_events().next() {

@@ -82,29 +82,38 @@ pub struct Producer<C> {
     items: Vec<u8>,
     lengths: Vec<u32>,
     end: Option<End>,
-    /// The number of the last batch that was sent, and its encoding.
-    sent: (u64, Bytes),
-    /// The pull that waits, with the number of its batch.
-    pull: Option<(u64, C)>,
-    /// That pull is a retry, which has used up a part of its deadline.
-    is_retry: bool,
+    sent: SentBatch,
+    pull: Option<WaitingPull<C>>,
     /// When the last pull or renewal arrived.
     heard: Timestamp,
     max_bytes: usize,
+}
+
+/// The last batch that was sent. Its number is 0 before the first.
+#[derive(Debug, Default)]
+struct SentBatch {
+    number: u64,
+    encoded: Bytes,
+}
+
+#[derive(Debug)]
+struct WaitingPull<C> {
+    number: u64,
+    caller: C,
+    /// A retry has used up a part of its deadline.
+    is_retry: bool,
 }
 
 impl<C> Producer<C> {
     /// A stream that was opened at this time. Its batches leave most of a frame for their last item.
     #[must_use]
     pub fn new(now: Timestamp, frame_limit: usize) -> Self {
-        let (items, lengths, sent) = Default::default();
         Self {
-            items,
-            lengths,
+            items: Vec::new(),
+            lengths: Vec::new(),
             end: None,
-            sent,
+            sent: SentBatch::default(),
             pull: None,
-            is_retry: false,
             heard: now,
             max_bytes: MAX_BATCH_BYTES.min(frame_limit / 4),
         }
@@ -128,7 +137,10 @@ impl<C> Producer<C> {
     /// `write` has failed, and nothing was added.
     pub fn push<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<(), E> {
         let start = self.items.len();
-        write(&mut self.items).inspect_err(|_| self.items.truncate(start))?;
+        if let Err(error) = write(&mut self.items) {
+            self.items.truncate(start);
+            return Err(error);
+        }
         // A longer item exceeds every frame limit.
         self.lengths.push(u32::try_from(self.items.len() - start).unwrap_or(u32::MAX));
         Ok(())
@@ -146,28 +158,29 @@ impl<C> Producer<C> {
 
     /// Accepts a pull, in place of one that waits. A delayed duplicate of an earlier pull is dropped.
     pub fn pull(&mut self, now: Timestamp, number: u64, caller: C) {
-        let awaited = self.pull.as_ref().map_or(self.sent.0.max(1), |(awaited, _)| *awaited);
-        if (awaited..=self.sent.0 + 1).contains(&number) {
-            self.is_retry = self.pull.as_ref().is_some_and(|(waiting, _)| *waiting == number);
-            (self.pull, self.heard) = (Some((number, caller)), now);
+        let awaited = self.pull.as_ref().map_or(self.sent.number.max(1), |pull| pull.number);
+        if (awaited..=self.sent.number + 1).contains(&number) {
+            let is_retry = self.pull.as_ref().is_some_and(|pull| pull.number == number);
+            self.pull = Some(WaitingPull { number, caller, is_retry });
+            self.heard = now;
         }
     }
 
     /// Returns the caller of the waiting pull and its encoded [`Batch`], if it is to be answered now.
     pub fn reply(&mut self, now: Timestamp) -> Option<(C, Bytes)> {
         let is_ready = !self.lengths.is_empty() || self.end.is_some() || now >= self.heard + RENEWAL_INTERVAL;
-        let (number, caller) = self.pull.take_if(|(number, _)| is_ready || self.is_retry || *number == self.sent.0)?;
-        if number > self.sent.0 {
-            let items = take(&mut self.items).into();
-            let lengths = take(&mut self.lengths);
-            self.sent = (number, Batch { items, lengths, end: self.end.clone() }.encode_to_vec().into());
+        let pull = self.pull.take_if(|pull| is_ready || pull.is_retry || pull.number == self.sent.number)?;
+        if pull.number > self.sent.number {
+            let batch =
+                Batch { items: take(&mut self.items).into(), lengths: take(&mut self.lengths), end: self.end.clone() };
+            self.sent = SentBatch { number: pull.number, encoded: batch.encode_to_vec().into() };
         }
-        Some((caller, self.sent.1.clone()))
+        Some((pull.caller, self.sent.encoded.clone()))
     }
 
     /// Takes the caller of the waiting pull, because the stream is dropped.
     pub fn take_caller(&mut self) -> Option<C> {
-        self.pull.take().map(|(_, caller)| caller)
+        self.pull.take().map(|pull| pull.caller)
     }
 
     /// Whether the reader has been silent for too long.

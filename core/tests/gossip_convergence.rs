@@ -62,7 +62,9 @@ impl Network {
             messages: 0,
             entries: 0,
         };
-        (0..hosts).for_each(|host| network.restart(host));
+        for host in 0..hosts {
+            network.restart(host);
+        }
         network
     }
 
@@ -77,7 +79,9 @@ impl Network {
     }
 
     fn all_know_all(&mut self) {
-        (0..self.hosts.len()).for_each(|host| self.knows(host, 0..self.hosts.len()));
+        for host in 0..self.hosts.len() {
+            self.knows(host, 0..self.hosts.len());
+        }
     }
 
     fn knows(&mut self, host: usize, others: impl IntoIterator<Item = usize>) {
@@ -190,7 +194,9 @@ fn newcomer_gets_everything_without_waiting_for_rounds() {
     let mut network = Network::new(4, small_messages(), 1);
     for n in 0..3 {
         network.knows(n, 0..3);
-        (0..20).for_each(|key| network.set(n, &key.to_string(), key));
+        for key in 0..20 {
+            network.set(n, &key.to_string(), key);
+        }
     }
     network.run(20 * ROUND);
     network.all_know_all();
@@ -222,7 +228,9 @@ fn members_with_different_views_repair_within_bounds() {
     network.knows(1, [0, 3]);
     network.knows(2, [0]);
     network.knows(3, [1]);
-    (0..4).for_each(|n| network.set(n, "a", 1));
+    for n in 0..4 {
+        network.set(n, "a", 1);
+    }
     network.run(100 * ROUND);
     // The digests of 0 and 1 never match, so each requests the full state once in five rounds.
     assert!(network.entries <= 4 * 3 * 2 * 20, "{} entries", network.entries);

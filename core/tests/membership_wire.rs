@@ -114,7 +114,10 @@ fn invalid_records_are_refused_with_the_reason() {
     let dead = i32::from(MemberStatus::Dead);
     assert_eq!(decoded(&|record| record.status = dead), Err(WireError::Value { field: "status", value: dead }));
     let claimed = |verdict: MemberStatus, length: usize| {
-        decoded(&move |record| (record.verdict, record.asserted_by) = (verdict.into(), vec![2; length].into()))
+        decoded(&move |record| {
+            record.verdict = verdict.into();
+            record.asserted_by = vec![2; length].into();
+        })
     };
     assert_eq!(claimed(MemberStatus::Dead, 16), Ok(()));
     assert!(matches!(claimed(MemberStatus::Suspect, 24), Err(WireError::Id(_))));

@@ -79,22 +79,15 @@ impl Actor for ClusterActor {
             events.publish_last(ClusterEvent::StartupFailed { reason: error.to_string() });
             Err(error.into())
         };
+
         let control = match start_control_thread(&mut config, role).await {
             Ok(control) => control,
             Err(error) => return failed(StartError::Part { part: "control thread", reason: error.to_string() }),
         };
-        let mut checks = Tasks::default();
-        if let Some(address) = &config.health_checks {
-            let report = |panic| ClusterMessage::Internal(Internal(NodeSignal::Panicked(panic)));
-            match control.runtime.scope(config.network.listen(address.as_str())).await {
-                Ok(listener) => {
-                    let _runtime = control.runtime.enter();
-                    let server = health.clone().serve(listener, control.heartbeat.clone());
-                    checks.spawn("health check server", server, &myself, report);
-                }
-                Err(source) => return failed(StartError::Listen { address: address.to_string(), source }),
-            }
-        }
+        let mut checks = match serve_health_checks(&myself, &config, &control).await {
+            Ok(checks) => checks,
+            Err(error) => return failed(error),
+        };
         let instance = match Instance::start(&myself, &config, role).await {
             Ok(instance) => instance,
             Err(error) => {
@@ -102,6 +95,7 @@ impl Actor for ClusterActor {
                 return failed(error);
             }
         };
+
         events.publish(ClusterEvent::Started { member: instance.node.me.id });
         let context = ClusterContext::new(Arc::clone(&instance.node));
         health.set(HealthPhase::Running(context.clone()));
@@ -224,7 +218,7 @@ impl ClusterState {
             NodePhase::Running(instance)
                 if !matches!(cause, RejoinCause::Eviction) || instance.node.fenced().is_some() =>
             {
-                let notifier = NotifyOnDrop(root.clone(), NodeSignal::Rejoined);
+                let notifier = NotifyOnDrop { root: root.clone(), signal: NodeSignal::Rejoined };
                 let old = instance.node.me.id;
                 let rejoin = Rejoin { root, end: CancellationToken::new(), grace_expired: CancellationToken::new() };
                 let end = rejoin.end.clone().drop_guard();
@@ -260,13 +254,14 @@ impl ClusterState {
             },
             phase => phase,
         };
+
         match &self.phase {
             NodePhase::Running(instance) => {
                 if let Some(part) = instance.stopped_part() {
                     self.part_failed(&myself, part, "it stopped while the node was rejoining".into());
                 } else if instance.node.fenced().is_some() {
                     // The instance was fenced before this actor received it.
-                    drop(myself.cast(ClusterMessage::FENCED));
+                    drop(myself.cast(ClusterMessage::signal(NodeSignal::Fenced)));
                 } else if instance.node.is_withdrawn() {
                     self.withdraw(myself);
                 } else if let Some(change) = self.next_change.take() {
@@ -309,24 +304,14 @@ impl ClusterState {
             }
             NodePhase::Stopped => return,
         };
-        let notifier = NotifyOnDrop(myself.clone(), NodeSignal::Stopped);
+
+        let notifier = NotifyOnDrop { root: myself.clone(), signal: NodeSignal::Stopped };
         let drain = how.grace.map(|_| interrupt.clone().drop_guard());
         let stopped = tokio::spawn(async move {
             let _notifier = notifier;
             let Some(mut instance) = instance.await? else { return cause };
-            let drained = match how.grace {
-                Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace)).await {
-                    Some(drained) => drained,
-                    None => check_forced_stops(instance.node.activations.len()),
-                },
-                None => Ok(()),
-            };
-            let stopped = instance.stop().await;
-            let node = &instance.node;
-            let fenced = node.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
-            let displaced =
-                node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));
-            cause.and(fenced).and(displaced).and(drained).and(stopped)
+            let stopped = stop_instance(&mut instance, how, &interrupt).await;
+            cause.and(stopped)
         });
         self.phase = NodePhase::Stopping(stopped, drain);
     }
@@ -355,12 +340,54 @@ async fn start_control_thread(config: &mut ClusterConfig, role: Role) -> std::io
     Ok(thread)
 }
 
+/// Starts the health check server on the control thread, if one is configured.
+async fn serve_health_checks(
+    root: &ActorRef<ClusterMessage>,
+    config: &ClusterConfig,
+    control: &ControlThread,
+) -> Result<Tasks, StartError> {
+    let mut checks = Tasks::default();
+    let Some(address) = &config.health_checks else { return Ok(checks) };
+    let bound = control.runtime.scope(config.network.listen(address.as_str())).await;
+    let listener = bound.map_err(|source| StartError::Listen { address: address.to_string(), source })?;
+
+    let _runtime = control.runtime.enter();
+    let server = config.health().serve(listener, control.heartbeat.clone());
+    checks.spawn("health check server", server, root, |panic| ClusterMessage::signal(NodeSignal::Panicked(panic)));
+    Ok(checks)
+}
+
+/// Drains the instance if the shutdown is graceful, until `interrupt` is cancelled, and then stops it.
+async fn stop_instance(
+    instance: &mut Instance,
+    how: Shutdown,
+    interrupt: &CancellationToken,
+) -> Result<(), ShutdownError> {
+    let drained = match how.grace {
+        Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace)).await {
+            Some(drained) => drained,
+            None => check_forced_stops(instance.node.activations.len()),
+        },
+        None => Ok(()),
+    };
+    let stopped = instance.stop().await;
+
+    let node = &instance.node;
+    let fenced = node.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
+    let displaced = node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));
+    fenced.and(displaced).and(drained).and(stopped)
+}
+
 /// Notifies the root actor when a task finishes, even if it panics.
-struct NotifyOnDrop(ActorRef<ClusterMessage>, NodeSignal);
+struct NotifyOnDrop {
+    root: ActorRef<ClusterMessage>,
+    signal: NodeSignal,
+}
 
 impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
-        drop(self.0.cast(ClusterMessage::Internal(Internal(std::mem::replace(&mut self.1, NodeSignal::Stopped)))));
+        let signal = std::mem::replace(&mut self.signal, NodeSignal::Stopped);
+        drop(self.root.cast(ClusterMessage::signal(signal)));
     }
 }
 

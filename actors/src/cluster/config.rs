@@ -385,110 +385,132 @@ impl ClusterConfigBuilder {
     /// # Errors
     /// Returns the first invalid field.
     pub fn build(self) -> Result<ClusterConfig, ConfigError> {
-        let Self {
-            mut config,
-            seeds,
-            interceptors,
-            blank_secret,
-            short_secret,
-            insecure,
-            custom_network,
-            event_buffer,
-        } = self;
-        let Settings { name, timing, request_timeout, .. } = &config.settings;
+        let Settings { name, version, .. } = &self.config.settings;
         check("name", name, is_name(name), NAME_RULE)?;
-        let version = &config.settings.version;
         check("version", version, version.len() <= 128, "it must have at most 128 bytes")?;
-        let listen = Address::from(config.listen.as_str());
-        let advertise = config.advertise.as_ref();
-        check("listen", &listen, is_host_and_port(&listen), HOST_AND_PORT)?;
-        for (field, address) in
-            advertise.map(|it| ("advertise", it)).into_iter().chain(seeds.iter().map(|it| ("seeds", it)))
-        {
-            check(field, address, is_host_and_port(address), HOST_AND_PORT)?;
-            let rule = "other members cannot connect to it: name a host and a port, or leave it out";
-            check(field, address, is_connectable(address), rule)?;
+        self.check_addresses()?;
+        self.check_security()?;
+        check_kinds(&self.config)?;
+        check_settings(&self.config)?;
+
+        let Self { mut config, interceptors, event_buffer, .. } = self;
+        for kind in &mut config.kinds {
+            kind.intercept_first(&interceptors.0);
         }
-        if let Some(address) = &config.health_checks {
+        let intercepted = config.kinds.iter().filter(|kind| kind.has_interceptors());
+        config.settings.intercepted = intercepted.map(|kind| kind.name().clone()).collect();
+        add_reserved_kinds(&mut config)?;
+        config.events = Events::new(event_buffer);
+        config.health = Health::default();
+        Ok(config)
+    }
+
+    fn check_addresses(&self) -> Result<(), ConfigError> {
+        let listen = Address::from(self.config.listen.as_str());
+        check("listen", &listen, is_host_and_port(&listen), HOST_AND_PORT)?;
+        if let Some(address) = &self.config.advertise {
+            check_connectable("advertise", address)?;
+        }
+        for address in &self.seeds {
+            check_connectable("seeds", address)?;
+        }
+        if let Some(address) = &self.config.health_checks {
             check("health_checks", address, is_host_and_port(address), HOST_AND_PORT)?;
         }
-        let is_local = is_loopback(&listen) && advertise.is_none_or(is_loopback);
-        check(
-            "secret",
-            "",
-            !blank_secret,
-            "it contains only whitespace: check the file or variable that it comes from",
-        )?;
+        Ok(())
+    }
+
+    fn check_security(&self) -> Result<(), ConfigError> {
+        let config = &self.config;
+        let rule = "it contains only whitespace: check the file or variable that it comes from";
+        check("secret", "", !self.blank_secret, rule)?;
+
         let has_secret = config.secret.as_ref().is_some_and(|secret| !secret.is_empty());
         let encrypts = has_secret || config.security.certificates.is_some();
         let rule = "it needs a secret or certificates";
         check("require_encryption", true, encrypts || !config.security.requires_encryption, rule)?;
         check("former_secret", "set", encrypts || config.security.former_secret.is_empty(), rule)?;
-        if short_secret {
+        if self.short_secret {
             logging::warn!("a secret shorter than 16 bytes can be guessed: generate one with `openssl rand -hex 16`");
         }
-        let is_secure = is_local || insecure || custom_network || encrypts;
-        check(
-            "secret",
-            "",
-            is_secure,
-            "set one for an address other than localhost, or let any node join with insecure()",
-        )?;
-        check("kind", config.kinds.len(), config.kinds.len() < Topology::MAX_KINDS, "a member hosts at most 1,023")?;
-        for (index, kind) in config.kinds.iter().enumerate() {
-            let name = kind.name().as_str();
-            check("kind", name, is_name(name), NAME_RULE)?;
-            check("kind", name, ![TOPIC_KIND, STORED_TOPIC_KIND].contains(&name), "this name is reserved for topics")?;
-            check("kind", name, name != SWEEPER_KIND, "this name is reserved for durable calls")?;
-            check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
-            check("kind", name, name != WITNESS_KIND, "this name is reserved for the witness")?;
-            check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
-            let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
-            check("kind", name, is_new, "a member hosts each kind once")?;
-            let rule = "its grains store their state: call storage(), or use #[grain(memory)]";
-            check("kind", name, !kind.needs_storage || config.settings.storage.is_some(), rule)?;
-            if let Some(index) = kind.declared_indexes.and_then(|declared| kind.indexes.get(declared)) {
-                check("index", &index.id, false, "declare it as a constant in the #[grain] block of its kind")?;
-            }
-            for index in &kind.indexes {
-                check("index", &index.id, index.id.kind == name, "add it to the kind that its client type calls")?;
-            }
-        }
-        if config.settings.witness {
-            check("witness", true, config.settings.storage.is_some(), "it needs a storage backend: call storage()")?;
-            let rule = "it prevents the split brain that Downing::Off allows: remove one of the two";
-            check("witness", true, config.settings.downing != Downing::Off, rule)?;
-        }
-        check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;
-        let retains = !config.settings.idempotency_retention.is_zero();
-        check("idempotency_retention", "0", retains, "it must be more than zero")?;
-        check("request_timeout", "0", !request_timeout.is_zero(), "it must be more than zero")?;
-        let intervals = [timing.sweep, timing.rediscovery];
-        check("timing", "0", !intervals.contains(&Duration::ZERO), "sweep and rediscovery must be more than zero")?;
-        validated("timing.membership", timing.membership.validate())?;
-        validated("timing.gossip", timing.gossip.validate())?;
-        validated("timing.retry", timing.retry.validate())?;
-        validated("transport", config.transport.validate())?;
-        config.kinds.iter_mut().for_each(|kind| kind.intercept_first(&interceptors.0));
-        let intercepted = config.kinds.iter().filter(|kind| kind.has_interceptors());
-        config.settings.intercepted = intercepted.map(|kind| kind.name().clone()).collect();
-        config.kinds.push(topic::kind());
-        if config.settings.storage.is_some() {
-            config.kinds.push(Kind::new(SWEEPER_KIND, || Finder));
-        }
-        add_markers(&mut config)?;
-        let has_room = !config.settings.witness || config.kinds.len() < Topology::MAX_KINDS;
-        check("witness", true, has_room, "a member that uses it has at most 1,021 kinds and indexes")?;
-        // Last, so that it does not lower the limits above. A member without room leaves these topics to the others.
-        if config.settings.storage.is_some()
-            && config.kinds.len() + usize::from(config.settings.witness) < Topology::MAX_KINDS
-        {
-            config.kinds.push(topic::stored::kind());
-        }
-        config.events = Events::new(event_buffer);
-        config.health = Health::default();
-        Ok(config)
+
+        let is_local = is_loopback(&config.listen.as_str().into()) && config.advertise.as_ref().is_none_or(is_loopback);
+        let is_secure = is_local || self.insecure || self.custom_network || encrypts;
+        let rule = "set one for an address other than localhost, or let any node join with insecure()";
+        check("secret", "", is_secure, rule)
     }
+}
+
+fn check_connectable(field: &'static str, address: &Address) -> Result<(), ConfigError> {
+    check(field, address, is_host_and_port(address), HOST_AND_PORT)?;
+    let rule = "other members cannot connect to it: name a host and a port, or leave it out";
+    check(field, address, is_connectable(address), rule)
+}
+
+fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
+    check("kind", config.kinds.len(), config.kinds.len() < Topology::MAX_KINDS, "a member hosts at most 1,023")?;
+    for (index, kind) in config.kinds.iter().enumerate() {
+        let name = kind.name().as_str();
+        check("kind", name, is_name(name), NAME_RULE)?;
+        check("kind", name, ![TOPIC_KIND, STORED_TOPIC_KIND].contains(&name), "this name is reserved for topics")?;
+        check("kind", name, name != SWEEPER_KIND, "this name is reserved for durable calls")?;
+        check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
+        check("kind", name, name != WITNESS_KIND, "this name is reserved for the witness")?;
+        check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
+
+        let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
+        check("kind", name, is_new, "a member hosts each kind once")?;
+        let rule = "its grains store their state: call storage(), or use #[grain(memory)]";
+        check("kind", name, !kind.needs_storage || config.settings.storage.is_some(), rule)?;
+
+        if let Some(index) = kind.declared_indexes.and_then(|declared| kind.indexes.get(declared)) {
+            check("index", &index.id, false, "declare it as a constant in the #[grain] block of its kind")?;
+        }
+        for index in &kind.indexes {
+            check("index", &index.id, index.id.kind == name, "add it to the kind that its client type calls")?;
+        }
+    }
+    Ok(())
+}
+
+fn check_settings(config: &ClusterConfig) -> Result<(), ConfigError> {
+    let Settings { timing, request_timeout, .. } = &config.settings;
+    if config.settings.witness {
+        check("witness", true, config.settings.storage.is_some(), "it needs a storage backend: call storage()")?;
+        let rule = "it prevents the split brain that Downing::Off allows: remove one of the two";
+        check("witness", true, config.settings.downing != Downing::Off, rule)?;
+    }
+
+    check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;
+    let retains = !config.settings.idempotency_retention.is_zero();
+    check("idempotency_retention", "0", retains, "it must be more than zero")?;
+    check("request_timeout", "0", !request_timeout.is_zero(), "it must be more than zero")?;
+
+    let intervals = [timing.sweep, timing.rediscovery];
+    check("timing", "0", !intervals.contains(&Duration::ZERO), "sweep and rediscovery must be more than zero")?;
+    validated("timing.membership", timing.membership.validate())?;
+    validated("timing.gossip", timing.gossip.validate())?;
+    validated("timing.retry", timing.retry.validate())?;
+    validated("transport", config.transport.validate())
+}
+
+/// Adds the kinds that the library itself hosts.
+fn add_reserved_kinds(config: &mut ClusterConfig) -> Result<(), ConfigError> {
+    config.kinds.push(topic::kind());
+    if config.settings.storage.is_some() {
+        config.kinds.push(Kind::new(SWEEPER_KIND, || Finder));
+    }
+    add_markers(config)?;
+    let has_room = !config.settings.witness || config.kinds.len() < Topology::MAX_KINDS;
+    check("witness", true, has_room, "a member that uses it has at most 1,021 kinds and indexes")?;
+
+    // Last, so that it does not lower the limits above. A member without room leaves these topics to the others.
+    if config.settings.storage.is_some()
+        && config.kinds.len() + usize::from(config.settings.witness) < Topology::MAX_KINDS
+    {
+        config.kinds.push(topic::stored::kind());
+    }
+    Ok(())
 }
 
 /// Adds the marker kinds that advertise this member's indexes to other members.

@@ -15,7 +15,7 @@ use crate::call::reserved::{DRAINED, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
-use crate::cluster::{ClusterMessage, Internal, NodeSignal, ShutdownError, StartError};
+use crate::cluster::{ClusterMessage, NodeSignal, ShutdownError, StartError};
 use crate::node::peers::Peers;
 use crate::node::{
     self, DeliveryMessage, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
@@ -94,47 +94,42 @@ impl Instance {
     /// Opens the port and creates the node. Only remoting is started.
     pub(super) async fn listen(
         root: &ActorRef<ClusterMessage>,
-        config: ClusterConfig,
+        mut config: ClusterConfig,
         role: Role,
         hosts: bool,
         statistics: Arc<Statistics>,
     ) -> Result<Self, StartError> {
-        let mut config = config;
         let control = config.settings.control.clone();
         let id = new_id();
-        let listener = match role {
-            Role::Member => {
-                let bound = control.scope(config.network.listen(&config.listen)).await;
-                Some(bound.map_err(|source| StartError::Listen { address: config.listen.clone(), source })?)
-            }
-            Role::Client => None,
-        };
-        if let Some(listener) = &listener {
-            config.listen = listener.local_address().as_str().into();
+
+        let mut listener = None;
+        let mut address = None;
+        if role == Role::Member {
+            let bound = control.scope(config.network.listen(&config.listen)).await;
+            let bound = bound.map_err(|source| StartError::Listen { address: config.listen.clone(), source })?;
+            config.listen = bound.local_address().as_str().into();
+            address = Some(match &config.advertise {
+                Some(advertised) => advertised.clone(),
+                None => reachable(bound.local_address())?,
+            });
+            listener = Some(bound);
         }
-        let address = match (&listener, &config.advertise) {
-            (None, _) => None,
-            (Some(_), Some(advertised)) => Some(advertised.clone()),
-            (Some(listener), None) => Some(reachable(listener.local_address())?),
-        };
+
         let mut kinds: Vec<_> = if hosts { config.kind_names().collect() } else { vec![DRAINED.into()] };
-        kinds.extend(config.settings.witness.then(|| WITNESS_KIND.into()));
+        if config.settings.witness {
+            kinds.push(WITNESS_KIND.into());
+        }
         let mut me = Member::new(id, address.clone().unwrap_or_else(|| "".into()), kinds);
         me.weight = config.weight;
-        let local = LocalPeer {
-            cluster: config.settings.name.clone(),
-            member: id,
-            address,
-            secret: config.secret.clone().unwrap_or_default(),
-        };
-        let local = Local::with_security(local, config.transport.clone(), config.security.clone())
-            .map_err(|error| failed(REMOTING, error))?;
+
+        let local = local_side(&config, id, address)?;
         let mut router = Arc::default();
         let node = Arc::new_cyclic(|node| {
             router = Arc::new(Router::new(Weak::clone(node)));
             let peers = Peers::new(Arc::clone(&config.network), local, Arc::<Router>::clone(&router), control.clone());
             Node::new(me, role, config.settings.clone(), peers, config.events.clone(), statistics)
         });
+
         let arguments = RemotingArguments { node: Arc::clone(&node), router, listener };
         let remoting = control.scope(spawn_part(REMOTING, RemotingActor, arguments, root)).await?;
         Ok(Self {
@@ -159,8 +154,40 @@ impl Instance {
     ) -> Result<(), StartError> {
         let node = Arc::clone(&self.node);
         let monitor = self.spawn("background tasks", TaskMonitor, (), root).await?;
-        self.tasks.spawn("PID cache cleanup", sweep_pids(Arc::clone(&node)), &monitor, TaskFailure);
-        self.tasks.spawn("telemetry", run_telemetry(Arc::clone(&node)), &monitor, TaskFailure);
+        self.start_parts(root, &monitor).await?;
+        let parts = node.parts().ok_or_else(|| failed("cluster", "the parts are not connected"))?;
+        parts.gossip.send(GossipMessage::Start);
+
+        let (found, addresses) = oneshot::channel();
+        let provider = Arc::clone(&self.config.provider);
+        let arguments = ProviderArguments { node: Arc::clone(&node), provider, is_rejoining: cut_off.is_some(), found };
+        self.spawn("provider", ProviderActor, arguments, root).await?;
+        let discovered = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
+
+        let seeds = choose_seeds(&node, discovered, known).await?;
+        let joined = parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await;
+        if let Err(error) = joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))? {
+            return Err(join_failed(&node, error).await);
+        }
+
+        if node.role == Role::Member {
+            let compare = compare_settings(Arc::clone(&node), shared_settings(&self.config));
+            self.tasks.spawn("settings comparison", compare, &monitor, TaskFailure);
+            self.start_hosting(root, parts).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts the actors and tasks that every node has, and connects them to the node.
+    async fn start_parts(
+        &mut self,
+        root: &ActorRef<ClusterMessage>,
+        monitor: &ActorRef<TaskFailure>,
+    ) -> Result<(), StartError> {
+        let node = Arc::clone(&self.node);
+        self.tasks.spawn("PID cache cleanup", sweep_pids(Arc::clone(&node)), monitor, TaskFailure);
+        self.tasks.spawn("telemetry", run_telemetry(Arc::clone(&node)), monitor, TaskFailure);
+
         let gossip = self.spawn("gossip", GossipActor, Arc::clone(&node), root).await?;
         let member_list = match node.role {
             Role::Member => {
@@ -168,20 +195,22 @@ impl Instance {
             }
             Role::Client => self.spawn("member list", FollowerActor, Arc::clone(&node), root).await?,
         };
+
         let (directory, announcements) = Directory::new(&node, self.config.kinds.clone());
-        self.tasks.spawn("deactivation announcer", announcements, &monitor, TaskFailure);
+        self.tasks.spawn("deactivation announcer", announcements, monitor, TaskFailure);
         let directory = Arc::new(directory);
         let arguments = (Arc::clone(&node), Arc::clone(&directory));
         let placement = self.spawn("placement", PlacementActor, arguments, root).await?;
         let pid_cache = self.spawn("PID cache", PidCacheActor, Arc::clone(&node), root).await?;
         let delivery = self.spawn("delivery", DeliveryActor, Arc::clone(&node), root).await?;
+
         let fenced = root.clone();
         let withdrawn = root.clone();
         let changed = root.clone();
         node.connect(node::Parts {
-            fenced: Box::new(move || drop(fenced.cast(ClusterMessage::FENCED))),
-            withdraw: Box::new(move || drop(withdrawn.cast(ClusterMessage::Internal(Internal(NodeSignal::Withdraw))))),
-            change: Box::new(move |to| drop(changed.cast(ClusterMessage::Internal(Internal(NodeSignal::Change(to)))))),
+            fenced: Box::new(move || drop(fenced.cast(ClusterMessage::signal(NodeSignal::Fenced)))),
+            withdraw: Box::new(move || drop(withdrawn.cast(ClusterMessage::signal(NodeSignal::Withdraw)))),
+            change: Box::new(move |to| drop(changed.cast(ClusterMessage::signal(NodeSignal::Change(to))))),
             member_list: Inbox::new(member_list),
             gossip: Inbox::new(gossip),
             placement: Inbox::new(placement),
@@ -189,44 +218,22 @@ impl Instance {
             pid_cache: Inbox::new(pid_cache),
             delivery: Inbox::new(delivery),
         });
-        let parts = node.parts().ok_or_else(|| failed("cluster", "the parts are not connected"))?;
-        parts.gossip.send(GossipMessage::Start);
-        let (found, addresses) = oneshot::channel();
-        let provider = Arc::clone(&self.config.provider);
-        let arguments = ProviderArguments { node: Arc::clone(&node), provider, is_rejoining: cut_off.is_some(), found };
-        self.spawn("provider", ProviderActor, arguments, root).await?;
-        let mut seeds = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
-        match node.config.storage.as_ref().filter(|_| node.config.witness && node.role == Role::Member) {
-            // The roster lists the members that use the witness. Any others are found through the ownership record.
-            Some(storage) => {
-                let owners = live_owners(&node, &node.control_store(storage)).await;
-                seeds = owners.map_err(|reason| JoinError::WitnessUnavailable { reason })?;
-            }
-            None => seeds.extend_from_slice(known),
+        Ok(())
+    }
+
+    /// Starts the actors that use the storage backend, and waits until this member may activate grains.
+    async fn start_hosting(&mut self, root: &ActorRef<ClusterMessage>, parts: &node::Parts) -> Result<(), StartError> {
+        let node = Arc::clone(&self.node);
+        if let Some(storage) = node.config.storage.clone() {
+            self.storage = Some(self.spawn("storage", StorageActor, (Arc::clone(&node), storage), root).await?);
         }
-        let joined = parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await;
-        if let (Some(Err(NotJoined::Member(JoinError::WitnessUnavailable { .. }))), Some(storage)) =
-            (&joined, &node.config.storage)
+        // Fails if the node has just stopped, which is reported in another way.
+        let _ = parts.directory.serves().wait_for(|serves| *serves).await;
+        if node.hosts()
+            && let Some(storage) = node.config.storage.clone()
         {
-            // Logs the remedy if privileges are missing.
-            drop(check_configuration(&node, storage).await);
-        }
-        joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))?.map_err(|error| match error {
-            NotJoined::Member(error) => StartError::Join(error),
-            NotJoined::Client(reason) => StartError::NoMember(reason),
-        })?;
-        if node.role == Role::Member {
-            let compare = compare_settings(Arc::clone(&node), shared_settings(&self.config));
-            self.tasks.spawn("settings comparison", compare, &monitor, TaskFailure);
-            if let Some(storage) = node.config.storage.clone() {
-                self.storage = Some(self.spawn("storage", StorageActor, (Arc::clone(&node), storage), root).await?);
-            }
-            // Fails if the node has just stopped, which is reported in another way.
-            let _ = parts.directory.serves().wait_for(|serves| *serves).await;
-            if let Some(storage) = node.config.storage.clone().filter(|_| node.hosts()) {
-                self.send_to_storage(StorageMessage::StartHosting);
-                self.spawn("reminders", ReminderActor, (Arc::clone(&node), storage), root).await?;
-            }
+            self.send_to_storage(StorageMessage::StartHosting);
+            self.spawn("reminders", ReminderActor, (Arc::clone(&node), storage), root).await?;
         }
         Ok(())
     }
@@ -272,35 +279,25 @@ impl Instance {
         node.is_draining.store(true, Ordering::SeqCst);
         node.set_stopping();
         let Some(parts) = node.parts() else { return Ok(()) };
+
         node.jobs.advance(JobPhase::Finishing);
-        // Once this member has left, no activation could record the steps of these kinds.
-        let is_last_host = |kind: &String| {
-            let view = node.view.load();
-            !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(&**kind))
-        };
         // The rest of the grace period is for draining the grains.
         let end_of_steps = deadline_in(grace - (grace / 4).min(MAX_DRAIN_RESERVE));
-        let grace = grace.saturating_sub(await_jobs(&node, is_last_host, end_of_steps).await);
+        // Once this member has left, no activation could record the steps of these kinds.
+        let waited = await_jobs(&node, |kind| is_last_host(&node, kind), end_of_steps).await;
+        let grace = grace.saturating_sub(waited);
+
         parts.member_list.send(MemberListMessage::Leave);
         let unsubscribed = parts.delivery.ask(DeliveryMessage::Close);
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
         let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
-        let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
-        let drained = match timeout(grace.saturating_add(STOP_TIMEOUT), drained).await {
-            Ok(Some(grains)) => check_forced_stops(grains),
-            Ok(None) | Err(_) => Err(ShutdownError::Stuck { part: "placement" }),
-        };
-        // One-way messages that came too late for these grains go to the new owners.
-        let forwarded = async {
-            while !node.backlog.is_empty() {
-                sleep(DRAIN_POLL_INTERVAL).await;
-            }
-            flush_connections(&node).await;
-        };
-        drop(timeout(STOP_TIMEOUT.min(grace), forwarded).await);
+
+        let drained = drain_grains(parts, grace).await;
+        drop(timeout(STOP_TIMEOUT.min(grace), forward_backlog(&node)).await);
+
         let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
         self.send_to_storage(StorageMessage::StopHosting);
-        await_jobs(&node, |kind| !is_last_host(kind), deadline).await;
+        await_jobs(&node, |kind| !is_last_host(&node, kind), deadline).await;
         node.jobs.advance(JobPhase::Stopped);
         node.end_of_streams.cancel();
         // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
@@ -309,16 +306,21 @@ impl Instance {
             node.in_flight.close();
             self.await_calls(deadline).await;
         }
-        let (reply, released) = oneshot::channel();
-        self.send_to_storage(StorageMessage::Release(reply));
-        // A member that withdraws cannot reach the backend. The others remove it from the owners.
-        if !node.is_withdrawn() {
-            drop(timeout(STOP_TIMEOUT, released).await);
-        }
+
+        self.release_storage().await;
         drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);
         // Not earlier: a new member that did not find this one in the registry might form a second cluster.
         let provider = self.stop_part("provider", ProviderMessage::Shutdown).await;
         provider.and(gossip).and(drained).and(reminders)
+    }
+
+    async fn release_storage(&self) {
+        let (reply, released) = oneshot::channel();
+        self.send_to_storage(StorageMessage::Release(reply));
+        // A member that withdraws cannot reach the backend. The others remove it from the owners.
+        if !self.node.is_withdrawn() {
+            drop(timeout(STOP_TIMEOUT, released).await);
+        }
     }
 
     /// Keeps the previous instance's connections open until each of its calls has completed or timed out.
@@ -347,12 +349,7 @@ impl Instance {
 
     /// Stops everything except remoting.
     pub(super) async fn stop_actors(&mut self) -> Result<(), ShutdownError> {
-        self.node.set_stopping();
-        self.node.jobs.advance(JobPhase::Stopped);
-        self.node.end_of_streams.cancel();
-        if let Some(parts) = self.node.parts() {
-            parts.directory.halt(&self.node);
-        }
+        self.halt();
         let mut result = Ok(());
         while let Some((part, cell)) = self.parts.pop() {
             result = result.and(stop(part, &cell).await);
@@ -360,6 +357,16 @@ impl Instance {
         self.tasks.shutdown().await;
         self.node.telemetry.warnings.log_suppressed();
         result
+    }
+
+    /// Stops the jobs, the streams and the grains immediately.
+    fn halt(&self) {
+        self.node.set_stopping();
+        self.node.jobs.advance(JobPhase::Stopped);
+        self.node.end_of_streams.cancel();
+        if let Some(parts) = self.node.parts() {
+            parts.directory.halt(&self.node);
+        }
     }
 
     /// Closes the listener and the inbound connections.
@@ -380,12 +387,7 @@ impl Instance {
 /// Stops the parts without waiting for them, in case [`Instance::stop`] did not run because the start was cancelled.
 impl Drop for Instance {
     fn drop(&mut self) {
-        self.node.set_stopping();
-        self.node.jobs.advance(JobPhase::Stopped);
-        self.node.end_of_streams.cancel();
-        if let Some(parts) = self.node.parts() {
-            parts.directory.halt(&self.node);
-        }
+        self.halt();
         for (_, cell) in self.parts.drain(..).rev() {
             cell.stop(None);
         }
@@ -399,6 +401,58 @@ impl Drop for Instance {
         // Breaks the reference cycle between the node and its grains.
         self.node.activations.clear();
     }
+}
+
+/// The addresses to join through.
+async fn choose_seeds(
+    node: &Arc<Node>,
+    mut discovered: Vec<Address>,
+    known: &[Address],
+) -> Result<Vec<Address>, JoinError> {
+    if node.config.witness
+        && node.role == Role::Member
+        && let Some(storage) = &node.config.storage
+    {
+        // The roster lists the members that use the witness. Any others are found through the ownership record.
+        let owners = live_owners(node, &node.control_store(storage)).await;
+        return owners.map_err(|reason| JoinError::WitnessUnavailable { reason });
+    }
+    discovered.extend_from_slice(known);
+    Ok(discovered)
+}
+
+async fn join_failed(node: &Arc<Node>, error: NotJoined) -> StartError {
+    if matches!(error, NotJoined::Member(JoinError::WitnessUnavailable { .. }))
+        && let Some(storage) = &node.config.storage
+    {
+        // Logs the remedy if privileges are missing.
+        drop(check_configuration(node, storage).await);
+    }
+    match error {
+        NotJoined::Member(error) => StartError::Join(error),
+        NotJoined::Client(reason) => StartError::NoMember(reason),
+    }
+}
+
+fn is_last_host(node: &Node, kind: &str) -> bool {
+    let view = node.view.load();
+    !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(kind))
+}
+
+async fn drain_grains(parts: &node::Parts, grace: Duration) -> Result<(), ShutdownError> {
+    let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
+    match timeout(grace.saturating_add(STOP_TIMEOUT), drained).await {
+        Ok(Some(grains)) => check_forced_stops(grains),
+        Ok(None) | Err(_) => Err(ShutdownError::Stuck { part: "placement" }),
+    }
+}
+
+/// Waits until the one-way messages that came too late for the drained grains have gone to the new owners.
+async fn forward_backlog(node: &Arc<Node>) {
+    while !node.backlog.is_empty() {
+        sleep(DRAIN_POLL_INTERVAL).await;
+    }
+    flush_connections(node).await;
 }
 
 /// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the
@@ -424,6 +478,18 @@ async fn sweep_pids(node: Arc<Node>) {
         sleep(PID_SWEEP_INTERVAL).await;
         node.pids.sweep();
     }
+}
+
+/// What this node presents in its handshakes.
+fn local_side(config: &ClusterConfig, id: MemberId, address: Option<Address>) -> Result<Local, StartError> {
+    let local = LocalPeer {
+        cluster: config.settings.name.clone(),
+        member: id,
+        address,
+        secret: config.secret.clone().unwrap_or_default(),
+    };
+    Local::with_security(local, config.transport.clone(), config.security.clone())
+        .map_err(|error| failed(REMOTING, error))
 }
 
 /// Generates a member id. The first 48 bits are the time, so that the oldest member has the lowest id, apart from clock

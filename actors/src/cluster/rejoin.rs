@@ -66,14 +66,17 @@ impl Rejoin {
         if !hosts {
             record_drain(&old, grains, &ended);
         }
+
         // If no other member remains, its own address is among the seeds, so that it can form a new cluster.
-        let known = Some(addresses(&old)).filter(|others| !others.is_empty()).unwrap_or(before);
+        let remaining = addresses(&old);
+        let known = if remaining.is_empty() { before } else { remaining };
         let Some(mut next) = self.join(&old, &instance.config, hosts, &known).await else {
             self.finish_calls(&mut instance).await;
             return ended.map(|()| None);
         };
         old.succeeded_by(&next.node);
         next.retain_previous(instance);
+
         // The other hosts may have been drained concurrently.
         if !hosts
             && may_drain(next.node.view.load().topology(), &old.me).is_err()
@@ -94,7 +97,9 @@ impl Rejoin {
     async fn leave(&self, instance: &mut Instance, grace: Duration) -> Result<(), ShutdownError> {
         let drained = self.grace_expired.run_until_cancelled(instance.drain(grace)).await;
         let drained = drained.unwrap_or_else(|| check_forced_stops(instance.node.activations.len()));
-        drained.and(instance.stop_actors().await).and(instance.free_port().await)
+        let stopped = instance.stop_actors().await;
+        let freed = instance.free_port().await;
+        drained.and(stopped).and(freed)
     }
 
     /// Gives the calls in flight the grace period of a shutdown that has cancelled the rejoin.
@@ -119,18 +124,13 @@ impl Rejoin {
             Some(FenceReason::DeclaredDead { .. }) => (Some((old.me.id, Vec::new())), Duration::ZERO),
             None => (None, Duration::ZERO),
         };
+
         loop {
             self.end.run_until_cancelled(sleep(backoff)).await?;
             backoff = membership.join_retry_max;
-            let mut next = match Instance::listen(
-                &self.root,
-                config.clone(),
-                Role::Member,
-                hosts,
-                Arc::clone(&old.telemetry.statistics),
-            )
-            .await
-            {
+
+            let statistics = Arc::clone(&old.telemetry.statistics);
+            let mut next = match Instance::listen(&self.root, config.clone(), Role::Member, hosts, statistics).await {
                 Ok(next) => next,
                 Err(error) => {
                     report_failed_attempt(old, &error);
@@ -164,7 +164,8 @@ fn record_drain(node: &Node, grains: usize, ended: &Result<(), ShutdownError>) {
 fn report_failed_attempt(old: &Node, error: &StartError) {
     logging::warn!(%error, "failed to rejoin; retrying");
     if old.is_withdrawn() {
-        return old.update_withdrawal(error.to_string());
+        old.update_withdrawal(error.to_string());
+        return;
     }
     // A fenced node already reports itself as unhealthy.
     if old.fenced().is_none() && old.isolated().is_none() {

@@ -83,22 +83,30 @@ impl Peers {
         let gone: Vec<_> = self.peers.extract_if(.., |id, _| !members.contains(id)).map(|(id, _)| id).collect();
         self.to_visit.retain(|id| members.contains(id));
         for &id in members {
-            self.peers.entry(id).or_insert_with(|| {
-                self.to_visit.insert(self.rng.random_range(0..=self.to_visit.len()), id);
-                let acknowledged = Watermark::default();
-                PeerState { acknowledged, outstanding: None, full_state_wanted: true, full_state_asked_at: None }
-            });
+            if self.contains(id) {
+                continue;
+            }
+            let position = self.rng.random_range(0..=self.to_visit.len());
+            self.to_visit.insert(position, id);
+            let peer = PeerState {
+                acknowledged: Watermark::default(),
+                outstanding: None,
+                full_state_wanted: true,
+                full_state_asked_at: None,
+            };
+            self.peers.insert(id, peer);
         }
         gone
     }
 
     /// The next peer with no delta in flight.
     pub(super) fn next(&mut self, now: Timestamp) -> Option<MemberId> {
-        self.next_in_turn(now).or_else(|| {
-            self.to_visit.extend(self.peers.keys());
-            self.to_visit.shuffle(&mut self.rng);
-            self.next_in_turn(now)
-        })
+        if let Some(peer) = self.next_in_turn(now) {
+            return Some(peer);
+        }
+        self.to_visit.extend(self.peers.keys());
+        self.to_visit.shuffle(&mut self.rng);
+        self.next_in_turn(now)
     }
 
     fn next_in_turn(&mut self, now: Timestamp) -> Option<MemberId> {

@@ -90,7 +90,9 @@ impl GossipStore {
         }
         self.newest = Revision(self.newest.0.saturating_add(1));
         let old = self.members.entry(entry.member).or_default().insert(entry.key.clone(), self.newest);
-        old.and_then(|old| self.remove(old));
+        if let Some(old) = old {
+            self.remove(old);
+        }
         self.digest = self.digest.plus(entry.stable_hash());
         self.log.insert(self.newest, LogEntry { entry, learned_from });
         true

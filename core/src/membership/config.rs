@@ -223,12 +223,20 @@ impl Config {
     /// # Errors
     /// The first violated rule, with the offending values.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let may_be_zero = [
-            ("topology_window", self.topology_window),
-            ("join_retry_max", self.join_retry_max),
-            ("leave_linger", self.leave_linger),
-        ];
-        let durations = [
+        self.check_not_zero()?;
+        self.check_limits()?;
+
+        if self.probe_timeout >= self.probe_interval {
+            return Err(ConfigError::ProbeTimeout { timeout: self.probe_timeout, interval: self.probe_interval });
+        }
+        if self.join_retry_min > self.join_retry_max {
+            return Err(ConfigError::JoinRetry { min: self.join_retry_min, max: self.join_retry_max });
+        }
+        Ok(())
+    }
+
+    const fn positive_durations(&self) -> [(&'static str, Duration); 10] {
+        [
             ("probe_interval", self.probe_interval),
             ("probe_timeout", self.probe_timeout),
             ("isolated_after", self.isolated_after),
@@ -239,7 +247,14 @@ impl Config {
             ("join_timeout", self.join_timeout),
             ("form_after", self.form_after),
             ("contact_interval", self.contact_interval),
-        ];
+        ]
+    }
+
+    fn check_not_zero(&self) -> Result<(), ConfigError> {
+        if let Some((field, _)) = self.positive_durations().into_iter().find(|(_, value)| value.is_zero()) {
+            return Err(ConfigError::Zero { field });
+        }
+
         let counts = [
             ("suspicion_multiplier", self.suspicion_multiplier as usize),
             ("suspicion_stretch", self.suspicion_stretch as usize),
@@ -250,15 +265,23 @@ impl Config {
             ("max_quarantined", self.max_quarantined),
             ("max_members", self.max_members),
         ];
-        let zero_duration = durations.iter().find(|(_, value)| value.is_zero()).map(|(field, _)| *field);
-        let zero_count = counts.iter().find(|(_, value)| *value == 0).map(|(field, _)| *field);
-        if let Some(field) = zero_duration.or(zero_count) {
+        if let Some((field, _)) = counts.into_iter().find(|(_, value)| *value == 0) {
             return Err(ConfigError::Zero { field });
         }
-        let mut times = durations.into_iter().chain(may_be_zero);
+        Ok(())
+    }
+
+    fn check_limits(&self) -> Result<(), ConfigError> {
+        let may_be_zero = [
+            ("topology_window", self.topology_window),
+            ("join_retry_max", self.join_retry_max),
+            ("leave_linger", self.leave_linger),
+        ];
+        let mut times = self.positive_durations().into_iter().chain(may_be_zero);
         if let Some((field, value)) = times.find(|(_, value)| *value > Self::MAX_DURATION) {
             return Err(ConfigError::TooLong { field, value, limit: Self::MAX_DURATION });
         }
+
         let limits = [
             ("max_members", self.max_members, Self::MAX_MEMBERS),
             ("max_quarantined", self.max_quarantined, Topology::MAX_BLOCKED),
@@ -267,12 +290,6 @@ impl Config {
         ];
         if let Some((field, value, limit)) = limits.into_iter().find(|(_, value, limit)| value > limit) {
             return Err(ConfigError::TooMany { field, value, limit });
-        }
-        if self.probe_timeout >= self.probe_interval {
-            return Err(ConfigError::ProbeTimeout { timeout: self.probe_timeout, interval: self.probe_interval });
-        }
-        if self.join_retry_min > self.join_retry_max {
-            return Err(ConfigError::JoinRetry { min: self.join_retry_min, max: self.join_retry_max });
         }
         Ok(())
     }

@@ -164,22 +164,26 @@ impl Context {
     /// Selects the updates to piggyback. A claim about the receiver comes first, so that it can refute immediately.
     fn updates_for(&mut self, to: MemberId, body: &Body) -> Vec<Arc<Record>> {
         let me = self.me();
-        let (introduces, about, is_poll) = match *body {
-            Body::Ping { sequence } => (true, None, sequence == ProbeSequence::POLL),
-            Body::Compare { .. } => (true, None, false),
-            Body::PingRequest { target, .. } | Body::PingReport { target, .. } => (false, Some(target), false),
+        let mut ids = Vec::new();
+        if self.table.get(to).is_some_and(|record| record.claim().is_some()) {
+            ids.push(to);
+        }
+        match *body {
+            Body::Ping { .. } | Body::Compare { .. } => ids.push(me),
+            Body::PingRequest { target, .. } | Body::PingReport { target, .. } => ids.push(target),
             // A leaving member includes its own record in every ack.
-            Body::PingAck { .. } => (self.phase == Phase::Leaving, None, false),
-            Body::Gossip | Body::Sync { .. } => (false, None, false),
-        };
-        let claimed = self.table.get(to).is_some_and(|record| record.claim().is_some());
-        let mut ids: Vec<_> = claimed.then_some(to).into_iter().chain(about).chain(introduces.then_some(me)).collect();
+            Body::PingAck { .. } if self.phase == Phase::Leaving => ids.push(me),
+            Body::PingAck { .. } | Body::Gossip | Body::Sync { .. } => {}
+        }
+
         // Polls go to members that may be cut off, so piggybacked updates would waste their retransmissions.
+        let is_poll = matches!(body, Body::Ping { sequence: ProbeSequence::POLL });
         if !is_poll {
             let room = self.config.max_updates_per_message.saturating_sub(ids.len());
             let retransmits = self.config.retransmits(self.table.size());
             ids.extend(self.broadcasts.pick(room, retransmits, &ids));
         }
+
         let included = ids.iter().filter(|id| **id != me || !self.may_be_forgotten);
         included.filter_map(|id| self.table.get(*id)).cloned().collect()
     }

@@ -82,8 +82,10 @@ impl Detector {
     const MAX_HEALTH_SCORE: u32 = 8;
     /// Beyond this limit, members wait for their round-robin turn.
     const MAX_URGENT: usize = 32;
-    /// The capacity of `heard`, and the lifetime of its entries in probe intervals.
-    const HEARD: (usize, u32) = (8, 4);
+    /// The capacity of `heard`.
+    const MAX_HEARD: usize = 8;
+    /// The number of probe intervals for which an entry stays in `heard`.
+    const HEARD_TTL_INTERVALS: u32 = 4;
     /// Beyond this limit, requests for indirect probes are ignored.
     const MAX_RELAYS: usize = 256;
     /// The number of probe intervals for which a refusal counts as evidence.
@@ -122,10 +124,11 @@ impl Detector {
     /// Records a ping from a member. That member is alive, so others are probed first, which detects a crash in a small
     /// cluster sooner.
     pub(super) fn heard(&mut self, member: MemberId, cx: &Context) {
-        self.heard.retain(|(id, at)| *id != member && cx.now.since(*at) < cx.config.probe_interval * Self::HEARD.1);
+        let ttl = cx.config.probe_interval * Self::HEARD_TTL_INTERVALS;
+        self.heard.retain(|(id, at)| *id != member && cx.now.since(*at) < ttl);
         self.heard.push_back((member, cx.now));
         // Always probe at least half of the members, because a ping proves only one direction.
-        while self.heard.len() > Self::HEARD.0.min(cx.table.size() / 2) {
+        while self.heard.len() > Self::MAX_HEARD.min(cx.table.size() / 2) {
             self.heard.pop_front();
         }
     }
@@ -134,25 +137,36 @@ impl Detector {
     /// unreachable members cannot starve the others.
     pub(super) fn probe_next(&mut self, cx: &mut Context) {
         cx.timers.schedule(Task::Probe, cx.now + self.scaled(cx.config.probe_interval));
-        let mut next = None;
-        while next.is_none() && !self.was_urgent && !self.urgent.is_empty() {
-            next = self.urgent.pop_front().filter(|member| cx.table.get_live(*member).is_some());
-        }
-        self.was_urgent = next.is_some();
-        if next.is_none() {
-            // Start at a random member, so that nodes do not all probe the same one at once.
-            let mut cursor = self.cursor.or_else(|| cx.random_members(1, |_| true).first().copied());
-            for _ in 0..=self.heard.len() {
-                cursor = cx.table.next_live(cursor).map(|record| record.id());
-                if self.heard.iter().all(|(id, _)| Some(*id) != cursor) {
-                    break;
-                }
-            }
-            (next, self.cursor) = (cursor, cursor);
-        }
-        if let Some(member) = next {
+
+        let urgent = if self.was_urgent { None } else { self.next_urgent(cx) };
+        self.was_urgent = urgent.is_some();
+        if let Some(member) = urgent.or_else(|| self.next_round_robin(cx)) {
             self.probe(member, cx);
         }
+    }
+
+    fn next_urgent(&mut self, cx: &Context) -> Option<MemberId> {
+        while let Some(member) = self.urgent.pop_front() {
+            if cx.table.get_live(member).is_some() {
+                return Some(member);
+            }
+        }
+        None
+    }
+
+    /// Advances the cursor, skipping the members that have pinged this node recently.
+    fn next_round_robin(&mut self, cx: &mut Context) -> Option<MemberId> {
+        if self.cursor.is_none() {
+            // Start at a random member, so that nodes do not all probe the same one at once.
+            self.cursor = cx.random_members(1, |_| true).first().copied();
+        }
+        for _ in 0..=self.heard.len() {
+            self.cursor = cx.table.next_live(self.cursor).map(|record| record.id());
+            if self.heard.iter().all(|(id, _)| Some(*id) != self.cursor) {
+                break;
+            }
+        }
+        self.cursor
     }
 
     /// Probes a member outside the round-robin order, unless a probe of it is in flight.
@@ -170,12 +184,17 @@ impl Detector {
     }
 
     /// Starts an indirect probe immediately, unless one is in flight.
-    pub(super) fn probe_indirectly(&mut self, member: MemberId, refused: bool, cx: &mut Context) -> Option<Finding> {
+    pub(super) fn probe_indirectly(
+        &mut self,
+        member: MemberId,
+        evidence: Evidence,
+        cx: &mut Context,
+    ) -> Option<Finding> {
         if self.probes.values().any(|probe| probe.member == member && probe.helpers.is_some()) {
             return None;
         }
         let sequence = self.begin(member, cx);
-        self.ask_helpers(sequence, refused, cx)
+        self.ask_helpers(sequence, evidence, cx)
     }
 
     /// Ends a probe in which neither this node nor its helpers reached the member.
@@ -186,10 +205,12 @@ impl Detector {
             return None;
         }
         cx.stats.failed += 1;
+
         // Each helper that did not report suggests a local fault.
         let is_up = |id: &&MemberId| cx.table.get(**id).is_some_and(|record| record.status() == MemberStatus::Up);
         let silent = probe.helpers.map_or(1, |helpers| helpers.iter().filter(is_up).count());
         self.degrade_health(u32::try_from(silent).unwrap_or(u32::MAX));
+
         let refused = self.refused_recently(probe.member, cx);
         let evidence = if refused { Evidence::ConnectionRefused } else { Evidence::ProbeUnanswered };
         Some(Finding::Suspect(probe.member, evidence))
@@ -246,6 +267,7 @@ impl Detector {
         let helpers = probe.helpers.as_mut()?;
         helpers.swap_remove(helpers.iter().position(|helper| *helper == by)?);
         let target = probe.member;
+
         match outcome {
             PingOutcome::Reached => {
                 if let Some(refusals) = self.refusals.get_mut(&target) {
@@ -266,18 +288,23 @@ impl Detector {
 
     /// Handles a connection of this node that the member's host refused.
     pub(super) fn refused(&mut self, member: MemberId, cx: &mut Context) -> Option<Finding> {
-        cx.table.get_live(member).filter(|_| member != cx.me())?;
-        self.drop_probes(member, false, cx);
+        if member == cx.me() || cx.table.get_live(member).is_none() {
+            return None;
+        }
+
+        self.drop_probes(|probe| probe.member == member && probe.helpers.is_none(), cx);
         for (sequence, relay) in self.relays_to(member) {
             self.end_relay(sequence, relay, PingOutcome::Refused, cx);
         }
+
         let refusals = self.refusals.entry(member).or_default();
         refusals.by_me = Some(cx.now);
         let reached_by_others = refusals.reached_by_others;
         if let Some(dead) = self.evaluate_refusals(member, cx) {
             return Some(dead);
         }
-        let finding = self.probe_indirectly(member, true, cx);
+
+        let finding = self.probe_indirectly(member, Evidence::ConnectionRefused, cx);
         // If others could reach the member before, wait for the indirect probe.
         if reached_by_others { finding } else { Some(Finding::Suspect(member, Evidence::ConnectionRefused)) }
     }
@@ -285,14 +312,15 @@ impl Detector {
     /// Discards earlier refusals after the member has refuted a suspicion.
     pub(super) fn refuted(&mut self, member: MemberId) {
         if let Some(refusals) = self.refusals.get_mut(&member) {
-            (refusals.by_me, refusals.by_another) = (None, None);
+            refusals.by_me = None;
+            refusals.by_another = None;
         }
     }
 
     /// Drops all state of a member that is dead or has left.
     pub(super) fn forget(&mut self, member: MemberId, cx: &mut Context) {
         self.refusals.remove(&member);
-        self.drop_probes(member, true, cx);
+        self.drop_probes(|probe| probe.member == member, cx);
         for (sequence, _) in self.relays_to(member) {
             self.relays.remove(&sequence);
             cx.timers.cancel(Task::RelayTimeout(sequence));
@@ -325,7 +353,12 @@ impl Detector {
         self.last
     }
 
-    pub(super) fn ask_helpers(&mut self, sequence: ProbeSequence, refused: bool, cx: &mut Context) -> Option<Finding> {
+    pub(super) fn ask_helpers(
+        &mut self,
+        sequence: ProbeSequence,
+        evidence: Evidence,
+        cx: &mut Context,
+    ) -> Option<Finding> {
         let probe = self.probes.get_mut(&sequence)?;
         let target = probe.member;
         let started = probe.started;
@@ -334,9 +367,12 @@ impl Detector {
         if helpers.is_empty() {
             return self.failed(sequence, cx);
         }
+
         probe.helpers = Some(helpers.clone());
         let end = started + self.scaled(cx.config.probe_interval);
         cx.timers.schedule(Task::ProbeEnd(sequence), end.max(cx.now + cx.config.probe_timeout));
+
+        let refused = evidence == Evidence::ConnectionRefused;
         for helper in helpers {
             cx.send(helper, Body::PingRequest { sequence, target, refused });
         }
@@ -359,8 +395,7 @@ impl Detector {
         self.health = self.health.saturating_sub(1);
     }
 
-    fn drop_probes(&mut self, member: MemberId, indirect: bool, cx: &mut Context) {
-        let chosen = |probe: &Probe| probe.member == member && (indirect || probe.helpers.is_none());
+    fn drop_probes(&mut self, chosen: impl Fn(&Probe) -> bool, cx: &mut Context) {
         for (sequence, _) in self.probes.extract_if(.., |_, probe| chosen(probe)) {
             cx.timers.cancel(Task::ProbeTimeout(sequence));
             cx.timers.cancel(Task::ProbeEnd(sequence));

@@ -201,9 +201,14 @@ impl Membership {
     /// must not start new work until the lease is renewed. `None` unless the node is up or leaving.
     #[must_use]
     pub fn lease(&self) -> Option<Timestamp> {
-        let of_majority = (!self.cx.is_witness_in_charge).then_some(self.lease.until());
-        let of_witness = self.witnessed.as_ref().map(|witnessed| witnessed.witness.lease());
-        of_majority.into_iter().chain(of_witness).min().filter(|_| matches!(self.cx.phase, Phase::Up | Phase::Leaving))
+        if !matches!(self.cx.phase, Phase::Up | Phase::Leaving) {
+            return None;
+        }
+        Some(match &self.witnessed {
+            None => self.lease.until(),
+            Some(Witnessed { witness, .. }) if self.cx.is_witness_in_charge => witness.lease(),
+            Some(Witnessed { witness, .. }) => witness.lease().min(self.lease.until()),
+        })
     }
 
     /// Whether this node may have been dead for so long that others have forgotten it. Until that is resolved it must

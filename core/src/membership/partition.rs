@@ -49,6 +49,7 @@ pub(super) mod lease;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
@@ -167,7 +168,9 @@ impl Partition {
     }
 
     pub(super) fn assume_settled(&mut self) {
-        self.members.values_mut().for_each(|voter| *voter = Voter::Settled);
+        for voter in self.members.values_mut() {
+            *voter = Voter::Settled;
+        }
     }
 
     /// Requests a confirmation from the members that have not confirmed the current view.
@@ -273,6 +276,7 @@ impl Partition {
         let recent = cx.config.suspicion_time(self.members.len());
         let lost_recently = |member: &MemberId| self.lost_at.get(member).is_some_and(|at| cx.now.since(*at) < recent);
         let is_reachable = |member| !lost_recently(&member) && !self.is_lost(member, suspicions);
+
         let mut members = self.members.clone();
         for member in self.lost_at.keys().filter(|member| lost_recently(member)) {
             members.entry(*member).or_insert(Voter::Settled);
@@ -289,29 +293,15 @@ impl Partition {
         let lost: Vec<_> = others.clone().filter(|member| self.is_lost(*member, suspicions)).collect();
         let has_others = others.clone().next().is_some();
         let size = self.members.len();
+
         for member in &lost {
             self.lost_at.insert(*member, now);
         }
         if lost.iter().all(|member| self.is_dead(*member)) {
-            for voter in self.members.values_mut() {
-                if let Voter::New { seen, .. } = voter
-                    && now.since(*seen.get_or_insert(now)) >= config.settle_after(size)
-                {
-                    *voter = Voter::Settled;
-                }
-            }
-            let is_over = |at| now.since(at) >= config.settle_after(size);
-            self.members.retain(|_, voter| !matches!(*voter, Voter::Dead(at) if is_over(at)));
+            self.settle_by_timeout(cx);
         }
-        if has_majority(&self.members, |member| lost.binary_search(&member).is_err()) {
-            self.minority = None;
-        } else {
-            let members = self.counted(cx.me());
-            let fence = self.minority.get_or_insert(Fence { members, unreachable: vec![], since: now });
-            if now.since(fence.since) >= config.fence_after(size) {
-                return Err(Fence { unreachable: lost, ..fence.clone() });
-            }
-        }
+        self.check_majority(&lost, config.fence_after(size), cx)?;
+
         let quiet_at = self.answered_at + config.quiet_after();
         if has_others && (quiet_at <= now || !lost.is_empty()) {
             self.watch_until = now + config.polls(size);
@@ -323,11 +313,42 @@ impl Partition {
             cx.timers.schedule(Task::Watch, quiet_at.max(now + config.probe_interval));
             return Ok(Vec::new());
         }
+
         cx.timers.schedule(Task::Watch, now + config.probe_timeout);
         let is_silent = |member: &MemberId| cx.table.get_live(*member).is_some() && !suspicions.contains(*member);
         let silent = lost.into_iter().filter(is_silent).take(Self::INDIRECT_PROBE_BATCH).collect();
         self.poll(suspicions, cx);
         Ok(silent)
+    }
+
+    /// Settles the new members and drops the dead ones whose time has come. All live members must be reachable.
+    fn settle_by_timeout(&mut self, cx: &Context) {
+        let timeout = cx.config.settle_after(self.members.len());
+        for voter in self.members.values_mut() {
+            if let Voter::New { seen, .. } = voter {
+                let seen_at = *seen.get_or_insert(cx.now);
+                if cx.now.since(seen_at) >= timeout {
+                    *voter = Voter::Settled;
+                }
+            }
+        }
+        self.members.retain(|_, voter| !matches!(*voter, Voter::Dead(at) if cx.now.since(at) >= timeout));
+    }
+
+    /// Records whether a majority remains without the `lost` members, which are sorted. Fails once there has been none
+    /// for `fence_after`.
+    fn check_majority(&mut self, lost: &[MemberId], fence_after: Duration, cx: &Context) -> Result<(), Fence> {
+        if self.has_majority(|member| lost.binary_search(&member).is_err()) {
+            self.minority = None;
+            return Ok(());
+        }
+
+        let members = self.counted(cx.me());
+        let fence = self.minority.get_or_insert(Fence { members, unreachable: vec![], since: cx.now });
+        if cx.now.since(fence.since) >= fence_after {
+            return Err(Fence { unreachable: lost.to_vec(), ..fence.clone() });
+        }
+        Ok(())
     }
 
     /// Polls suspects first, then the other members round-robin.
@@ -339,6 +360,7 @@ impl Partition {
         let in_turn = in_turn.copied().filter(is_polled);
         let suspects = suspicions.suspects().filter(|member| self.members.contains_key(member));
         let polled: Vec<_> = suspects.take(POLL_BATCH / 2).chain(in_turn).take(POLL_BATCH).collect();
+
         self.cursor = polled.last().copied();
         for member in polled {
             let unanswered = self.unanswered.entry(member).or_default();
@@ -361,18 +383,22 @@ impl Partition {
 fn has_majority(members: &Members, is_reachable: impl Fn(MemberId) -> bool) -> bool {
     let mut by_view: Vec<_> = members.iter().map(|(member, voter)| (voter.view(), *member)).collect();
     by_view.sort_unstable();
+
     let mut counted = 0;
-    let mut here = 0;
+    let mut reachable = 0;
     let mut oldest = None;
-    by_view.chunk_by(|(one, _), (other, _)| one == other).all(|newcomers| {
-        for (_, member) in newcomers {
-            let is_here = is_reachable(*member);
+    for newcomers in by_view.chunk_by(|(one, _), (other, _)| one == other) {
+        for &(_, member) in newcomers {
             counted += 1;
-            here += usize::from(is_here);
-            if oldest.is_none_or(|(oldest, _)| *member < oldest) {
-                oldest = Some((*member, is_here));
+            reachable += usize::from(is_reachable(member));
+            if oldest.is_none_or(|oldest| member < oldest) {
+                oldest = Some(member);
             }
         }
-        2 * here > counted || 2 * here == counted && oldest.is_some_and(|(_, is_here)| is_here)
-    })
+        let wins_tie = 2 * reachable == counted && oldest.is_some_and(&is_reachable);
+        if 2 * reachable <= counted && !wins_tie {
+            return false;
+        }
+    }
+    true
 }

@@ -49,6 +49,7 @@ use self::lease::WitnessLease;
 use self::motion::{MotionInputs, Motions};
 pub use self::query::{Query, QueryStep};
 pub use self::roster::{Entry, KIND, Motion, Roster, record, uses_witness};
+use super::config::timing::{Accused, Reach};
 use super::context::{Context, Phase, Task};
 use super::detector::Detector;
 use super::join::Joining;
@@ -112,16 +113,28 @@ pub(super) struct Witness {
     was_listed: bool,
     /// The operation to request at the end of this input.
     next: Option<Operation>,
-    /// When the operation in flight began, and whether it is a write.
-    in_flight: Option<(Timestamp, bool)>,
-    /// When operations began to fail, and the latest reason.
-    outage: Option<(Timestamp, String)>,
+    in_flight: Option<InFlight>,
+    outage: Option<Outage>,
     /// The last write has failed, and is still needed. A read that succeeds then does not end the outage.
     has_write_failed: bool,
     /// When this node, having left, removes its entry.
     deregister_at: Option<Timestamp>,
     lease: WitnessLease,
     motions: Motions,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    began: Timestamp,
+    is_write: bool,
+}
+
+/// A period in which operations fail.
+#[derive(Debug)]
+pub(super) struct Outage {
+    pub(super) since: Timestamp,
+    /// The reason for the latest failure.
+    pub(super) reason: String,
 }
 
 impl Witness {
@@ -133,9 +146,8 @@ impl Witness {
         self.lease.until()
     }
 
-    /// Since when the backend has been unavailable, and why.
-    pub(super) fn outage(&self) -> Option<(Timestamp, &str)> {
-        self.outage.as_ref().map(|(since, reason)| (*since, reason.as_str()))
+    pub(super) const fn outage(&self) -> Option<&Outage> {
+        self.outage.as_ref()
     }
 
     /// The nodes that keep this one from renewing its lease by acks.
@@ -160,8 +172,13 @@ impl Witness {
     /// Reads the roster, unless an operation is in flight.
     pub(super) fn load(&mut self, cx: &Context) {
         if self.in_flight.is_none() {
-            (self.next, self.in_flight) = (Some(Operation::Load), Some((cx.now, false)));
+            self.start(Operation::Load, cx);
         }
+    }
+
+    fn start(&mut self, operation: Operation, cx: &Context) {
+        self.in_flight = Some(InFlight { began: cx.now, is_write: operation != Operation::Load });
+        self.next = Some(operation);
     }
 
     /// Runs at the interval at which the roster is read.
@@ -182,36 +199,48 @@ impl Witness {
 
     /// Handles the outcome of the operation in flight. Returns `None` unless it shows the roster.
     pub(super) fn completed(&mut self, outcome: Outcome, cx: &mut Context) -> Option<Standing> {
-        let (began, is_write) = self.in_flight.take()?;
+        let InFlight { began, is_write } = self.in_flight.take()?;
         if is_write {
             self.has_write_failed = matches!(outcome, Outcome::Failed(_));
         }
         self.lease.operation_ended(began);
         self.is_current = matches!(outcome, Outcome::Stored { .. });
-        let (version, roster) = match outcome {
-            Outcome::Stored { version, roster } => (version, roster),
+
+        match outcome {
+            Outcome::Stored { version, roster } => {
+                if !self.has_write_failed && self.outage.is_some() {
+                    self.outage = None;
+                    self.motions.restart_wait(cx.now);
+                }
+                Some(self.apply_roster(roster, version, began, cx))
+            }
             Outcome::Conflict => {
                 self.load(cx);
-                return None;
+                None
             }
             Outcome::Failed(reason) => {
-                self.outage = Some((self.outage.as_ref().map_or(cx.now, |(since, _)| *since), reason));
+                let since = self.outage.as_ref().map_or(cx.now, |outage| outage.since);
+                self.outage = Some(Outage { since, reason });
                 self.motions.restart_wait(cx.now);
-                return None;
+                None
             }
-        };
-        if !self.has_write_failed && self.outage.take().is_some() {
-            self.motions.restart_wait(cx.now);
         }
+    }
+
+    /// Applies a roster that was read or written by an operation that began at `began`.
+    fn apply_roster(&mut self, roster: Roster, version: Option<u64>, began: Timestamp, cx: &Context) -> Standing {
         let by_challenge = self.roster.motion.as_ref().is_some_and(Motion::is_challenge);
         let mover = self.roster.motion.as_ref().map(|motion| motion.by);
-        (self.version, self.roster) = (version, roster);
+        self.version = version;
+        self.roster = roster;
+
         if !self.roster.lists(cx.me()) {
             self.motions.observe(&self.roster, version, began, cx);
             let is_removed = self.was_listed && self.deregister_at.is_none();
-            return Some(if is_removed { Standing::Removed { by_challenge } } else { Standing::Unlisted });
+            return if is_removed { Standing::Removed { by_challenge } } else { Standing::Unlisted };
         }
         self.was_listed = true;
+
         let by = mover.or(self.roster.members.first().map(|first| first.id)).unwrap_or(cx.me());
         let reason = |member| match self.motions.exit_reason(member) {
             Some(reason) => reason,
@@ -221,9 +250,10 @@ impl Witness {
         // A member that leaves at the same time as this one sends it no farewell.
         let unlisted = self.lease.unlisted(&self.roster, began).filter(|_| self.deregister_at.is_none());
         let evicted = unlisted.map(|member| (member, reason(member))).collect();
+
         self.motions.observe(&self.roster, version, began, cx);
         self.lease.observe(&self.roster, began, cx);
-        Some(Standing::Listed { evicted })
+        Standing::Listed { evicted }
     }
 
     /// Starts the write that is due, if any. Returns the members that a new motion names, which must be suspected so
@@ -245,14 +275,14 @@ impl Witness {
         if self.in_flight.is_some() || !self.is_current {
             return Vec::new();
         }
+
         let Some(roster) = self.next_roster(joining, partition, cx) else {
             self.has_write_failed = false;
             return Vec::new();
         };
         let is_new = |motion: &&Motion| motion.by == cx.me() && !motion.is_challenge();
         let named = roster.motion.as_ref().filter(is_new).map(|motion| motion.against.clone()).unwrap_or_default();
-        (self.next, self.in_flight) =
-            (Some(Operation::Replace { expected: self.version, roster }), Some((cx.now, true)));
+        self.start(Operation::Replace { expected: self.version, roster }, cx);
         named
     }
 
@@ -268,6 +298,7 @@ impl Witness {
         if me.stage() == Stage::Removed {
             return self.deregister_at.is_some_and(|at| at <= cx.now).then(|| self.roster.without(&[me.id()], me.id()));
         }
+
         let inputs = MotionInputs { roster: &self.roster, lease: &self.lease, joining, partition };
         let answers_clients = self.roster.is_queried && cx.may_run_grains();
         let next = self.motions.next(&inputs, self.version, cx);
@@ -319,7 +350,7 @@ impl Witness {
     /// Excludes the duration of a local stall.
     pub(super) fn postpone(&mut self, by: Duration, cx: &Context) {
         self.motions.postpone(by, cx.now);
-        if by >= cx.config.objection_time(false, true) {
+        if by >= cx.config.objection_time(Reach::Minority, Accused::Exited) {
             self.lease.stalled(cx.now);
         }
     }

@@ -103,7 +103,9 @@ fn for_other_cluster(situation: Situation<'_>) -> Decision {
         // changed, they were members of this cluster.
         return Decision::Claim { starts_generation: is_displaced, counts_conflict: false };
     }
-    let [stored_oldest, own_oldest] = [stored, own].map(|owners| owners.members.first().map(|owner| &owner.id));
+
+    let stored_oldest = stored.members.first().map(|owner| &owner.id);
+    let own_oldest = own.members.first().map(|owner| &owner.id);
     let awaited = match phase {
         // Of two running clusters, the older one keeps the backend. The younger one was not challenged and still
         // runs, which is a conflict. Unless it has changed the generation, it is another side of the same partition.

@@ -1,7 +1,6 @@
 //! The [`Ownership`] state machine of one member.
 
 use alloc::string::{String, ToString};
-use core::mem;
 use core::time::Duration;
 
 use gristmill_messages::MemberId;
@@ -154,8 +153,10 @@ pub struct Ownership {
     generation: Option<u64>,
     /// The record has passed to another cluster, so it needs a new generation when it is taken back.
     is_displaced: bool,
-    /// The last count of conflicts, and when it was first read.
-    conflicts: (u64, Timestamp),
+    /// The last count of conflicts.
+    conflicts: u64,
+    /// When that count was first read.
+    conflicts_since: Timestamp,
 }
 
 impl Ownership {
@@ -173,7 +174,8 @@ impl Ownership {
             idle_ticks: 0,
             generation: None,
             is_displaced: false,
-            conflicts: (0, now),
+            conflicts: 0,
+            conflicts_since: now,
         }
     }
 
@@ -185,12 +187,16 @@ impl Ownership {
         }
         if now >= self.awake_until {
             // A challenge may have gone unanswered, and the poll in progress may be older than that.
-            (self.phase, self.poll, self.ticked_at) = (Phase::Unknown, None, now);
+            self.phase = Phase::Unknown;
+            self.poll = None;
+            self.ticked_at = now;
             if self.service == Service::Serving {
                 self.service = Service::Paused;
             }
-            return self.tick(environment, out);
+            self.tick(environment, out);
+            return;
         }
+
         match (input, self.poll.take()) {
             (Input::Tick, poll) => {
                 self.poll = poll;
@@ -225,10 +231,12 @@ impl Ownership {
     fn tick(&mut self, environment: Environment<'_>, out: &mut OwnershipOut) {
         let Environment { now, topology, may_be_dead, .. } = environment;
         // A late tick does not renew the lease, or a series of short stalls could outlast a challenge.
-        if now.since(mem::replace(&mut self.ticked_at, now)) <= self.config.poll_interval * 3 / 2 {
+        if now.since(self.ticked_at) <= self.config.poll_interval * 3 / 2 {
             self.stay_awake(now);
         }
+        self.ticked_at = now;
         self.idle_ticks += 1;
+
         if let Some(poll) = &self.poll {
             if now.since(poll.begun_at) >= STORAGE_TIMEOUT {
                 self.poll = None;
@@ -236,6 +244,7 @@ impl Ownership {
             }
             return;
         }
+
         // All other members together read as often as the owners.
         let interval = topology.members().len().saturating_sub(MAX_OWNERS).div_ceil(MAX_OWNERS);
         let is_active = self.is_owner(topology) || self.is_split_off(environment);
@@ -261,14 +270,14 @@ impl Ownership {
     }
 
     fn read(&mut self, environment: Environment<'_>, reading: Reading, mut poll: Poll, out: &mut OwnershipOut) {
-        let Environment { now, topology, has_witness, .. } = environment;
+        let Environment { now, topology, .. } = environment;
         let is_joined = reading.owners.is_joined(topology) || reading.is_shared && self.is_starting();
         if self.observe(now, &reading, is_joined) {
             self.discard(&mut poll, out);
         }
+
         let Reading { version, owners: stored, .. } = reading;
-        let mut own = Owners { has_witness, ..Owners::of(&self.config.cluster, topology) };
-        own.process = self.config.process.clone().filter(|_| own.members.len() == 1);
+        let mut own = self.own_record(environment);
         let is_split_off = self.is_split_off(environment);
         // Owners without a storage backend never update the record.
         let is_neglected = stored.count_in(topology) < own.members.len();
@@ -281,10 +290,11 @@ impl Ownership {
             is_maintainer: self.is_owner(topology) || self.is_starting() || is_split_off || is_neglected,
             is_split_off,
             is_displaced: self.is_displaced,
-            is_quiet: now.since(self.conflicts.1) >= self.config.poll_interval * QUIET_POLLS,
+            is_quiet: now.since(self.conflicts_since) >= self.config.poll_interval * QUIET_POLLS,
             may_be_dead: environment.may_be_dead && !self.is_starting(),
             has_discarded: poll.has_discarded,
         };
+
         match decide(situation) {
             Decision::Wait => {}
             Decision::Accept => self.verified(&poll),
@@ -295,10 +305,7 @@ impl Ownership {
                 own.poll_milliseconds = u64::try_from(polls.as_millis()).unwrap_or(u64::MAX);
                 own.conflicts = stored.conflicts.saturating_add(u64::from(counts_conflict));
                 if starts_generation {
-                    own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-                    // Conflicts are counted per generation, so the stored ones are dropped. One that this write counts
-                    // remains: the other cluster still runs, and another generation must start when it is gone.
-                    own.conflicts -= stored.conflicts;
+                    self.start_generation(&mut own, &stored);
                 }
                 self.claim(version, stored, own, poll, out);
             }
@@ -314,10 +321,28 @@ impl Ownership {
         }
     }
 
+    /// The record that describes the member's cluster.
+    fn own_record(&self, environment: Environment<'_>) -> Owners {
+        let mut own = Owners::of(&self.config.cluster, environment.topology);
+        own.has_witness = environment.has_witness;
+        if own.members.len() == 1 {
+            own.process.clone_from(&self.config.process);
+        }
+        own
+    }
+
+    fn start_generation(&mut self, own: &mut Owners, stored: &Owners) {
+        own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
+        // Conflicts are counted per generation, so the stored ones are dropped. One that this write counts
+        // remains: the other cluster still runs, and another generation must start when it is gone.
+        own.conflicts -= stored.conflicts;
+    }
+
     /// Replaces the stored record with that of the member's cluster, if they differ.
     fn claim(&mut self, version: Option<u64>, stored: Owners, own: Owners, poll: Poll, out: &mut OwnershipOut) {
         if own == stored {
-            return self.verified(&poll);
+            self.verified(&poll);
+            return;
         }
         let former_name = Some(stored.cluster).filter(|name| !name.is_empty() && *name != own.cluster);
         self.poll = Some(Poll { write: Some(Write::Own { generation: own.generation, former_name }), ..poll });
@@ -327,14 +352,16 @@ impl Ownership {
     /// Takes note of the record. Returns whether it shows that another cluster may have used the backend.
     fn observe(&mut self, now: Timestamp, reading: &Reading, is_joined: bool) -> bool {
         let Owners { generation, conflicts, .. } = reading.owners;
-        if self.conflicts.0 != conflicts {
-            self.conflicts = (conflicts, now);
+        if self.conflicts != conflicts {
+            self.conflicts = conflicts;
+            self.conflicts_since = now;
         }
         if reading.version.is_none() && self.generation.is_none() {
             // No cluster has used the backend before.
             self.is_displaced = true;
             return false;
         }
+
         let known = self.generation.replace(generation);
         if is_joined {
             self.is_displaced = false;
@@ -386,7 +413,9 @@ impl Ownership {
                     self.discard(&mut poll, out);
                 }
                 self.is_displaced = false;
-                former_name.into_iter().for_each(|name| out.event(Event::Renamed(name)));
+                if let Some(name) = former_name {
+                    out.event(Event::Renamed(name));
+                }
                 self.verified(&poll);
             }
             None => {}
@@ -425,7 +454,8 @@ impl Ownership {
     }
 
     fn discard(&self, poll: &mut Poll, out: &mut OwnershipOut) {
-        if !self.is_starting() && !mem::replace(&mut poll.has_discarded, true) {
+        if !self.is_starting() && !poll.has_discarded {
+            poll.has_discarded = true;
             out.effect(Effect::Discard);
         }
     }

@@ -50,7 +50,10 @@ impl Fixture {
                         let owners = self.record.clone();
                         next = Some(Input::Read(Reading { version: Some(1), owners, is_shared: false }));
                     }
-                    Effect::Write(_, owners) => (self.record, next) = (owners, Some(Input::Written)),
+                    Effect::Write(_, owners) => {
+                        self.record = owners;
+                        next = Some(Input::Written);
+                    }
                     Effect::Discard => self.discards += 1,
                 }
             }
@@ -63,7 +66,9 @@ fn live_members_answer_and_dead_ones_are_replaced() {
     for answers in [true, false] {
         let mut member = Fixture::new(Owners { generation: 7, ..Owners::of("shop", &topology(3)) });
         assert_eq!(member.record.challenged_by, MemberId::new(5).to_string());
-        (1..4).for_each(|second| member.tick(second));
+        for second in 1..4 {
+            member.tick(second);
+        }
         assert!(member.machine.is_starting());
         if answers {
             member.record.challenged_by.clear();

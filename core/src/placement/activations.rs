@@ -27,7 +27,8 @@
 //! let me = Member::new(MemberId::new(1), "127.0.0.1:7701", [KindName::from("greeter")]);
 //! let since_1970 = Duration::from_secs(1_800_000_000);
 //! let mut activations = Activations::new(Config::lan(), me.id, since_1970);
-//! let (now, mut out) = (Timestamp::ZERO, Outbox::new());
+//! let now = Timestamp::ZERO;
+//! let mut out = Outbox::new();
 //! let topology = Topology::new(TopologyVersion::new(1), vec![me], vec![]);
 //! activations.handle(now, Input::TopologyChanged(Arc::new(Rendezvous::new(Arc::new(topology)))), &mut out);
 //! let identity = ClusterIdentity::new("greeter", "alice");
@@ -46,7 +47,7 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use hashbrown::HashMap;
 
-use super::handover::{Confirmation, Handover, HeldRequest};
+use super::handover::{Confirmation, Handover, HeldRequest, Readiness};
 use super::rendezvous::Rendezvous;
 use super::{DeactivationReason, Location, Unresolved};
 use crate::alarm::{Alarm, SetTimer, TimerEpoch};
@@ -255,8 +256,8 @@ impl Activations {
                     out.effect(Effect::Confirm(request, self.confirmation(by)));
                 }
             }
-            Input::Requested(request, identity) => self.request(request, identity, false, out),
-            Input::RequestedEarly(request, identity) => self.request(request, identity, true, out),
+            Input::Requested(request, identity) => self.request(request, identity, Readiness::Active, out),
+            Input::RequestedEarly(request, identity) => self.request(request, identity, Readiness::Activating, out),
             Input::Withdrawn(request, identity) => self.withdraw(request, &identity),
             Input::ConfirmationRequested(request, by, topology, clock) => {
                 self.handover.clock.follow(clock);
@@ -290,7 +291,12 @@ impl Activations {
             }
         }
         self.settle(now, out);
-        touched.and_then(|identity| self.table.of_identity(&identity)).into_iter().for_each(|slot| self.check(slot));
+
+        if let Some(identity) = touched
+            && let Some(slot) = self.table.of_identity(&identity)
+        {
+            self.check(slot);
+        }
     }
 
     fn discard(&mut self, now: Timestamp, kinds: &[KindName], out: &mut ActivationsOut) {
@@ -316,16 +322,25 @@ impl Activations {
             self.phase = DirectoryPhase::Stopped;
             out.event(Event::Drained(abandoned).into());
         }
+
         if let Some(missing) = self.handover.ask(now) {
-            missing.iter().for_each(|member| out.effect(Effect::AskConfirmation(*member)));
+            for member in &missing {
+                out.effect(Effect::AskConfirmation(*member));
+            }
             if self.handover.held() > 0 && !missing.is_empty() {
-                let identities = self.handover.held();
-                let after = self.handover.since_change(now);
-                out.event(Event::Waiting { identities, members: missing, after }.into());
+                out.event(
+                    Event::Waiting {
+                        identities: self.handover.held(),
+                        members: missing,
+                        after: self.handover.since_change(now),
+                    }
+                    .into(),
+                );
             }
             let held = self.handover.take_held();
             self.release(held, out);
         }
+
         let deadline = self.next_deadline();
         if let Some(timer) = self.alarm.wake_at(now, deadline) {
             out.effect(Effect::SetTimer(timer));
@@ -413,13 +428,19 @@ impl Activations {
 
     /// Retries requests that were waiting for other members.
     fn release(&mut self, held: Vec<HeldRequest>, out: &mut ActivationsOut) {
-        for HeldRequest { request, identity, early } in held {
-            self.request(request, identity, early, out);
+        for HeldRequest { request, identity, readiness } in held {
+            self.request(request, identity, readiness, out);
         }
     }
 
-    fn request(&mut self, request: RequestId, identity: Arc<ClusterIdentity>, early: bool, out: &mut ActivationsOut) {
-        match self.locate(request, identity, early, out) {
+    fn request(
+        &mut self,
+        request: RequestId,
+        identity: Arc<ClusterIdentity>,
+        readiness: Readiness,
+        out: &mut ActivationsOut,
+    ) {
+        match self.locate(request, identity, readiness, out) {
             Ok(None) => {}
             Ok(Some(location)) => out.effect(Effect::Answer(request, Ok(location))),
             Err(refusal) => out.effect(Effect::Answer(request, Err(refusal))),
@@ -431,7 +452,7 @@ impl Activations {
         &mut self,
         request: RequestId,
         identity: Arc<ClusterIdentity>,
-        early: bool,
+        readiness: Readiness,
         out: &mut ActivationsOut,
     ) -> Result<Option<Location>, Unresolved> {
         match self.phase {
@@ -441,27 +462,21 @@ impl Activations {
                 return Err(Unresolved::ShuttingDown);
             }
         }
+
         let hash = identity.stable_hash();
         if !owns(&self.rendezvous, self.me, &identity.kind, hash) {
             return Err(not_owned(&self.rendezvous, &identity.kind, hash));
         }
         let Some(slot) = self.table.of_identity(&identity) else {
-            if !self.handover.may_start(&identity.kind, hash) {
-                let is_held =
-                    self.handover.hold(hash, HeldRequest { request, identity, early }, self.config.max_waiters);
-                return if is_held { Ok(None) } else { Err(Unresolved::Overloaded) };
-            }
-            if self.table.len() >= self.config.max_activations {
-                return Err(Unresolved::Overloaded);
-            }
-            let waiters = if early { Vec::new() } else { [request].into() };
-            let location = self.spawn(hash, identity, waiters, out);
-            return Ok(early.then_some(location));
+            return self.activate_or_hold(hash, HeldRequest { request, identity, readiness }, out);
         };
+
         match slot.state {
             SlotState::Active => Ok(Some(slot.location(self.me))),
             // An early request must not overtake waiting ones.
-            SlotState::Activating if early && !self.waiters.contains_key(&slot.activation) => {
+            SlotState::Activating
+                if readiness == Readiness::Activating && !self.waiters.contains_key(&slot.activation) =>
+            {
                 Ok(Some(slot.location(self.me)))
             }
             SlotState::Activating | SlotState::Draining { .. } => {
@@ -475,18 +490,35 @@ impl Activations {
         }
     }
 
-    fn spawn(
+    /// Handles a request for an identity that has no slot. Returns the same as [`locate`](Self::locate).
+    fn activate_or_hold(
         &mut self,
         hash: u64,
-        identity: Arc<ClusterIdentity>,
-        waiters: Vec<RequestId>,
+        request: HeldRequest,
         out: &mut ActivationsOut,
-    ) -> Location {
+    ) -> Result<Option<Location>, Unresolved> {
+        if !self.handover.may_start(&request.identity.kind, hash) {
+            let is_held = self.handover.hold(hash, request, self.config.max_waiters);
+            return if is_held { Ok(None) } else { Err(Unresolved::Overloaded) };
+        }
+        if self.table.len() >= self.config.max_activations {
+            return Err(Unresolved::Overloaded);
+        }
+
+        let location = self.spawn(hash, request.identity, out);
+        match request.readiness {
+            Readiness::Activating => Ok(Some(location)),
+            Readiness::Active => {
+                self.waiters.insert(location.activation, [request.request].into());
+                Ok(None)
+            }
+        }
+    }
+
+    fn spawn(&mut self, hash: u64, identity: Arc<ClusterIdentity>, out: &mut ActivationsOut) -> Location {
         let activation = ActivationId::new(self.next);
         self.next = self.next.saturating_add(1);
-        if !waiters.is_empty() {
-            self.waiters.insert(activation, waiters);
-        }
+
         let slot = self.table.insert(hash, activation, Arc::clone(&identity), self.handover.clock.take());
         let location = slot.location(self.me);
         out.effect(Effect::Spawn(location, identity));
@@ -526,6 +558,7 @@ impl Activations {
         let location = slot.location(self.me);
         let has_started = slot.has_started();
         let Slot { identity, state, .. } = slot;
+
         match end {
             Ok(reason) if has_started => {
                 // Only an activation that has started can be in a cache.
@@ -533,13 +566,10 @@ impl Activations {
                 out.event(Event::Terminated(location, Arc::clone(&identity), reason).into());
             }
             end => {
-                let early = |reason| match reason {
-                    // A handover is not a failure of the grain.
-                    DeactivationReason::OwnershipMoved => Unresolved::NotOwner,
-                    DeactivationReason::ShuttingDown => Unresolved::ShuttingDown,
-                    _ => Unresolved::ActivationFailed(format!("it stopped before it was active: {reason}")),
+                let refusal = match end {
+                    Ok(reason) => stopped_before_active(reason),
+                    Err(refusal) => refusal,
                 };
-                let refusal = end.map_or_else(|refusal| refusal, early);
                 if state == SlotState::Activating {
                     let waiters = self.waiters.remove(&activation).unwrap_or_default();
                     answer(waiters, &Err(refusal.clone()), out);
@@ -547,8 +577,9 @@ impl Activations {
                 out.event(Event::NotStarted(activation, Arc::clone(&identity), refusal).into());
             }
         }
+
         for request in self.waiters.remove(&activation).unwrap_or_default() {
-            self.request(request, Arc::clone(&identity), false, out);
+            self.request(request, Arc::clone(&identity), Readiness::Active, out);
         }
     }
 
@@ -633,8 +664,12 @@ impl Activations {
     }
 
     fn next_deadline(&mut self) -> Option<Timestamp> {
-        let table = &mut self.table;
-        while self.draining.pop_front_if(|(_, activation)| table.of_activation_mut(*activation).is_none()).is_some() {}
+        while let Some((_, activation)) = self.draining.front()
+            && self.table.of_activation(*activation).is_none()
+        {
+            self.draining.pop_front();
+        }
+
         let shutdown = match self.phase {
             DirectoryPhase::ShuttingDown { deadline, .. } => Some(deadline),
             DirectoryPhase::Idle | DirectoryPhase::Serving | DirectoryPhase::Halted | DirectoryPhase::Stopped => None,
@@ -645,7 +680,9 @@ impl Activations {
     /// Panics if the state is inconsistent; for tests. Debug builds also check the affected slot after each input.
     pub fn check_invariants(&self) {
         self.table.check_counts();
-        self.table.iter().for_each(|slot| self.check(slot));
+        for slot in self.table.iter() {
+            self.check(slot);
+        }
         assert!(!matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Stopped) || self.is_empty());
     }
 
@@ -693,6 +730,15 @@ fn not_owned(rendezvous: &Rendezvous, kind: &str, hash: u64) -> Unresolved {
     match rendezvous.owner_of_key(kind, hash) {
         None => Unresolved::UnknownKind,
         Some(_) => Unresolved::NotOwner,
+    }
+}
+
+fn stopped_before_active(reason: DeactivationReason) -> Unresolved {
+    match reason {
+        // A handover is not a failure of the grain.
+        DeactivationReason::OwnershipMoved => Unresolved::NotOwner,
+        DeactivationReason::ShuttingDown => Unresolved::ShuttingDown,
+        _ => Unresolved::ActivationFailed(format!("it stopped before it was active: {reason}")),
     }
 }
 

@@ -58,7 +58,14 @@ pub struct Confirmation {
 pub(super) struct HeldRequest {
     pub(super) request: RequestId,
     pub(super) identity: Arc<ClusterIdentity>,
-    pub(super) early: bool,
+    pub(super) readiness: Readiness,
+}
+
+/// The earliest state of an activation that a request accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Readiness {
+    Activating,
+    Active,
 }
 
 /// One member's handover state, and the requests that wait for it.
@@ -82,7 +89,13 @@ pub(super) struct Handover {
     /// When to resend confirmation requests.
     ask_at: Option<Timestamp>,
     /// Each member's latest confirmation request for a topology that this node has not applied yet.
-    pending_requests: BTreeMap<MemberId, (RequestId, TopologyHash)>,
+    pending_requests: BTreeMap<MemberId, PendingConfirmation>,
+}
+
+#[derive(Debug)]
+struct PendingConfirmation {
+    request: RequestId,
+    topology: TopologyHash,
 }
 
 #[derive(Debug, Default)]
@@ -118,10 +131,13 @@ impl Handover {
 
     pub(super) fn topology_changed(&mut self, now: Timestamp, rendezvous: &Arc<Rendezvous>) {
         let topology = rendezvous.topology();
-        (self.changed_at, self.ask_at) = (now, Some(now));
+        self.changed_at = now;
+        self.ask_at = Some(now);
         self.ended.clear();
-        (self.rendezvous, self.hash) = (Arc::clone(rendezvous), topology.handover_hash());
+        self.rendezvous = Arc::clone(rendezvous);
+        self.hash = topology.handover_hash();
         self.owners.push(Arc::clone(rendezvous));
+
         let others: BTreeSet<_> = topology.members().iter().chain(topology.leaving()).map(|member| member.id).collect();
         self.peers.retain(|id, _| others.contains(id));
         for id in others.into_iter().filter(|id| *id != self.me) {
@@ -132,8 +148,12 @@ impl Handover {
 
     /// Stops serving until every member has confirmed the topology with this version, or a later one.
     pub(super) fn restart(&mut self, now: Timestamp, version: TopologyVersion) {
-        (self.serves, self.first_version, self.ask_at) = (false, version, Some(now));
-        self.peers.values_mut().for_each(|peer| peer.confirmed = None);
+        self.serves = false;
+        self.first_version = version;
+        self.ask_at = Some(now);
+        for peer in self.peers.values_mut() {
+            peer.confirmed = None;
+        }
         self.update_serving();
     }
 
@@ -142,9 +162,13 @@ impl Handover {
     pub(super) fn confirmed(&mut self, from: MemberId, confirmation: &Confirmation) -> Vec<HeldRequest> {
         self.clock.follow(confirmation.clock);
         let is_awaited = confirmation.topology == self.hash && self.ask_at.is_some();
-        let counts = |peer: &&mut HandoverPeer| is_awaited && peer.clock <= confirmation.clock;
-        let Some(peer) = self.peers.get_mut(&from).filter(counts) else { return Vec::new() };
-        (peer.confirmed, peer.clock) = (Some(self.hash), confirmation.clock);
+        let Some(peer) = self.peers.get_mut(&from) else { return Vec::new() };
+        if !is_awaited || confirmation.clock < peer.clock {
+            return Vec::new();
+        }
+
+        peer.confirmed = Some(self.hash);
+        peer.clock = confirmation.clock;
         let runs = |(_, activation): &&(u64, ActivationId)| !self.ended.contains(&(from, *activation));
         peer.running = confirmation.running.iter().filter(runs).copied().collect();
         self.update_serving();
@@ -157,18 +181,16 @@ impl Handover {
         if topology == self.hash {
             return Some(request);
         }
-        self.pending_requests.insert(by, (request, topology)).map(|(earlier, _)| earlier)
+        let earlier = self.pending_requests.insert(by, PendingConfirmation { request, topology })?;
+        Some(earlier.request)
     }
 
     /// Removes the confirmation requests that can be answered now, and those from members that are gone.
     pub(super) fn take_due_requests(&mut self) -> Vec<(MemberId, RequestId)> {
-        let is_due = |by: &MemberId, topology| topology == self.hash || !self.peers.contains_key(by);
-        let due = self.pending_requests.iter().filter(|(by, (_, topology))| is_due(by, *topology));
-        let due: Vec<_> = due.map(|(by, (request, _))| (*by, *request)).collect();
-        for (by, _) in &due {
-            self.pending_requests.remove(by);
-        }
-        due
+        self.pending_requests
+            .extract_if(.., |by, pending| pending.topology == self.hash || !self.peers.contains_key(by))
+            .map(|(by, pending)| (by, pending.request))
+            .collect()
     }
 
     /// Records that an activation on another member has stopped. Returns the requests that waited for it.
@@ -176,9 +198,12 @@ impl Handover {
         if self.ask_at.is_some() {
             self.ended.insert((on, activation));
         }
+
+        let Some(peer) = self.peers.get_mut(&on) else { return Vec::new() };
         // The announcement may be a delayed one about an earlier activation.
-        let is_listed = |peer: &&mut HandoverPeer| peer.running.get(&identity) == Some(&activation);
-        let Some(peer) = self.peers.get_mut(&on).filter(is_listed) else { return Vec::new() };
+        if peer.running.get(&identity) != Some(&activation) {
+            return Vec::new();
+        }
         peer.running.remove(&identity);
         self.held.remove(&identity).unwrap_or_default()
     }
@@ -257,7 +282,10 @@ impl Handover {
         if waits && self.ask_at.is_none() {
             self.ask_at = Some(now + Self::ASK_INTERVAL);
         }
-        self.ask_at.filter(|at| *at <= now)?;
+        if self.ask_at.is_none_or(|at| now < at) {
+            return None;
+        }
+
         let is_missing = |(id, peer): &(&MemberId, &HandoverPeer)| {
             let leaves = self.rendezvous.topology().member(**id).is_none();
             let needed = (!self.serves || leaves) && peer.confirmed != Some(self.hash);

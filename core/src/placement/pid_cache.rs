@@ -17,7 +17,8 @@
 //! let owner = Member::new(MemberId::new(1), "127.0.0.1:7701", [KindName::from("greeter")]);
 //! let topology = Topology::new(TopologyVersion::new(1), vec![owner], vec![]);
 //! let rendezvous = Arc::new(Rendezvous::new(Arc::new(topology)));
-//! let (mut lookups, mut out) = (Lookups::new(Config::default()), Outbox::new());
+//! let mut lookups = Lookups::new(Config::default());
+//! let mut out = Outbox::new();
 //! lookups.handle(Input::TopologyChanged(rendezvous), &mut out);
 //! for request in [1, 2].map(RequestId::new) {
 //!     let identity = Arc::new(ClusterIdentity::new("greeter", "alice"));

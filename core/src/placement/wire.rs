@@ -130,9 +130,12 @@ pub fn to_terminated(
     address: &Address,
     clock: ActivationEpoch,
 ) -> cluster::ActivationTerminated {
-    let pid = Some(location.to_pid(address));
-    let cluster_identity = Some(identity.clone());
-    cluster::ActivationTerminated { pid, cluster_identity, reason: reason.to_string(), clock: clock.get() }
+    cluster::ActivationTerminated {
+        pid: Some(location.to_pid(address)),
+        cluster_identity: Some(identity.clone()),
+        reason: reason.to_string(),
+        clock: clock.get(),
+    }
 }
 
 /// Decodes an announcement into the stopped activation, its identity, the reason and the member's clock. A reason

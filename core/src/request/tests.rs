@@ -273,7 +273,9 @@ proptest! {
     ) {
         let policy = RetryPolicy::lan();
         let mut request = Request::new(DEADLINE, policy, idempotent);
-        let (mut now, mut maybe_ran, mut ended) = (at(0), false, false);
+        let mut now = at(0);
+        let mut maybe_ran = false;
+        let mut ended = false;
         for (made, (failure, random, took)) in (1_u32..).zip(failures) {
             prop_assert_eq!(request.attempts(), made);
             now = now + ms(took);

@@ -121,7 +121,8 @@ impl Handshake {
     /// Sets the supported versions. Must be called before the first input.
     pub(super) fn set_versions(&mut self, versions: RangeInclusive<u32>) {
         if let HandshakeState::Initiating(request) = &mut self.state {
-            (request.min_version, request.max_version) = versions.clone().into_inner();
+            request.min_version = *versions.start();
+            request.max_version = *versions.end();
         }
         self.versions = versions;
     }
@@ -224,22 +225,14 @@ impl Handshake {
         nonce: Nonce,
     ) -> Result<(ConnectChallenge, Greeting), Event> {
         // Check the version first, because other fields may change their meaning in later versions.
-        let min = request.min_version;
-        let max = request.max_version;
-        let (oldest, newest) = self.versions.clone().into_inner();
-        let version = max.min(newest);
-        if version < min.max(oldest) {
-            let why = if version == OLDEST_VERSION && oldest > version { ", which does not encrypt" } else { "" };
-            let detail =
-                format!("the listening node supports {oldest} to {newest}, the connecting node {min} to {max}{why}");
-            return Err(refused(RefusalKind::Version, detail));
-        }
+        let version = self.negotiate_version(request)?;
         let member: MemberId = request.member_id.parse().map_err(malformed)?;
         check_nonce(&request.nonce)?;
         let lane = Lane::try_from(request.lane).map_err(|_| malformed("no such lane"))?;
         if request.cluster_name != self.local.cluster {
             return Err(refused(RefusalKind::ClusterName, format!("this is {:?}", self.local.cluster)));
         }
+
         let challenge = ConnectChallenge {
             nonce: nonce.bytes().to_vec().into(),
             member_id: self.local.member.to_string(),
@@ -251,6 +244,21 @@ impl Handshake {
         let is_expected = [String::new(), challenge.member_id.clone()].contains(&request.expected_member_id);
         let peer = Peer { member, address: address(&request.address), lane, version };
         Ok((challenge, Greeting { transcript, peer, is_expected }))
+    }
+
+    /// The newest version that both sides support.
+    fn negotiate_version(&self, request: &ConnectRequest) -> Result<u32, Event> {
+        let min = request.min_version;
+        let max = request.max_version;
+        let (oldest, newest) = self.versions.clone().into_inner();
+        let version = max.min(newest);
+        if version < min.max(oldest) {
+            let why = if version == OLDEST_VERSION && oldest > version { ", which does not encrypt" } else { "" };
+            let detail =
+                format!("the listening node supports {oldest} to {newest}, the connecting node {min} to {max}{why}");
+            return Err(refused(RefusalKind::Version, detail));
+        }
+        Ok(version)
     }
 
     pub(super) fn read_challenge(

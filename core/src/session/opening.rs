@@ -75,19 +75,21 @@ impl Opening {
     /// Creates the connecting side. If `expected` is set, any other member is rejected.
     #[must_use]
     pub fn initiator(local: LocalPeer, policy: &Policy, lane: Lane, expected: Option<MemberId>, nonce: Nonce) -> Self {
-        Self::new(Handshake::initiator(local, lane, expected, nonce), policy, true)
+        Self::new(Handshake::initiator(local, lane, expected, nonce), policy)
     }
 
     /// Creates the accepting side.
     #[must_use]
     pub fn acceptor(local: LocalPeer, policy: &Policy, nonce: Nonce) -> Self {
-        Self::new(Handshake::acceptor(local, nonce), policy, false)
+        Self::new(Handshake::acceptor(local, nonce), policy)
     }
 
-    fn new(mut handshake: Handshake, policy: &Policy, is_initiator: bool) -> Self {
+    fn new(mut handshake: Handshake, policy: &Policy) -> Self {
+        let is_initiator = matches!(handshake.state, HandshakeState::Initiating(_));
         let own = &handshake.local.secret;
         let secrets: Vec<_> = [own, &policy.former_secret].into_iter().filter(|it| !it.is_empty()).cloned().collect();
         let encrypts = !secrets.is_empty() || policy.has_certificate || policy.requires_encryption;
+
         // Anyone can compute the proof of protocol 4 for an empty secret.
         let is_strict = policy.requires_encryption || encrypts && own.is_empty();
         handshake.set_versions(if is_strict { ENCRYPTS } else { OLDEST_VERSION }..=VERSION);
@@ -116,7 +118,10 @@ impl Opening {
             (TlsPhase::AwaitingProof(greeting, channel), Input::Received(Some(MessageType::ConnectProof(proof)))) => {
                 self.proven(*greeting, &channel, &proof.proof, out)
             }
-            (phase, Input::Start | Input::Admission(_)) => return self.phase = phase,
+            (phase, Input::Start | Input::Admission(_)) => {
+                self.phase = phase;
+                return;
+            }
             (_, Input::Refuse(refusal)) => Err(Event::Refused(refusal)),
             // A refusal, or an unexpected frame.
             (_, Input::Received(Some(frame))) => self.handshake.received(HandshakeState::Ended, frame, out),
@@ -129,7 +134,10 @@ impl Opening {
     pub fn encrypted(&mut self, channel: Channel, out: &mut HandshakeOut) {
         let mut greeting = match replace(&mut self.phase, TlsPhase::Outside) {
             TlsPhase::AwaitingTls(greeting) => greeting,
-            phase => return self.phase = phase,
+            phase => {
+                self.phase = phase;
+                return;
+            }
         };
         greeting.transcript.field(&channel.binding);
         if self.is_initiator {
@@ -140,7 +148,11 @@ impl Opening {
 
     /// Handles the first frame of a peer with which this side will encrypt. Returns `None` for any other input.
     fn greet(&mut self, input: &Input, out: &mut HandshakeOut) -> Option<Transition> {
-        let (Input::Received(Some(frame)), true) = (input, self.encrypts) else { return None };
+        if !self.encrypts {
+            return None;
+        }
+        let Input::Received(Some(frame)) = input else { return None };
+
         let greeting = match (&self.handshake.state, frame) {
             (HandshakeState::AwaitingRequest(nonce), MessageType::ConnectRequest(request))
                 if request.max_version >= ENCRYPTS =>
@@ -154,10 +166,13 @@ impl Opening {
             }
             _ => return None,
         };
-        Some(greeting.map(|greeting| {
-            self.phase = TlsPhase::AwaitingTls(Box::new(greeting));
-            HandshakeState::Ended
-        }))
+        match greeting {
+            Ok(greeting) => {
+                self.phase = TlsPhase::AwaitingTls(Box::new(greeting));
+                Some(Ok(HandshakeState::Ended))
+            }
+            Err(event) => Some(Err(event)),
+        }
     }
 
     fn requested(&self, request: &ConnectRequest, nonce: Nonce, out: &mut HandshakeOut) -> Result<Greeting, Event> {
@@ -194,6 +209,7 @@ impl Opening {
         if !proofs.next().is_some_and(|first| transcript.verify(label, &Secret::default(), first)) {
             return Err(malformed("it was altered or replayed, or a proxy terminated its TLS"));
         }
+
         let shared = self.secrets.iter().find(|own| proofs.clone().any(|proof| transcript.verify(label, own, proof)));
         let problem = match (shared, &channel.certificate) {
             (Some(_), _) | (_, Some(Ok(()))) => return Ok(shared),

@@ -62,6 +62,7 @@ pub fn spread(config: &SimulationConfig, trials: u64, kind: Kind) -> Spread {
         let mut simulation = Simulation::new(SimulationConfig { seed, spare: 1, ..config.clone() });
         let ends = simulation.process_on(Host(host));
         simulation.schedule(&Schedule(vec![(at, Fault::new(kind, [Host(host)], Duration::ZERO))]));
+
         let observers = config.hosts - usize::from(!joins);
         let known = loop {
             let broken = simulation.run_until(simulation.now() + Duration::from_millis(20)).err();
@@ -73,8 +74,11 @@ pub fn spread(config: &SimulationConfig, trials: u64, kind: Kind) -> Spread {
                 break known;
             }
         };
+
         spread.incomplete += usize::from(known.len() < observers);
-        spread.all.extend(known.iter().map(|(_, known)| known.since(at)).max());
+        if let Some(latency) = known.iter().map(|(_, known)| known.since(at)).max() {
+            spread.all.push(latency);
+        }
         spread.false_deaths += simulation.history().lives.iter().filter(|life| life.is_false_death()).count();
     }
     spread
@@ -112,14 +116,17 @@ pub fn disturbed(config: &SimulationConfig, schedule: &Schedule) -> Disturbance 
     simulation.schedule(schedule);
     let end = schedule.end();
     let faulty = |host: Host| schedule.0.iter().any(|(_, fault)| fault.hosts.contains(&host));
+
     let mut violation = simulation.run_until(end).err();
     let bytes = simulation.history().bytes as f64;
     let mut serving = [0; 2];
     for (host, _) in simulation.running().filter(|(_, machine)| machine.phase() == Phase::Up) {
         serving[usize::from(!faulty(host))] += 1;
     }
+
     let healed = simulation.run_until_agreed(end + Duration::from_secs(600));
     violation = violation.or(healed.as_ref().err().cloned());
+
     let history = simulation.history();
     let fenced = || history.lives.iter().filter(|life| life.ended.is_some_and(|(_, how)| how == End::Fenced));
     let begin = schedule.0.iter().map(|(at, _)| *at).min().unwrap_or_default();

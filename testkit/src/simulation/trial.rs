@@ -10,7 +10,7 @@ use super::check::violation::Violation;
 use super::engine::{GrainCounts, Simulation};
 use super::model::bug::Bug;
 use super::model::config::SimulationConfig;
-use super::model::fault::{Fault, Kind, SPARE_HOSTS, Schedule, deploys, random, takeovers};
+use super::model::fault::{Fault, Faults, Kind, SPARE_HOSTS, Schedule, deploys, random, takeovers};
 use super::model::history::{End, Life};
 use super::model::host::Host;
 
@@ -54,13 +54,13 @@ impl Trial {
     /// Generates a trial with any kinds of faults.
     #[must_use]
     pub fn random(seed: u64, most_hosts: usize) -> Self {
-        Self::new(seed, random(seed, most_hosts, &Self::timing(), false))
+        Self::new(seed, random(seed, most_hosts, &Self::timing(), Faults::Any))
     }
 
     /// Generates a trial with partitions, and without faults that permit split brain.
     #[must_use]
     pub fn splits(seed: u64, most_hosts: usize) -> Self {
-        Self::new(seed, random(seed, most_hosts, &Self::timing(), true))
+        Self::new(seed, random(seed, most_hosts, &Self::timing(), Faults::Splits))
     }
 
     /// Generates a trial in which members join and leave, without faults that permit duplicate activations.
@@ -143,9 +143,12 @@ impl Trial {
             let mut simulation = self.simulation();
             let mut outcome = Outcome::default();
             outcome.violation = self.drive(&mut simulation, &mut outcome).err();
-            let trace = simulation.trace;
-            let armed = simulation.checker.armed;
-            Outcome { trace, armed, grains: simulation.placement.counts, ..outcome }
+            Outcome {
+                trace: simulation.trace,
+                armed: simulation.checker.armed,
+                grains: simulation.placement.counts,
+                ..outcome
+            }
         };
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let what = panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "a panic".into());
@@ -161,7 +164,9 @@ impl Trial {
         simulation.log = Some(Vec::new());
         let broken = self.drive(&mut simulation, &mut Outcome::default()).err();
         let mut log = simulation.log.take().unwrap_or_default();
-        log.extend(broken.map(|violation| violation.to_string()));
+        if let Some(violation) = broken {
+            log.push(violation.to_string());
+        }
         log
     }
 
@@ -169,12 +174,14 @@ impl Trial {
         let broken = |simulation: &Simulation, rule, what| Violation { at: simulation.now(), rule, what };
         let end = self.schedule.end();
         simulation.run_until(end)?;
+
         // If no side has a majority, all members agree on who is missing, are fenced, and rejoin.
         for round in 0..3 {
             let Some(agreed) = simulation.run_until_agreed(simulation.now() + self.bound())? else {
                 return Err(broken(simulation, "M5", simulation.agreed().err().unwrap_or_default()));
             };
             let is_fenced = |life: &Life| life.ended.is_some_and(|(at, how)| how == End::Fenced && at >= agreed);
+
             if self.grains {
                 while simulation.all_answered(agreed).is_err() && simulation.now().since(agreed) < Self::REPLY_TIMEOUT {
                     simulation.run_until(simulation.now() + Self::timing().gossip_interval)?;
@@ -182,17 +189,21 @@ impl Trial {
                 if simulation.history().lives.iter().any(is_fenced) {
                     continue;
                 }
-                (outcome.settled_after, outcome.answered_after) = (agreed.since(end), simulation.now().since(agreed));
+                outcome.settled_after = agreed.since(end);
+                outcome.answered_after = simulation.now().since(agreed);
                 return simulation.all_answered(agreed).map_err(|what| broken(simulation, "A3", what));
             }
+
             let limit = agreed + self.values_bound();
             while simulation.values_agreed().is_err() && simulation.now() < limit {
                 simulation.run_until(simulation.now() + Self::timing().gossip_interval)?;
             }
             if round == 0 {
-                (outcome.settled_after, outcome.shared_after) = (agreed.since(end), simulation.now().since(agreed));
+                outcome.settled_after = agreed.since(end);
+                outcome.shared_after = simulation.now().since(agreed);
             }
             let values_agreed = simulation.values_agreed();
+
             // After the longest retention time, which a stall extends, nothing may have changed or be left over.
             simulation.run_until(simulation.now() + Self::timing().quarantine_ttl * 3)?;
             if !simulation.history().lives.iter().any(is_fenced) {

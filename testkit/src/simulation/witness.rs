@@ -37,13 +37,14 @@ impl Plan {
     /// # Errors
     /// Returns the first violation.
     pub fn run(&self, defect: Option<Defect>) -> Result<u64, Violation> {
-        self.drive(&mut World::new(self, defect, false))
+        self.drive(&mut World::new(self, defect))
     }
 
     /// Runs the plan and returns one line for each action, write, start, stop and death.
     #[must_use]
     pub fn log(&self, defect: Option<Defect>) -> Vec<String> {
-        let mut world = World::new(self, defect, true);
+        let mut world = World::new(self, defect);
+        world.enable_log();
         let violation = self.drive(&mut world).err();
         world.into_log().into_iter().chain(violation.map(|violation| violation.to_string())).collect()
     }
@@ -70,7 +71,7 @@ impl Plan {
     /// # Errors
     /// Returns the first violation, or one of rule W4 if that does not happen.
     pub fn time_to_recover(&self, survivors: &[Host]) -> Result<Duration, Violation> {
-        let mut world = World::new(self, None, false);
+        let mut world = World::new(self, None);
         let last = self.actions.iter().map(|(at, _)| *at).max().unwrap_or_default();
         world.run_until(last)?;
         world.run_until_true("W4", last + BOUND, |world| oracle::serve_alone(world, survivors))?;

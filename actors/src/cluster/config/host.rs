@@ -29,12 +29,14 @@ fn sole_address(unspecified: IpAddr, addresses: impl Iterator<Item = IpAddr>) ->
     let mut candidates: Vec<_> = addresses.filter(is_global).collect();
     candidates.sort_unstable();
     candidates.dedup();
-    let versions = [IpAddr::is_ipv4, IpAddr::is_ipv6]
-        .map(|is_version: fn(&IpAddr) -> bool| candidates.iter().copied().filter(is_version).collect::<Vec<_>>());
-    match versions.iter().find(|addresses| !addresses.is_empty()).map(Vec::as_slice) {
-        None => Ok([127, 0, 0, 1].into()),
-        Some([ip]) => Ok(*ip),
-        Some(several) => {
+    if candidates.iter().any(IpAddr::is_ipv4) {
+        candidates.retain(IpAddr::is_ipv4);
+    }
+
+    match candidates.as_slice() {
+        [] => Ok([127, 0, 0, 1].into()),
+        [ip] => Ok(*ip),
+        several => {
             let value = several.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
             Err(ConfigError { field: "advertise", value, rule: "choose one, as the host has several addresses" })
         }

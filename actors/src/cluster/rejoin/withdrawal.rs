@@ -54,7 +54,9 @@ impl Rejoin {
             self.finish_calls(&mut instance).await;
             return instance.stop().await.map(|()| None);
         };
-        import_gossip(&next.node, gossip.or(export_gossip(&instance.node).await));
+
+        let latest = export_gossip(&instance.node).await;
+        import_gossip(&next.node, gossip.or(latest));
         instance.node.succeeded_by(&next.node);
         streams.extend(export_streams(&instance.node).await);
         import_streams(&next.node, streams);
@@ -102,7 +104,9 @@ async fn export_gossip(node: &Node) -> Option<GossipExport> {
 }
 
 fn import_gossip(node: &Node, export: Option<GossipExport>) {
-    if let Some((parts, export)) = node.parts().zip(export) {
+    if let Some(parts) = node.parts()
+        && let Some(export) = export
+    {
         parts.gossip.send(GossipMessage::Import(export));
     }
 }

@@ -39,6 +39,14 @@ pub(crate) struct GossipState {
     diverged_at: Option<Timestamp>,
 }
 
+/// What an input has done to the values.
+#[derive(Default)]
+struct StepResult {
+    /// Set if the input was a write, and was rejected.
+    refusal: Option<SetRefusal>,
+    changed: bool,
+}
+
 #[async_trait]
 impl Actor for GossipActor {
     type Msg = GossipMessage;
@@ -147,9 +155,9 @@ impl GossipState {
         }
         self.feed(myself, Input::MembersChanged { members });
         let input = Input::Set { key: TOPOLOGY.into(), value: topology_value(topology.hash()) };
-        let (refused, _) = self.feed(myself, input);
+        let StepResult { refusal, .. } = self.feed(myself, input);
         self.check_consensus();
-        refused.map_or(Ok(()), |refusal| Err(refusal.into()))
+        refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
     fn receive(&mut self, myself: &ActorRef<GossipMessage>, request: PeerRequest) {
@@ -177,7 +185,7 @@ impl GossipState {
             Some(value) => Input::Set { key: key.clone(), value },
             None => Input::Remove { key: key.clone() },
         };
-        let (refusal, changed) = self.feed(myself, input);
+        let StepResult { refusal, changed } = self.feed(myself, input);
         if changed {
             self.check_consensus();
         }
@@ -191,33 +199,33 @@ impl GossipState {
     }
 
     fn step(&mut self, myself: &ActorRef<GossipMessage>, input: Input) {
-        if self.feed(myself, input).1 {
+        if self.feed(myself, input).changed {
             self.check_consensus();
         }
     }
 
-    /// Passes an input to the state machine. Returns the refusal of a write, if any, and whether a value has changed.
-    fn feed(&mut self, myself: &ActorRef<GossipMessage>, input: Input) -> (Option<SetRefusal>, bool) {
+    /// Passes an input to the state machine, without checking the consensus.
+    fn feed(&mut self, myself: &ActorRef<GossipMessage>, input: Input) -> StepResult {
         let mut out = std::mem::take(&mut self.out);
         self.gossip.handle(self.node.clock.now(), input, &mut out);
         for effect in out.drain_effects() {
             self.perform(myself, effect);
         }
-        let mut refused = None;
-        let mut changed = false;
+
+        let mut result = StepResult::default();
         for event in out.drain_events() {
             logging::trace!(?event, "gossip");
             self.watchers.notify(&event);
             match event {
-                Event::Updated { .. } | Event::Removed { .. } => changed = true,
+                Event::Updated { .. } | Event::Removed { .. } => result.changed = true,
                 Event::Purged { .. } => {}
                 // Normal while members join and leave.
                 Event::Refused { .. } => self.node.telemetry.metrics.gossip_refused.add_one(),
-                Event::SetRefused { reason, .. } => refused = Some(reason),
+                Event::SetRefused { reason, .. } => result.refusal = Some(reason),
             }
         }
         self.out = out;
-        (refused, changed)
+        result
     }
 
     /// Updates the consensus handles, and reports changes in the topology consensus.

@@ -91,14 +91,7 @@ impl Actor for MemberListActor {
                 state.step(&myself, input);
             }
             MemberListMessage::Discovered(addresses) => state.step(&myself, Input::Discovered { addresses }),
-            MemberListMessage::Revisit(_)
-                if state.witness.is_some() || state.membership.may_be_forgotten(state.node.clock.now()) => {}
-            MemberListMessage::Revisit(addresses) => {
-                for address in addresses {
-                    let joiner = state.membership.me().clone();
-                    state.request_join(&myself, address, joiner);
-                }
-            }
+            MemberListMessage::Revisit(addresses) => state.revisit(&myself, addresses),
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
             MemberListMessage::Membership(input) => {
                 if let Input::JoinAnswered { address, .. } = &input {
@@ -135,29 +128,38 @@ impl Actor for MemberListActor {
 impl MemberListState {
     fn receive(&mut self, myself: &ActorRef<MemberListMessage>, request: PeerRequest) {
         if request.is::<TopologyRequest>() {
-            return self.answer_topology(request);
+            self.answer_topology(request);
+        } else if request.is_client {
+            refuse_unknown(&self.node, request);
+        } else if request.is::<wire::StorageAccessRequest>() {
+            self.answer_storage_access(request);
+        } else if request.is::<wire::JoinRequest>() {
+            self.receive_join(myself, request);
+        } else {
+            self.receive_message(myself, request);
         }
-        if request.is_client {
-            return refuse_unknown(&self.node, request);
-        }
-        if request.is::<wire::StorageAccessRequest>() {
-            let has_access = lock(&self.node.storage_access).is_stable(self.node.clock.now());
-            let is_stable = has_access && self.membership.phase() == Phase::Up && !self.node.is_stopping();
-            return request.answer(&wire::StorageAccessResponse { is_stable });
-        }
-        if request.is::<wire::JoinRequest>() {
-            let joiner = request.decode::<wire::JoinRequest>().ok().and_then(|join| Record::try_from(join).ok());
-            // A node may request a join only for itself.
-            match joiner.filter(|joiner| joiner.id() == request.from) {
-                Some(joiner) => {
-                    let id = self.node.request_id();
-                    self.joins.insert(id, request);
-                    self.step(myself, Input::JoinRequested { request: id, joiner });
-                }
-                None => refuse_unknown(&self.node, request),
+    }
+
+    fn answer_storage_access(&self, request: PeerRequest) {
+        let has_access = lock(&self.node.storage_access).is_stable(self.node.clock.now());
+        let is_stable = has_access && self.membership.phase() == Phase::Up && !self.node.is_stopping();
+        request.answer(&wire::StorageAccessResponse { is_stable });
+    }
+
+    fn receive_join(&mut self, myself: &ActorRef<MemberListMessage>, request: PeerRequest) {
+        let joiner = request.decode::<wire::JoinRequest>().ok().and_then(|join| Record::try_from(join).ok());
+        // A node may request a join only for itself.
+        match joiner.filter(|joiner| joiner.id() == request.from) {
+            Some(joiner) => {
+                let id = self.node.request_id();
+                self.joins.insert(id, request);
+                self.step(myself, Input::JoinRequested { request: id, joiner });
             }
-            return;
+            None => refuse_unknown(&self.node, request),
         }
+    }
+
+    fn receive_message(&mut self, myself: &ActorRef<MemberListMessage>, request: PeerRequest) {
         let message = request.decode::<wire::MembershipMessage>().ok().and_then(|message| message.try_into().ok());
         match message {
             Some(message) => self.step(myself, Input::Received { from: request.from, message }),
@@ -168,17 +170,23 @@ impl MemberListState {
     /// Answers a client's long poll as soon as the topology differs from the one that it knows. After a timeout, the
     /// answer is a topology without members.
     fn answer_topology(&self, request: PeerRequest) {
-        let Ok(TopologyRequest { known_hash }) = request.decode() else { return refuse_unknown(&self.node, request) };
+        let Ok(TopologyRequest { known_hash }) = request.decode() else {
+            refuse_unknown(&self.node, request);
+            return;
+        };
         let node = Arc::clone(&self.node);
         let mut view = self.node.view_applied.subscribe();
         tokio::spawn(async move {
             let is_known = || node.view.load().topology().content_hash().get() == known_hash;
             let changed = async { while is_known() && view.changed().await.is_ok() {} };
             drop(timeout(node.config.timing.membership.gossip_interval, changed).await);
-            request.answer(&match is_known() {
-                true => cluster::ClusterTopology { topology_hash: known_hash, ..Default::default() },
-                false => node.view.load().topology().as_ref().into(),
-            });
+
+            let topology = if is_known() {
+                cluster::ClusterTopology { topology_hash: known_hash, ..Default::default() }
+            } else {
+                node.view.load().topology().as_ref().into()
+            };
+            request.answer(&topology);
         });
     }
 
@@ -194,7 +202,8 @@ impl MemberListState {
         if let Some(end) = self.membership.lease() {
             self.node.lease.set(self.node.clock.instant(end));
         }
-        let changed = !out.is_empty();
+
+        let has_events = !out.is_empty();
         for event in out.drain_events() {
             match event {
                 InternalEvent::Public(event) => self.handle_event(event),
@@ -202,8 +211,12 @@ impl MemberListState {
             }
         }
         self.out = out;
+
         if self.node.telemetry.metrics.is_on() {
-            self.update_metrics(changed);
+            self.update_metrics();
+            if has_events {
+                self.count_members();
+            }
         }
         // Only after the events, so that the joiner finds itself in the topology.
         if self.membership.phase() == Phase::Up
@@ -226,8 +239,11 @@ impl MemberListState {
     /// Reconnects immediately: a lost connection is no evidence of a failure, but a refused one is.
     fn reconnect(&self, myself: &ActorRef<MemberListMessage>, peer: MemberId) {
         let is_alive = |status| !matches!(status, MemberStatus::Dead | MemberStatus::Removed);
-        let endpoint = self.node.peers.known(peer).filter(|_| self.membership.status(peer).is_some_and(is_alive));
-        let Some(endpoint) = endpoint else { return };
+        let Some(endpoint) = self.node.peers.known(peer) else { return };
+        if !self.membership.status(peer).is_some_and(is_alive) {
+            return;
+        }
+
         let deadline = Instant::now() + self.node.config.timing.membership.probe_interval;
         let myself = myself.clone();
         tokio::spawn(async move {
@@ -237,8 +253,8 @@ impl MemberListState {
         });
     }
 
-    /// Copies the membership statistics into the metrics. Members are counted by status only if that may have changed.
-    fn update_metrics(&self, changed: bool) {
+    /// Copies the membership statistics into the metrics.
+    fn update_metrics(&self) {
         let stats = self.membership.stats();
         let metrics = &self.node.telemetry.metrics;
         metrics.probes.set(stats.probes);
@@ -250,9 +266,10 @@ impl MemberListState {
         metrics.probe_round_trip.set(stats.round_trip.unwrap_or_default());
         metrics.settled_members.set(stats.settled as u64);
         metrics.witness.set(self.membership.is_witness_in_charge().into());
-        if !changed {
-            return;
-        }
+    }
+
+    fn count_members(&self) {
+        let metrics = &self.node.telemetry.metrics;
         let states = [
             (MemberStatus::Joining, &metrics.joining_members),
             (MemberStatus::Up, &metrics.up_members),
@@ -295,12 +312,24 @@ impl MemberListState {
         self.operation.spawn("witness operation", performed, myself, MemberListMessage::Panicked);
     }
 
+    /// Searches for other parts of the cluster at these addresses.
+    fn revisit(&mut self, myself: &ActorRef<MemberListMessage>, addresses: Vec<Address>) {
+        if self.witness.is_some() || self.membership.may_be_forgotten(self.node.clock.now()) {
+            return;
+        }
+        for address in addresses {
+            let joiner = self.membership.me().clone();
+            self.request_join(myself, address, joiner);
+        }
+    }
+
     fn request_join(&mut self, myself: &ActorRef<MemberListMessage>, address: Address, joiner: Record) {
         // A busy member responds late, and a second request would only add to its load.
         if self.pending_joins.contains(&address) {
             return;
         }
         self.pending_joins.insert(address.clone());
+
         let node = Arc::clone(&self.node);
         let myself = myself.clone();
         let timing = &node.config.timing.membership;
@@ -312,6 +341,7 @@ impl MemberListState {
         let sent_at = Instant::now();
         // By this time, connecting to an unreachable host would have failed.
         let late = timing.join_timeout * 2 / 3;
+
         tokio::spawn(async move {
             let answer = {
                 let mut asked = std::pin::pin!(join(&node, &address, &joiner, sent_at + request_timeout));
@@ -346,64 +376,67 @@ impl MemberListState {
 
     fn handle_event(&mut self, event: Event) {
         let node = &self.node;
-        let published = match event {
-            Event::TopologyChanged => return self.refresh(),
+        match event {
+            Event::TopologyChanged => self.refresh(),
             Event::JoinFailed(error) => {
                 if let Some(joined) = self.joined.take() {
                     drop(joined.send(Err(NotJoined::Member(error))));
                 }
-                return;
             }
             Event::Left => {
                 if let Some(departed) = self.departed.take() {
                     _ = departed.send(());
                 }
-                return;
             }
-            Event::Fenced(fence) => return self.fence(FenceReason::Partition(fence)),
+            Event::Fenced(fence) => self.fence(FenceReason::Partition(fence)),
             Event::Evicted { by } => {
                 if self.membership.is_unlisted() {
                     logging::warn!(
                         "the witness no longer lists this member: it was evicted, or the database was restored"
                     );
                 }
-                return self.fence(FenceReason::DeclaredDead { by });
+                self.fence(FenceReason::DeclaredDead { by });
             }
             Event::SenderUnknown { member } => {
-                return logging::debug!(?member, "ignored a message from a node that is not a member");
+                logging::debug!(?member, "ignored a message from a node that is not a member");
             }
-            Event::Joined | Event::NotStarted => return,
+            Event::Joined | Event::NotStarted => {}
             Event::Isolated => {
                 let silence = node.config.timing.membership.isolated_after;
                 let is_silent = || format!("no message from another member for {silence:?}");
-                return node.set_isolated(Some(self.membership.pause_reason().unwrap_or_else(is_silent)));
+                node.set_isolated(Some(self.membership.pause_reason().unwrap_or_else(is_silent)));
             }
-            Event::IsolationEnded => return node.set_isolated(None),
+            Event::IsolationEnded => node.set_isolated(None),
             Event::StatusChanged { member, from, to, observed_at } => {
                 match to {
                     MemberStatus::Dead => node.peers.forget(member.id, "it was declared dead"),
                     MemberStatus::Removed => forget_later(node, member.id),
                     MemberStatus::Joining | MemberStatus::Up | MemberStatus::Leaving | MemberStatus::Suspect => {}
                 }
-                ClusterEvent::MemberStatusChanged { member, from, to, observed_at }
+                self.report(ClusterEvent::MemberStatusChanged { member, from, to, observed_at });
             }
             Event::Quarantined(Quarantine { member, reason, .. }) => {
-                ClusterEvent::MemberQuarantined { member, reason, observed_at: node.clock.now() }
+                self.report(ClusterEvent::MemberQuarantined { member, reason, observed_at: node.clock.now() });
             }
-            Event::Suspected { member, by, evidence } => ClusterEvent::MemberSuspected { member, by, evidence },
-            Event::SuspicionRefuted { member } => ClusterEvent::SuspicionRefuted { member },
-            Event::EvictionsHalted { suspects } => ClusterEvent::EvictionsHalted { suspects },
-            Event::EvictionsResumed { suspects } => ClusterEvent::EvictionsResumed { suspects },
+            Event::Suspected { member, by, evidence } => {
+                self.report(ClusterEvent::MemberSuspected { member, by, evidence })
+            }
+            Event::SuspicionRefuted { member } => self.report(ClusterEvent::SuspicionRefuted { member }),
+            Event::EvictionsHalted { suspects } => self.report(ClusterEvent::EvictionsHalted { suspects }),
+            Event::EvictionsResumed { suspects } => self.report(ClusterEvent::EvictionsResumed { suspects }),
             Event::TransitionRefused { member, from, to, reason } => {
-                ClusterEvent::TransitionRefused { member, from, to, reason }
+                self.report(ClusterEvent::TransitionRefused { member, from, to, reason });
             }
-        };
+        }
+    }
+
+    fn report(&self, event: ClusterEvent) {
         // The existing members that this node discovers while joining are not logged.
         if self.joined.is_none() {
-            log(&published);
-            node.telemetry.events.record_membership(&published);
+            log(&event);
+            self.node.telemetry.events.record_membership(&event);
         }
-        node.telemetry.event(published);
+        self.node.telemetry.event(event);
     }
 
     /// Publishes the topology if it has changed.

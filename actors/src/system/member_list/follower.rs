@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::topology::{InvalidTopology, Topology};
+use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member, MemberStatus};
 use gristmill_messages::cluster::{ClusterTopology, TopologyRequest};
 use gristmill_messages::remote::SystemActor;
@@ -110,110 +110,168 @@ impl Actor for FollowerActor {
 impl FollowerState {
     fn ask(&mut self, myself: &ActorRef<MemberListMessage>) {
         self.asked_at = Instant::now();
+        let topology = Arc::clone(self.node.view.load().topology());
+        let source = self.choose_source(&topology);
+        let request = TopologyRequest { known_hash: topology.content_hash().get() };
+
         let node = Arc::clone(&self.node);
         let myself = myself.clone();
-        let topology = Arc::clone(node.view.load().topology());
-        // After a failure, try one of the provider's addresses first, in case all known members are gone.
-        let by_address = self.failures % 2 == 1 && (!self.addresses.is_empty() || self.witness.is_some());
-        let followed = self.followed.and_then(|member| topology.member(member));
-        let member = followed.or_else(|| random_choice(topology.members())).filter(|_| !by_address).cloned();
-        let mut addresses = if member.is_none() { self.addresses.clone() } else { Vec::new() };
-        let witness = self.witness.clone().filter(|_| member.is_none());
-        let request = TopologyRequest { known_hash: topology.content_hash().get() };
         tokio::spawn(async move {
-            let mut why_none = "no address is known".to_owned();
-            if let Some(witness) = witness {
-                match witness.addresses().await {
-                    Ok(listed) => addresses.extend(listed),
-                    Err(reason) => why_none = reason,
-                }
-            }
-            let address = random_choice(&addresses).cloned();
-            let deadline = Instant::now() + node.config.timing.membership.join_retry_max;
-            let list = SystemActor::MemberList;
-            let asked = match (&member, &address) {
-                (Some(member), _) => {
-                    let asked = node.peers.ask(member, Lane::Control, list, &request, deadline).await;
-                    asked.map(|answer| (member.id, answer))
-                }
-                (None, Some(address)) => node.peers.contact(address, &request, list, deadline).await,
-                (None, None) => Err(ContactError::Unreachable(why_none)),
-            };
-            let target = member.as_ref().map(|member| &member.address).or(address.as_ref()).map_or("", Address::as_str);
-            let failed = |error: ContactError| match error {
-                ContactError::Refused(reason) | ContactError::Blocked(reason) => {
-                    TopologyRequestError::Refused(format!("{target} refused: {reason}"))
-                }
-                error => TopologyRequestError::Unanswered(error.to_string()),
-            };
-            let answer = asked.map_err(failed).and_then(|(by, answer): (_, ClusterTopology)| {
-                let stated = TopologyHash::new(answer.topology_hash);
-                // A response without members means that nothing has changed.
-                let changed = Some(answer).filter(|answer| !answer.members.is_empty());
-                let invalid = |error: InvalidTopology| TopologyRequestError::Invalid { stated, reason: error.into() };
-                Ok((by, changed.map(Topology::try_from).transpose().map_err(invalid)?))
-            });
+            let answer = fetch(&node, source, &request).await;
             drop(myself.cast(MemberListMessage::Followed(answer)));
         });
     }
 
-    fn answered(&mut self, myself: &ActorRef<MemberListMessage>, answer: TopologyAnswer) {
-        if let Ok((by, _)) = answer {
-            (self.followed, self.failures, self.answered_at) = (Some(by), 0, Instant::now());
-            if self.node.isolated().is_some() {
-                self.node.set_isolated(None);
-            }
+    fn choose_source(&self, topology: &Topology) -> TopologySource {
+        // After a failure, try one of the provider's addresses first, in case all known members are gone.
+        let by_address = self.failures % 2 == 1 && (!self.addresses.is_empty() || self.witness.is_some());
+        let followed = self.followed.and_then(|member| topology.member(member));
+        match followed.or_else(|| random_choice(topology.members())) {
+            Some(member) if !by_address => TopologySource::Member(member.clone()),
+            _ => TopologySource::AnyAddress { addresses: self.addresses.clone(), witness: self.witness.clone() },
         }
+    }
+
+    fn answered(&mut self, myself: &ActorRef<MemberListMessage>, answer: TopologyAnswer) {
         let mut is_new = false;
         match answer {
-            Ok((_, None)) => {}
-            Ok((_, Some(topology))) => {
-                self.invalid = None;
-                let members = topology.members().to_vec();
-                let blocked = topology.blocked().to_vec();
-                let updated = self.node.view.load().topology().updated(members, vec![], blocked, self.node.clock.now());
-                is_new = updated.is_some();
-                if let Some(updated) = updated {
-                    publish(&self.node, updated);
-                }
-                if let Some(joined) = self.joined.take() {
-                    drop(joined.send(Ok(())));
+            Ok((by, changed)) => {
+                self.follow(by);
+                if let Some(topology) = changed {
+                    is_new = self.apply(&topology);
                 }
             }
-            Err(error) => {
-                let reason = error.to_string();
-                let refused = matches!(error, TopologyRequestError::Refused(_));
-                self.followed = None;
-                self.failures = self.failures.wrapping_add(1);
-                if let TopologyRequestError::Invalid { stated, reason } = error
-                    // Reported once per hash, no matter how often or from whom it is received.
-                    && self.invalid.replace(stated) != Some(stated)
-                {
-                    let hash = stated;
-                    let part = TopologyPart::View;
-                    self.node.telemetry.event(ClusterEvent::TopologyApplyFailed { hash, part, reason });
-                }
-                self.node.telemetry.metrics.failed_sends.add_one();
-                logging::debug!(%reason, "failed to fetch the topology");
-                if self.joined.is_none() {
-                    let is_silent = self.answered_at.elapsed() >= self.node.config.timing.membership.isolated_after;
-                    if is_silent && self.node.isolated().is_none() {
-                        self.node.set_isolated(Some(reason));
-                    }
-                } else if (refused || Instant::now() >= self.join_deadline)
-                    && let Some(joined) = self.joined.take()
-                {
-                    drop(joined.send(Err(NotJoined::Client(reason))));
-                }
-            }
+            Err(error) => self.failed(error),
         }
+
         // A member answers when the topology has changed, or after this time.
         let interval = self.node.config.timing.membership.gossip_interval;
         let delay = if is_new { Duration::ZERO } else { interval.saturating_sub(self.asked_at.elapsed()) };
         myself.send_after(delay, || MemberListMessage::Ask);
     }
+
+    fn follow(&mut self, member: MemberId) {
+        self.followed = Some(member);
+        self.failures = 0;
+        self.answered_at = Instant::now();
+        if self.node.isolated().is_some() {
+            self.node.set_isolated(None);
+        }
+    }
+
+    /// Publishes a member's topology if it differs from this node's. Returns whether it did.
+    fn apply(&mut self, topology: &Topology) -> bool {
+        self.invalid = None;
+        let members = topology.members().to_vec();
+        let blocked = topology.blocked().to_vec();
+        let updated = self.node.view.load().topology().updated(members, vec![], blocked, self.node.clock.now());
+        let is_new = updated.is_some();
+        if let Some(updated) = updated {
+            publish(&self.node, updated);
+        }
+        if let Some(joined) = self.joined.take() {
+            drop(joined.send(Ok(())));
+        }
+        is_new
+    }
+
+    fn failed(&mut self, error: TopologyRequestError) {
+        let reason = error.to_string();
+        let refused = matches!(error, TopologyRequestError::Refused(_));
+        self.followed = None;
+        self.failures = self.failures.wrapping_add(1);
+
+        if let TopologyRequestError::Invalid { stated, reason } = error
+                    // Reported once per hash, no matter how often or from whom it is received.
+                    && self.invalid.replace(stated) != Some(stated)
+        {
+            let event = ClusterEvent::TopologyApplyFailed { hash: stated, part: TopologyPart::View, reason };
+            self.node.telemetry.event(event);
+        }
+        self.node.telemetry.metrics.failed_sends.add_one();
+        logging::debug!(%reason, "failed to fetch the topology");
+
+        if self.joined.is_none() {
+            let is_silent = self.answered_at.elapsed() >= self.node.config.timing.membership.isolated_after;
+            if is_silent && self.node.isolated().is_none() {
+                self.node.set_isolated(Some(reason));
+            }
+        } else if (refused || Instant::now() >= self.join_deadline)
+            && let Some(joined) = self.joined.take()
+        {
+            drop(joined.send(Err(NotJoined::Client(reason))));
+        }
+    }
+}
+
+/// Whom a client asks for the topology.
+enum TopologySource {
+    Member(Member),
+    /// A random one of these addresses and those that the witness lists.
+    AnyAddress {
+        addresses: Vec<Address>,
+        witness: Option<Arc<RosterStore>>,
+    },
+}
+
+async fn fetch(node: &Node, source: TopologySource, request: &TopologyRequest) -> TopologyAnswer {
+    let timeout = node.config.timing.membership.join_retry_max;
+    let (by, response) = match source {
+        TopologySource::Member(member) => {
+            let deadline = Instant::now() + timeout;
+            let asked = node.peers.ask(&member, Lane::Control, SystemActor::MemberList, request, deadline).await;
+            let response = asked.map_err(|error| request_error(&member.address, error))?;
+            (member.id, response)
+        }
+        TopologySource::AnyAddress { addresses, witness } => {
+            let chosen = choose_address(addresses, witness).await;
+            let address = chosen.map_err(|error| TopologyRequestError::Unanswered(error.to_string()))?;
+            let deadline = Instant::now() + timeout;
+            let asked = node.peers.contact(&address, request, SystemActor::MemberList, deadline).await;
+            asked.map_err(|error| request_error(&address, error))?
+        }
+    };
+    Ok((by, decode(response)?))
+}
+
+async fn choose_address(
+    mut addresses: Vec<Address>,
+    witness: Option<Arc<RosterStore>>,
+) -> Result<Address, ContactError> {
+    let mut why_none = "no address is known".to_owned();
+    if let Some(witness) = witness {
+        match witness.addresses().await {
+            Ok(listed) => addresses.extend(listed),
+            Err(reason) => why_none = reason,
+        }
+    }
+    random_choice(&addresses).cloned().ok_or(ContactError::Unreachable(why_none))
+}
+
+fn request_error(target: &Address, error: ContactError) -> TopologyRequestError {
+    match error {
+        ContactError::Refused(reason) | ContactError::Blocked(reason) => {
+            TopologyRequestError::Refused(format!("{target} refused: {reason}"))
+        }
+        error => TopologyRequestError::Unanswered(error.to_string()),
+    }
+}
+
+/// A response without members means that nothing has changed.
+fn decode(response: ClusterTopology) -> Result<Option<Topology>, TopologyRequestError> {
+    if response.members.is_empty() {
+        return Ok(None);
+    }
+    let stated = TopologyHash::new(response.topology_hash);
+    match Topology::try_from(response) {
+        Ok(topology) => Ok(Some(topology)),
+        Err(error) => Err(TopologyRequestError::Invalid { stated, reason: error.into() }),
+    }
 }
 
 fn random_choice<T>(all: &[T]) -> Option<&T> {
-    (!all.is_empty()).then(|| rand::random_range(0..all.len())).and_then(|at| all.get(at))
+    if all.is_empty() {
+        return None;
+    }
+    all.get(rand::random_range(0..all.len()))
 }

@@ -7,7 +7,7 @@ use gristmill_messages::TopologyHash;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::node::{Applied, DeliveryMessage, GossipMessage, Node, PidCacheMessage, PlacementMessage, Role};
+use crate::node::{DeliveryMessage, GossipMessage, Node, PidCacheMessage, PlacementMessage, Role};
 use crate::telemetry::event::{ClusterEvent, TopologyApplyError, TopologyPart};
 
 /// How long an actor may take to apply a topology before it counts as [`ClusterEvent::TopologyApplyFailed`].
@@ -24,18 +24,13 @@ pub(super) fn publish(node: &Arc<Node>, updated: TopologyUpdated) {
     for blocked in view.topology().blocked().iter().filter(|member| !before.topology().is_blocked(**member)) {
         node.peers.forget(*blocked, "it is blocked");
     }
+
     node.telemetry.statistics.add_view(&view);
     node.telemetry.metrics.members.set(view.topology().members().len() as u64);
     node.telemetry.metrics.topology_version.set(view.topology().version().get());
-    if let Some(parts) = node.parts() {
-        let ([pid_cache, gossip, delivery], answers) = channels();
-        parts.placement.send(PlacementMessage::TopologyChanged(Arc::clone(&view)));
-        parts.pid_cache.send(PidCacheMessage::TopologyChanged(Arc::clone(&view), pid_cache));
-        parts.gossip.send(GossipMessage::TopologyChanged(gossip));
-        // A topic may have a new owner, which does not know its subscribers.
-        parts.delivery.send(DeliveryMessage::TopologyChanged(delivery));
-        tokio::spawn(await_acks(Arc::clone(node), view.topology().hash(), answers));
-    }
+
+    notify_parts(node, &view);
+
     // A leaving member applies topologies that exclude it, but publishes no events for them, since it is stopping. The
     // final removal of another member matters only to placement.
     let takes_part = node.role == Role::Client || view.topology().member(node.me.id).is_some();
@@ -46,13 +41,21 @@ pub(super) fn publish(node: &Arc<Node>, updated: TopologyUpdated) {
 
 type TopologyAcks = [(TopologyPart, oneshot::Receiver<Result<(), TopologyApplyError>>); 3];
 
-fn channels() -> ([Applied; 3], TopologyAcks) {
+fn notify_parts(node: &Arc<Node>, view: &Arc<Rendezvous>) {
+    let Some(parts) = node.parts() else { return };
     let (pid_cache, cached) = oneshot::channel();
     let (gossip, gossiped) = oneshot::channel();
     let (delivery, renewed) = oneshot::channel();
+
+    parts.placement.send(PlacementMessage::TopologyChanged(Arc::clone(view)));
+    parts.pid_cache.send(PidCacheMessage::TopologyChanged(Arc::clone(view), pid_cache));
+    parts.gossip.send(GossipMessage::TopologyChanged(gossip));
+    // A topic may have a new owner, which does not know its subscribers.
+    parts.delivery.send(DeliveryMessage::TopologyChanged(delivery));
+
     let answers =
         [(TopologyPart::PidCache, cached), (TopologyPart::Gossip, gossiped), (TopologyPart::Delivery, renewed)];
-    ([pid_cache, gossip, delivery], answers)
+    tokio::spawn(await_acks(Arc::clone(node), view.topology().hash(), answers));
 }
 
 /// Reports the parts that fail to apply a topology.
@@ -65,6 +68,7 @@ async fn await_acks(node: Arc<Node>, hash: TopologyHash, answers: TopologyAcks) 
         }
     };
     let late = TopologyApplyError::Late { after: APPLY_TIMEOUT };
+
     // The placement actor handles messages in order, so any reply shows that it has applied the topology.
     let counted = async { node.parts()?.placement.ask(PlacementMessage::Count).await };
     match timeout_at(deadline, counted).await {
@@ -73,6 +77,7 @@ async fn await_acks(node: Arc<Node>, hash: TopologyHash, answers: TopologyAcks) 
         Err(_) => report(TopologyPart::Placement, late.clone()),
     }
     node.view_applied.send_replace(());
+
     for (part, answer) in answers {
         match timeout_at(deadline, answer).await {
             Ok(Ok(Ok(()))) => {}

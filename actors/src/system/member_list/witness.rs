@@ -68,11 +68,14 @@ impl RosterStore {
         let deadline = Instant::now() + self.timeout;
         let mut operation = Operation::Load;
         while Instant::now() < deadline {
-            let (version, roster) = match self.perform(std::mem::replace(&mut operation, Operation::Load)).await {
+            let outcome = self.perform(operation).await;
+            operation = Operation::Load;
+            let (version, roster) = match outcome {
                 Outcome::Stored { version, roster } => (version, roster),
                 Outcome::Conflict => continue,
                 Outcome::Failed(reason) => return Err(format!("the witness is unavailable: {reason}")),
             };
+
             let step = lock(&self.query).next(roster);
             match step {
                 QueryStep::Write(roster) => operation = Operation::Replace { expected: version, roster },

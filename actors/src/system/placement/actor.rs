@@ -9,7 +9,7 @@ use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, Topolo
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
-use crate::node::{Activator, Node, PlacementMessage, refuse_unknown};
+use crate::node::{Activator, Node, PeerRequest, PlacementMessage, refuse_unknown};
 use crate::runtime::timer::Timer;
 use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
@@ -42,9 +42,13 @@ impl Actor for PlacementActor {
         (node, directory): (Arc<Node>, Arc<Directory>),
     ) -> Result<PlacementState, ActorProcessingErr> {
         myself.send_interval(node.config.timing.sweep, || PlacementMessage::Sweep);
-        let timer = Timer::default();
-        let next_expiry = Timer::default();
-        Ok(PlacementState { node, directory, timer, expiries: BTreeSet::new(), next_expiry })
+        Ok(PlacementState {
+            node,
+            directory,
+            timer: Timer::default(),
+            expiries: BTreeSet::new(),
+            next_expiry: Timer::default(),
+        })
     }
 
     async fn handle(
@@ -56,31 +60,7 @@ impl Actor for PlacementActor {
         let PlacementState { node, directory, timer, .. } = state;
         match message {
             PlacementMessage::TopologyChanged(rendezvous) => directory.step(node, Input::TopologyChanged(rendezvous)),
-            PlacementMessage::FromPeer(request) if request.is::<ActivationRequest>() => {
-                match request.decode::<ActivationRequest>().map(|request| request.cluster_identity) {
-                    Ok(Some(identity)) if identity.validate().is_ok() => {
-                        directory.locate_for(node, Arc::new(identity), request);
-                    }
-                    Ok(_) | Err(_) => refuse_unknown(node, request),
-                }
-            }
-            PlacementMessage::FromPeer(request) if request.is::<DeactivationRequest>() => {
-                match request.decode::<DeactivationRequest>().map(|request| request.cluster_identity) {
-                    Ok(Some(identity)) => {
-                        directory.deactivate(node, &identity);
-                        request.answer(&());
-                    }
-                    Ok(None) | Err(_) => refuse_unknown(node, request),
-                }
-            }
-            PlacementMessage::FromPeer(request) if request.is::<TopologyConfirmationRequest>() => {
-                match request.decode::<TopologyConfirmationRequest>() {
-                    Ok(confirmation) => directory.confirm_for(node, request, &confirmation),
-                    Err(_) => refuse_unknown(node, request),
-                }
-            }
-            PlacementMessage::FromPeer(request) if request.is::<AdminRequest>() => admin_request::serve(node, request),
-            PlacementMessage::FromPeer(request) => refuse_unknown(node, request),
+            PlacementMessage::FromPeer(request) => receive(node, directory, request),
             PlacementMessage::Confirmed(member, confirmation) => {
                 directory.step(node, Input::Confirmed(member, confirmation));
             }
@@ -128,13 +108,42 @@ impl PlacementState {
         let now = Instant::now();
         while let Some((at, activation)) = self.expiries.first().copied() {
             if at > now {
-                return self.next_expiry.set(myself, at - now, || PlacementMessage::Expire);
+                self.next_expiry.set(myself, at - now, || PlacementMessage::Expire);
+                return;
             }
             self.expiries.pop_first();
             if let Some(next) = self.node.activation_handle(activation).and_then(|handle| handle.expire(now)) {
                 self.expiries.insert((next.min(now + MAX_EXPIRY_DELAY), activation));
             }
         }
+    }
+}
+
+fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
+    if request.is::<ActivationRequest>() {
+        match request.decode::<ActivationRequest>().map(|request| request.cluster_identity) {
+            Ok(Some(identity)) if identity.validate().is_ok() => {
+                directory.locate_for(node, Arc::new(identity), request);
+            }
+            Ok(_) | Err(_) => refuse_unknown(node, request),
+        }
+    } else if request.is::<DeactivationRequest>() {
+        match request.decode::<DeactivationRequest>().map(|request| request.cluster_identity) {
+            Ok(Some(identity)) => {
+                directory.deactivate(node, &identity);
+                request.answer(&());
+            }
+            Ok(None) | Err(_) => refuse_unknown(node, request),
+        }
+    } else if request.is::<TopologyConfirmationRequest>() {
+        match request.decode::<TopologyConfirmationRequest>() {
+            Ok(confirmation) => directory.confirm_for(node, request, &confirmation),
+            Err(_) => refuse_unknown(node, request),
+        }
+    } else if request.is::<AdminRequest>() {
+        admin_request::serve(node, request);
+    } else {
+        refuse_unknown(node, request);
     }
 }
 

@@ -58,16 +58,32 @@ struct DirectoryState {
     locals: HashMap<RequestId, LocalRequest, FnvBuildHasher>,
     /// Peer requests for an activation or a confirmation.
     peers: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
-    /// The members that were asked to confirm this topology. Each `Weak` is alive while its request is in flight.
-    asked: (TopologyHash, HashMap<MemberId, Weak<()>, FnvBuildHasher>),
+    asked: ConfirmationRequests,
     shutdown: Option<oneshot::Sender<usize>>,
     announcements: mpsc::Sender<Announcement>,
 }
 
-/// A deactivation, with the value of the [clock](Activations::clock) at that time.
-struct Announcement(Location, Arc<ClusterIdentity>, DeactivationReason, ActivationEpoch);
+/// The members that were asked to confirm a topology.
+#[derive(Default)]
+struct ConfirmationRequests {
+    topology: TopologyHash,
+    /// Each `Weak` is alive while its request is in flight.
+    members: HashMap<MemberId, Weak<()>, FnvBuildHasher>,
+}
 
-type LocalRequest = (Arc<ClusterIdentity>, oneshot::Sender<Result<Location, Unresolved>>);
+/// A deactivation to announce.
+struct Announcement {
+    location: Location,
+    identity: Arc<ClusterIdentity>,
+    reason: DeactivationReason,
+    /// The value of the [clock](Activations::clock) at the deactivation.
+    clock: ActivationEpoch,
+}
+
+struct LocalRequest {
+    identity: Arc<ClusterIdentity>,
+    reply: oneshot::Sender<Result<Location, Unresolved>>,
+}
 
 /// An action to perform after the lock is released.
 enum DeferredAction {
@@ -93,7 +109,7 @@ impl Directory {
             kinds: kinds.into_iter().map(|kind| (kind.name().clone(), kind)).collect(),
             locals: HashMap::default(),
             peers: HashMap::default(),
-            asked: Default::default(),
+            asked: ConfirmationRequests::default(),
             shutdown: None,
             announcements,
         };
@@ -116,8 +132,8 @@ impl Directory {
     /// Answers a peer's request for an activation, which is started if there is none.
     pub(super) fn locate_for(&self, node: &Arc<Node>, identity: Arc<ClusterIdentity>, peer: PeerRequest) {
         if !node.may_activate.load(Ordering::Acquire) {
-            return peer
-                .refuse(NotDeliveredReason::NotStarted, "it has not yet acquired ownership of its storage backend");
+            peer.refuse(NotDeliveredReason::NotStarted, "it has not yet acquired ownership of its storage backend");
+            return;
         }
         let request = node.request_id();
         self.with(node, |inner| {
@@ -135,31 +151,44 @@ impl Directory {
         self.with(node, |inner| inner.step(node, input));
     }
 
+    /// Runs `step` under the lock, unless the directory is closed, and then performs the actions that it returns.
     fn with(&self, node: &Arc<Node>, step: impl FnOnce(&mut DirectoryState) -> Vec<DeferredAction>) {
-        let actions = self.lock().as_mut().map(|inner| {
-            let actions = step(inner);
-            self.serves.send_if_modified(|serves| std::mem::replace(serves, inner.activations.serves()) != *serves);
-            actions
-        });
+        let mut guard = self.lock();
+        let Some(inner) = guard.as_mut() else { return };
+        let actions = step(inner);
+        let serves = inner.activations.serves();
+        self.serves.send_if_modified(|published| std::mem::replace(published, serves) != serves);
+        drop(guard);
+
+        self.perform_deferred(node, actions);
+    }
+
+    fn perform_deferred(&self, node: &Arc<Node>, actions: Vec<DeferredAction>) {
         let mut drains = Vec::new();
         let mut discarded = 0;
-        for action in actions.unwrap_or_default() {
+        for action in actions {
             match action {
                 DeferredAction::Begin(handle) => handle.begin(),
                 DeferredAction::Drain(activation, reason) => {
-                    if reason == DeactivationReason::Discarded {
-                        node.activation_handle(activation).into_iter().for_each(|handle| handle.discard());
+                    if reason == DeactivationReason::Discarded
+                        && let Some(handle) = node.activation_handle(activation)
+                    {
+                        handle.discard();
                     }
                     drains.push((activation, reason));
                 }
                 DeferredAction::Stop(activation) => {
-                    node.activation_handle(activation).into_iter().for_each(|handle| handle.stop());
+                    if let Some(handle) = node.activation_handle(activation) {
+                        handle.stop();
+                    }
                     drains.push((activation, DeactivationReason::Unresponsive));
                 }
                 DeferredAction::End(ended) => self.ended(node, ended),
                 DeferredAction::Forget(activation, identity) => {
                     node.pids.remove(identity.stable_hash(), activation);
-                    if let Some(parts) = node.parts().filter(|_| identity.kind == TOPIC_KIND) {
+                    if identity.kind == TOPIC_KIND
+                        && let Some(parts) = node.parts()
+                    {
                         parts.delivery.send(DeliveryMessage::RenewTopic(identity.identity.clone()));
                     }
                 }
@@ -213,7 +242,7 @@ impl Activator for Directory {
             return (request, located);
         }
         self.with(node, |inner| {
-            inner.locals.insert(request, (Arc::clone(&identity), reply));
+            inner.locals.insert(request, LocalRequest { identity: Arc::clone(&identity), reply });
             // A hosted actor reports a failed start only to the requests that wait here.
             if !early || inner.kinds.get(identity.kind.as_str()).is_none_or(Kind::is_hosted) {
                 return inner.step(node, Input::Requested(request, identity));
@@ -227,7 +256,7 @@ impl Activator for Directory {
 
     fn withdraw(&self, node: &Arc<Node>, request: RequestId) {
         self.with(node, |inner| match inner.locals.remove(&request) {
-            Some((identity, _)) => inner.step(node, Input::Withdrawn(request, identity)),
+            Some(LocalRequest { identity, .. }) => inner.step(node, Input::Withdrawn(request, identity)),
             None => Vec::new(),
         });
     }
@@ -250,10 +279,9 @@ impl Activator for Directory {
     }
 
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
-        self.with(node, |inner| {
-            let activation = inner.activations.of_identity(identity);
-            let end = |activation| inner.step(node, Input::Deactivate(activation, DeactivationReason::Stopped));
-            activation.map(end).unwrap_or_default()
+        self.with(node, |inner| match inner.activations.of_identity(identity) {
+            Some(activation) => inner.step(node, Input::Deactivate(activation, DeactivationReason::Stopped)),
+            None => Vec::new(),
         });
     }
 
@@ -304,26 +332,12 @@ impl DirectoryState {
 
     fn perform(&mut self, node: &Arc<Node>, effect: Effect) -> Option<DeferredAction> {
         match effect {
-            Effect::Spawn(Location { activation, epoch, .. }, identity) => {
-                let cluster = ClusterContext::new(Arc::clone(node));
-                match self.open(GrainContext::new(identity, activation, epoch, cluster)) {
-                    Ok(handle) => {
-                        node.activations.insert(activation, Arc::clone(&handle));
-                        return Some(DeferredAction::Begin(handle));
-                    }
-                    Err(failure) => {
-                        return Some(DeferredAction::End(Ended::NotActivated(
-                            activation,
-                            Unresolved::ActivationFailed(failure),
-                        )));
-                    }
-                }
-            }
+            Effect::Spawn(location, identity) => return Some(self.spawn(node, location, identity)),
             Effect::Answer(request, answer) => {
                 if let Some(peer) = self.peers.remove(&request) {
                     let hash = node.view.load().topology().hash();
                     peer.answer(&wire::to_response(&answer, &node.me.address, hash));
-                } else if let Some((_, reply)) = self.locals.remove(&request) {
+                } else if let Some(LocalRequest { reply, .. }) = self.locals.remove(&request) {
                     drop(reply.send(answer));
                 }
             }
@@ -336,7 +350,8 @@ impl DirectoryState {
             Effect::Drain(activation, reason) => return Some(DeferredAction::Drain(activation, reason)),
             Effect::Stop(activation) => return Some(DeferredAction::Stop(activation)),
             Effect::Announce(location, identity, reason) => {
-                let ended = Announcement(location, Arc::clone(&identity), reason, self.activations.clock());
+                let ended =
+                    Announcement { location, identity: Arc::clone(&identity), reason, clock: self.activations.clock() };
                 if self.announcements.try_send(ended).is_err() {
                     node.telemetry.metrics.failed_sends.add_one();
                 }
@@ -354,31 +369,42 @@ impl DirectoryState {
         else {
             return;
         };
-        let node = Arc::clone(node);
-        let member = member.clone();
+
         let topology = self.activations.topology();
-        if self.asked.0 != topology {
-            self.asked = (topology, HashMap::default());
+        if self.asked.topology != topology {
+            self.asked = ConfirmationRequests { topology, members: HashMap::default() };
         }
         // A busy member responds late, and a second request would only add to its load.
-        let in_flight = Arc::new(());
-        let before = self.asked.1.insert(member.id, Arc::downgrade(&in_flight));
-        if let Some(before) = before.filter(|before| before.strong_count() > 0) {
-            self.asked.1.insert(member.id, before);
+        if self.asked.members.get(&member.id).is_some_and(|request| request.strong_count() > 0) {
             return;
         }
+        let in_flight = Arc::new(());
+        self.asked.members.insert(member.id, Arc::downgrade(&in_flight));
+
+        let node = Arc::clone(node);
+        let member = member.clone();
         let query = TopologyConfirmationRequest { hash: topology.get(), clock: self.activations.clock().get() };
         node.runtime.clone().spawn(async move {
             let _in_flight = in_flight;
             let deadline = deadline_in(CONFIRMATION_TIMEOUT);
-            let lane = Lane::Control;
-            let actor = SystemActor::Placement;
-            let asked = node.peers.ask(&member, lane, actor, &query, deadline).await;
+            let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &query, deadline).await;
             let confirmation = asked.ok().and_then(|answer: TopologyConfirmation| answer.try_into().ok());
-            if let (Some(confirmation), Some(parts)) = (confirmation, node.parts()) {
-                parts.placement.send(PlacementMessage::Confirmed(member.id, confirmation));
+            if let Some(confirmation) = confirmation {
+                send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation));
             }
         });
+    }
+
+    fn spawn(&self, node: &Arc<Node>, location: Location, identity: Arc<ClusterIdentity>) -> DeferredAction {
+        let Location { activation, epoch, .. } = location;
+        let cluster = ClusterContext::new(Arc::clone(node));
+        match self.open(GrainContext::new(identity, activation, epoch, cluster)) {
+            Ok(handle) => {
+                node.activations.insert(activation, Arc::clone(&handle));
+                DeferredAction::Begin(handle)
+            }
+            Err(failure) => DeferredAction::End(Ended::NotActivated(activation, Unresolved::ActivationFailed(failure))),
+        }
     }
 
     fn open(&self, context: GrainContext) -> Result<Arc<dyn ActivationHandle>, String> {
@@ -429,7 +455,9 @@ fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationRea
     let mut drains = drains.into_iter();
     let mut drain_some = move || {
         for (activation, reason) in drains.by_ref().take(DRAIN_BATCH) {
-            node.activation_handle(activation).into_iter().for_each(|handle| handle.drain(reason));
+            if let Some(handle) = node.activation_handle(activation) {
+                handle.drain(reason);
+            }
         }
         drains.len() > 0
     };
@@ -444,7 +472,7 @@ fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationRea
 
 /// Announces deactivations to all other members, so that they remove them from their PID caches.
 async fn announce(node: Arc<Node>, mut waiting: mpsc::Receiver<Announcement>) {
-    while let Some(Announcement(location, identity, reason, clock)) = waiting.recv().await {
+    while let Some(Announcement { location, identity, reason, clock }) = waiting.recv().await {
         let topology = Arc::clone(node.view.load().topology());
         if topology.members().iter().all(|member| member.id == node.me.id) {
             continue;

@@ -18,7 +18,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
 use crate::call::reserved::TOPIC_KIND;
-use crate::node::{DeliveryMessage, Node, Pid, PidCacheMessage, PlacementMessage, refuse_unknown};
+use crate::node::{DeliveryMessage, Node, PeerRequest, Pid, PidCacheMessage, PlacementMessage, refuse_unknown};
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
 
@@ -44,9 +44,13 @@ impl Actor for PidCacheActor {
         _: ActorRef<PidCacheMessage>,
         node: Arc<Node>,
     ) -> Result<PidCacheState, ActorProcessingErr> {
-        let lookups = Lookups::new(Config::default());
-        let topology = Arc::default();
-        Ok(PidCacheState { node, lookups, out: Outbox::new(), waiting: HashMap::default(), topology })
+        Ok(PidCacheState {
+            node,
+            lookups: Lookups::new(Config::default()),
+            out: Outbox::new(),
+            waiting: HashMap::default(),
+            topology: Arc::default(),
+        })
     }
 
     async fn handle(
@@ -77,31 +81,34 @@ impl Actor for PidCacheActor {
             PidCacheMessage::LookedUp(lookup, identity, result) => {
                 state.step(&myself, Input::LookedUp(lookup, identity, result));
             }
-            PidCacheMessage::FromPeer(request) => {
-                let terminated =
-                    request.decode::<ActivationTerminated>().ok().filter(|_| request.is::<ActivationTerminated>());
-                match terminated.and_then(|message| wire::from_terminated(message).ok()) {
-                    // A member may announce only its own activations.
-                    Some((location, identity, reason, clock)) if location.member == request.from => {
-                        state.terminated(location, identity, reason, clock);
-                    }
-                    _ => refuse_unknown(&state.node, request),
-                }
-            }
+            PidCacheMessage::FromPeer(request) => state.receive(request),
         }
         Ok(())
     }
 }
 
 impl PidCacheState {
+    fn receive(&self, request: PeerRequest) {
+        let terminated = request.decode::<ActivationTerminated>().ok().filter(|_| request.is::<ActivationTerminated>());
+        match terminated.and_then(|message| wire::from_terminated(message).ok()) {
+            // A member may announce only its own activations.
+            Some((location, identity, reason, clock)) if location.member == request.from => {
+                self.terminated(location, identity, reason, clock);
+            }
+            _ => refuse_unknown(&self.node, request),
+        }
+    }
+
     fn topology_changed(&mut self, myself: &ActorRef<PidCacheMessage>, rendezvous: Arc<Rendezvous>) {
         let now = Arc::clone(rendezvous.topology());
         let before = std::mem::replace(&mut self.topology, Arc::clone(&now));
         self.step(myself, Input::TopologyChanged(rendezvous));
+
         for member in before.members().iter().filter(|member| now.member(member.id).is_none()) {
             let entries = self.node.pids.forget_member(member.id);
             self.node.telemetry.event(ClusterEvent::PidCacheCleared { member: member.id, entries });
         }
+
         // Published last, so that a subscriber finds neither owners nor activations on the blocked members.
         let is_new = |member: &&MemberId| before.blocked().binary_search(member).is_err();
         let entries = now.blocked().iter().filter(is_new).count();

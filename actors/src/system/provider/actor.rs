@@ -72,30 +72,20 @@ impl Actor for ProviderActor {
     ) -> Result<ProviderState, ActorProcessingErr> {
         let (discovery, mut reports) = Discovery::new();
         let mut guard = ShutdownGuard(Some(Arc::clone(&provider)));
-        let started = async {
-            match node.role {
-                Role::Member => provider.start_member(&node.me, discovery).await?,
-                Role::Client => match provider.start_client(discovery).await {
-                    Err(ProviderError::NoSeeds) if node.config.witness => return Ok(Vec::new()),
-                    started => started?,
-                },
-            }
-            let listed = reports.wait_for(Option::is_some).await.map(|listed| listed.clone().unwrap_or_default());
-            listed.map_err(|_| ProviderError::Backend("it stopped before reporting addresses".into()))
-        };
-        let late = |_| ProviderError::Backend(format!("no addresses reported within {PROVIDER_TIMEOUT:?}"));
+
         let names = NameResolver::new(Arc::clone(node.peers.network()), node.me.address.clone());
-        let addresses = match tokio::time::timeout(PROVIDER_TIMEOUT, started).await.map_err(late) {
+        let addresses = match start(&node, &*provider, discovery, &mut reports).await {
             // The member joins through the roster.
-            Ok(Ok(_)) if node.role == Role::Member && node.config.witness => Ok(Vec::new()),
-            Ok(Ok(listed)) if node.role == Role::Member && !is_rejoining => {
+            Ok(_) if node.role == Role::Member && node.config.witness => Ok(Vec::new()),
+            Ok(listed) if node.role == Role::Member && !is_rejoining => {
                 let timing = &node.config.timing.membership;
                 names.settle(&listed, timing.form_after, timing.contact_interval).await
             }
-            Ok(Ok(listed)) => Ok(names.look_up(&listed).await.addresses),
-            Ok(Err(error)) | Err(error) => Err(error),
+            Ok(listed) => Ok(names.look_up(&listed).await.addresses),
+            Err(error) => Err(error),
         };
         guard.0 = None;
+
         match addresses {
             Ok(addresses) => drop(found.send(addresses)),
             // The provider serves another node, which a shutdown would deregister.
@@ -105,6 +95,7 @@ impl Actor for ProviderActor {
                 return Err(error.into());
             }
         }
+
         let mut reporting = Tasks::default();
         reporting.spawn("discovery", report(node, names, reports), &myself, ProviderMessage::Panicked);
         Ok(ProviderState { provider, graceful: false, reporting })
@@ -140,6 +131,28 @@ impl Actor for ProviderActor {
     }
 }
 
+/// Starts the provider, and returns its first report.
+async fn start(
+    node: &Node,
+    provider: &dyn ClusterProvider,
+    discovery: Discovery,
+    reports: &mut watch::Receiver<Option<Vec<Address>>>,
+) -> Result<Vec<Address>, ProviderError> {
+    let started = async {
+        match node.role {
+            Role::Member => provider.start_member(&node.me, discovery).await?,
+            Role::Client => match provider.start_client(discovery).await {
+                Err(ProviderError::NoSeeds) if node.config.witness => return Ok(Vec::new()),
+                started => started?,
+            },
+        }
+        let listed = reports.wait_for(Option::is_some).await.map(|listed| listed.clone().unwrap_or_default());
+        listed.map_err(|_| ProviderError::Backend("it stopped before reporting addresses".into()))
+    };
+    let late = |_| ProviderError::Backend(format!("no addresses reported within {PROVIDER_TIMEOUT:?}"));
+    tokio::time::timeout(PROVIDER_TIMEOUT, started).await.map_err(late)?
+}
+
 /// Resolves the latest report and sends the addresses to the member list: frequently while the node is joining,
 /// occasionally afterwards, and immediately when there is a new report.
 async fn report(node: Arc<Node>, names: NameResolver, mut reports: watch::Receiver<Option<Vec<Address>>>) {
@@ -158,6 +171,7 @@ async fn report(node: Arc<Node>, names: NameResolver, mut reports: watch::Receiv
         if node.role == Role::Member && !is_new && !rand::random_ratio(REDISCOVERING_MEMBERS, one_in) {
             continue;
         }
+
         let listed = reports.borrow_and_update().clone().unwrap_or_default();
         let ResolvedAddresses { addresses, is_shared, .. } = names.look_up(&listed).await;
         let Some(parts) = node.parts() else { continue };

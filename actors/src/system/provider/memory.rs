@@ -9,6 +9,7 @@ use crate::system::provider::{ClusterProvider, Discovery, ProviderError, Provide
 #[derive(Debug, Clone, Default)]
 pub struct MemoryProvider {
     registry: Arc<Mutex<Registry>>,
+    /// Locked before `registry`.
     started: Arc<Mutex<Option<Registration>>>,
 }
 

@@ -60,16 +60,22 @@ impl NameResolver {
         loop {
             let ResolvedAddresses { addresses, is_shared, unknown } = self.look_up(listed).await;
             let is_alone = is_shared && addresses.iter().eq([&self.me]);
-            let max_wait = match (unknown.is_empty(), is_alone) {
-                (false, _) => FIRST_ADDRESS_TIMEOUT,
-                (true, true) => others,
-                (true, false) => Duration::ZERO,
+            let max_wait = if !unknown.is_empty() {
+                FIRST_ADDRESS_TIMEOUT
+            } else if is_alone {
+                others
+            } else {
+                Duration::ZERO
             };
             if begun.elapsed() >= max_wait {
-                let found = Some(addresses).filter(|_| unknown.is_empty());
-                return found.ok_or_else(|| ProviderError::Unknown(unknown.join(", ")));
+                return if unknown.is_empty() {
+                    Ok(addresses)
+                } else {
+                    Err(ProviderError::Unknown(unknown.join(", ")))
+                };
             }
-            if !unknown.is_empty() && !std::mem::replace(&mut has_warned, true) {
+            if !unknown.is_empty() && !has_warned {
+                has_warned = true;
                 logging::warn!(reason = unknown.join(", "), "no seed name resolves to an address yet");
             }
             sleep(interval).await;
@@ -79,11 +85,13 @@ impl NameResolver {
     pub(super) async fn look_up(&self, listed: &[Address]) -> ResolvedAddresses {
         let own =
             if self.me.as_str().is_empty() { Vec::new() } else { self.resolve(&self.me).await.unwrap_or_default() };
+        let results = join_all(listed.iter().map(|name| self.resolve(name))).await;
+
         let mut addresses = Vec::new();
         let mut unknown = Vec::new();
         let mut is_known = listed.is_empty();
         let mut is_shared = false;
-        for (name, resolved) in listed.iter().zip(join_all(listed.iter().map(|name| self.resolve(name))).await) {
+        for (name, resolved) in listed.iter().zip(results) {
             match resolved {
                 _ if *name == self.me => addresses.push(name.clone()),
                 Ok(found) => {
@@ -100,6 +108,7 @@ impl NameResolver {
             }
             is_known = true;
         }
+
         if is_known {
             unknown.clear();
         }

@@ -32,11 +32,12 @@ impl ConnectionEvent {
 fn disconnected(node: &Node, peer: &Peer, reason: &CloseReason) {
     node.telemetry.event(ClusterEvent::PeerDisconnected { peer: peer.member, reason: reason.to_string() });
     if peer.address.is_none() {
-        return node.peers.client_disconnected(peer.member);
+        node.peers.client_disconnected(peer.member);
+        return;
     }
     node.peers.member_disconnected(peer.member);
     let has_other_lane = node.peers.known(peer.member).is_some_and(|endpoint| endpoint.is_connected());
-    if let Some(parts) = node.parts().filter(|_| !has_other_lane) {
+    if !has_other_lane && let Some(parts) = node.parts() {
         parts.member_list.send(MemberListMessage::Disconnected(peer.member));
     }
 }

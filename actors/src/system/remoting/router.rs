@@ -43,8 +43,9 @@ impl Router {
 
     /// The actor closes the remaining connections when it stops, so their events are applied directly.
     fn report(&self, event: ConnectionEvent) {
-        let sent = self.actor.get().map(|actor| actor.cast(RemotingMessage::Connection(event)));
-        if let Some(Err(MessagingErr::SendErr(RemotingMessage::Connection(event)))) = sent
+        let Some(actor) = self.actor.get() else { return };
+        let sent = actor.cast(RemotingMessage::Connection(event));
+        if let Err(MessagingErr::SendErr(RemotingMessage::Connection(event))) = sent
             && let Some(node) = self.node.upgrade()
         {
             event.apply(&node);
@@ -55,58 +56,36 @@ impl Router {
 impl Handler for Router {
     fn request(&self, peer: &Peer, request: IncomingRequest) {
         let Some(node) = self.node.upgrade() else {
-            return request.responder.respond(not_delivered(NotDeliveredReason::ShuttingDown, ""));
+            request.responder.respond(not_delivered(NotDeliveredReason::ShuttingDown, ""));
+            return;
         };
         // A member that was declared dead must still be able to learn of it.
         let is_exempt = matches!(request.target, Target::System(SystemActor::MemberList));
         if !is_exempt && node.view.load().topology().is_blocked(peer.member) {
-            return request.responder.respond(not_delivered(NotDeliveredReason::Blocked, ""));
+            request.responder.respond(not_delivered(NotDeliveredReason::Blocked, ""));
+            return;
         }
         match request.target {
             Target::Activation(activation) => match node.activation_handle(activation) {
                 Some(handle) => deliver(&node, &*handle, envelope(request)),
                 None => reject_or_flush(&node, request),
             },
-            Target::System(actor) => {
-                let Some(parts) = node.parts() else {
-                    return request.responder.respond(not_delivered(NotDeliveredReason::NotStarted, ""));
-                };
-                let accepted = match actor {
-                    SystemActor::MemberList => parts.member_list.pass_on(peer, request, MemberListMessage::FromPeer),
-                    SystemActor::Placement => parts.placement.pass_on(peer, request, PlacementMessage::FromPeer),
-                    SystemActor::Delivery => parts.delivery.pass_on(peer, request, DeliveryMessage::FromPeer),
-                    // Clients may not use these actors.
-                    SystemActor::Gossip if peer.address.is_some() => {
-                        parts.gossip.pass_on(peer, request, GossipMessage::FromPeer)
-                    }
-                    SystemActor::PidCache if peer.address.is_some() => {
-                        parts.pid_cache.pass_on(peer, request, PidCacheMessage::FromPeer)
-                    }
-                    SystemActor::Gossip | SystemActor::PidCache => {
-                        request.responder.respond(not_delivered(NotDeliveredReason::Unauthorized, "not for clients"));
-                        true
-                    }
-                    SystemActor::NoSystemActor => {
-                        request.responder.respond(not_delivered(NotDeliveredReason::UnknownActor, ""));
-                        node.telemetry.metrics.malformed.add_one();
-                        true
-                    }
-                };
-                if !accepted {
-                    node.telemetry.metrics.shed.add_one();
-                }
-            }
+            Target::System(actor) => deliver_to_actor(&node, peer, actor, request),
         }
     }
 
     fn tell(&self, peer: &Peer, request: IncomingRequest, grain: &[u8]) {
         let Some(node) = self.node.upgrade() else { return };
-        let Target::Activation(activation) = request.target else { return self.request(peer, request) };
+        let Target::Activation(activation) = request.target else {
+            self.request(peer, request);
+            return;
+        };
         if node.view.load().topology().is_blocked(peer.member) {
             return;
         }
         if let Some(handle) = node.activation_handle(activation) {
-            return deliver(&node, &*handle, envelope(request));
+            deliver(&node, &*handle, envelope(request));
+            return;
         }
         match ClusterIdentity::decode(grain) {
             Ok(grain) if grain.validate().is_ok() => {
@@ -176,7 +155,8 @@ fn envelope(request: IncomingRequest) -> Envelope {
 fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) {
     let grain = handle.identity();
     if node.backlog.has(grain) {
-        return forward(node, grain, envelope);
+        forward(node, grain, envelope);
+        return;
     }
     match handle.deliver(envelope) {
         Ok(()) => {}
@@ -188,6 +168,35 @@ fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) 
             }
             envelope.refuse(reason);
         }
+    }
+}
+
+fn deliver_to_actor(node: &Node, peer: &Peer, actor: SystemActor, request: IncomingRequest) {
+    let Some(parts) = node.parts() else {
+        request.responder.respond(not_delivered(NotDeliveredReason::NotStarted, ""));
+        return;
+    };
+    let accepted = match actor {
+        SystemActor::MemberList => parts.member_list.pass_on(peer, request, MemberListMessage::FromPeer),
+        SystemActor::Placement => parts.placement.pass_on(peer, request, PlacementMessage::FromPeer),
+        SystemActor::Delivery => parts.delivery.pass_on(peer, request, DeliveryMessage::FromPeer),
+        // Clients may not use these actors.
+        SystemActor::Gossip if peer.address.is_some() => parts.gossip.pass_on(peer, request, GossipMessage::FromPeer),
+        SystemActor::PidCache if peer.address.is_some() => {
+            parts.pid_cache.pass_on(peer, request, PidCacheMessage::FromPeer)
+        }
+        SystemActor::Gossip | SystemActor::PidCache => {
+            request.responder.respond(not_delivered(NotDeliveredReason::Unauthorized, "not for clients"));
+            true
+        }
+        SystemActor::NoSystemActor => {
+            request.responder.respond(not_delivered(NotDeliveredReason::UnknownActor, ""));
+            node.telemetry.metrics.malformed.add_one();
+            true
+        }
+    };
+    if !accepted {
+        node.telemetry.metrics.shed.add_one();
     }
 }
 

@@ -195,7 +195,8 @@ proptest! {
         let mut shuffled = entries.clone();
         shuffled.extend(repeated.iter().map(|index| index.get(&entries).clone()));
         shuffled.sort_by_key(|entry| entry.stable_hash() ^ order);
-        let (one, other) = (merged(&entries), merged(&shuffled));
+        let one = merged(&entries);
+        let other = merged(&shuffled);
         prop_assert_eq!(one.digest(), other.digest());
         for entry in &entries {
             let of_key = entries.iter().filter(|other| (other.member, &other.key) == (entry.member, &entry.key));

@@ -10,6 +10,21 @@ pub(crate) const MAX_MISSED_POLLS: u8 = 3;
 /// Members polled per probe timeout: 128 small messages per second with the default timing.
 pub(crate) const POLL_BATCH: usize = 64;
 
+/// How many of the members the mover of a motion reaches.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reach {
+    AtLeastHalf,
+    Minority,
+}
+
+/// What the mover knows about the nodes that its motion names.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Accused {
+    /// All their processes appear to have exited.
+    Exited,
+    Unresponsive,
+}
+
 impl Config {
     /// How long a node must lack a majority before it fences itself. With the default timing this is 2 s for up to 10
     /// members, 4 s for 100 and 6 s for 1,000. It is at least 500 ms, because a busy machine may stall that long.
@@ -82,18 +97,18 @@ impl Config {
 
     /// How long a motion stands before its verdict, so that those it names can refute it or replace it. The larger side
     /// waits less, and so prevails. It need not wait for processes that appear to have exited.
-    pub(crate) fn objection_time(&self, keeps_half: bool, have_exited: bool) -> Duration {
-        match (keeps_half, have_exited) {
-            (true, true) => Duration::ZERO,
-            (true, false) => self.probe_interval * 5 / 2,
-            (false, true) => self.probe_interval * 2,
-            (false, false) => self.probe_interval * 5,
+    pub(crate) fn objection_time(&self, reach: Reach, accused: Accused) -> Duration {
+        match (reach, accused) {
+            (Reach::AtLeastHalf, Accused::Exited) => Duration::ZERO,
+            (Reach::AtLeastHalf, Accused::Unresponsive) => self.probe_interval * 5 / 2,
+            (Reach::Minority, Accused::Exited) => self.probe_interval * 2,
+            (Reach::Minority, Accused::Unresponsive) => self.probe_interval * 5,
         }
     }
 
     /// The age at which any node may replace a motion, because its mover has evidently failed.
     pub(crate) fn motion_abandoned_after(&self) -> Duration {
-        self.objection_time(false, false) * 3 / 2
+        self.objection_time(Reach::Minority, Accused::Unresponsive) * 3 / 2
     }
 
     /// How long a node tries to join before it challenges the listed members.
@@ -103,7 +118,7 @@ impl Config {
 
     /// The time from an answered challenge to the next one.
     pub(crate) fn challenge_interval(&self) -> Duration {
-        self.objection_time(true, false)
+        self.objection_time(Reach::AtLeastHalf, Accused::Unresponsive)
     }
 
     /// How long a listed node may be unknown before a member moves against it. By then it has had time to challenge.

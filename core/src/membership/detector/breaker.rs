@@ -35,6 +35,19 @@ impl Breaker {
     /// Re-evaluates the thresholds. Returns whether the breaker tripped or reset.
     pub(super) fn review(&mut self, now: Timestamp, config: &Config, members: usize) -> bool {
         let window = config.probe_interval * Self::INTERVALS;
+        self.expire(now, window);
+
+        let factor = if self.halted { 2 } else { 1 };
+        let too_many_suspects = factor * self.suspects.len() > config.halt_above.max(members / config.halt_at_one_in);
+        let updates = factor * self.recent.len() * config.retransmits(members) as usize;
+        let gossip_overloaded = updates as f64 > Self::gossip_capacity(config, window);
+
+        let was_halted = self.halted;
+        self.halted = too_many_suspects || gossip_overloaded;
+        self.halted != was_halted
+    }
+
+    fn expire(&mut self, now: Timestamp, window: Duration) {
         while let Some((_, suspect)) = self.recent.pop_front_if(|(at, _)| now.since(*at) >= window) {
             if let Some(address) = suspect
                 && let Some(times) = self.suspects.get_mut(&address)
@@ -45,11 +58,6 @@ impl Breaker {
                 }
             }
         }
-        let factor = if self.halted { 2 } else { 1 };
-        let too_many_suspects = factor * self.suspects.len() > config.halt_above.max(members / config.halt_at_one_in);
-        let updates = factor * self.recent.len() * config.retransmits(members) as usize;
-        let gossip_overloaded = updates as f64 > Self::gossip_capacity(config, window);
-        core::mem::replace(&mut self.halted, too_many_suspects || gossip_overloaded) != self.halted
     }
 
     pub(super) const fn is_halted(&self) -> bool {

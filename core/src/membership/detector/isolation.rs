@@ -48,7 +48,9 @@ impl Isolation {
         if mem::take(&mut self.is_isolated) {
             cx.out.event(Event::IsolationEnded);
             suspicions.restart(cx);
-            suspicions.suspects().for_each(|suspect| detector.prioritize(suspect));
+            for suspect in suspicions.suspects() {
+                detector.prioritize(suspect);
+            }
         }
     }
 }

@@ -83,11 +83,13 @@ impl Suspicions {
         if let Some(record) = cx.table.get(member) {
             self.breaker.suspected(cx.now, record.member().address.clone());
         }
+
         let known = self.explanations.iter().position(|(id, _)| *id == member);
         let before = known.and_then(|index| self.explanations.remove(index)).map(|(_, before)| before);
         let refuted_before = before.map_or(0, |before| {
             before.refuted_before + u32::from(matches!(before.outcome, Some((SuspicionOutcome::Refuted(_), _))))
         });
+
         if self.explanations.len() >= Explanation::MAX_MEMBERS {
             self.explanations.pop_front();
         }
@@ -108,18 +110,18 @@ impl Suspicions {
     /// Ends the suspicion of a member. Returns whether there was one.
     pub(crate) fn end(&mut self, member: MemberId, outcome: SuspicionOutcome, cx: &mut Context) -> bool {
         cx.timers.cancel(Task::Suspicion(member));
-        let ended = self.running.remove(&member).is_some();
-        if ended {
-            let refuted = matches!(outcome, SuspicionOutcome::Refuted(_));
-            cx.stats.refuted += u64::from(refuted);
-            if refuted {
-                self.breaker.refuted(cx.now);
-            }
-            if let Some((_, explanation)) = self.explanations.iter_mut().find(|(id, _)| *id == member) {
-                explanation.outcome = Some((outcome, cx.now));
-            }
+        if self.running.remove(&member).is_none() {
+            return false;
         }
-        ended
+
+        if matches!(outcome, SuspicionOutcome::Refuted(_)) {
+            cx.stats.refuted += 1;
+            self.breaker.refuted(cx.now);
+        }
+        if let Some((_, explanation)) = self.explanations.iter_mut().find(|(id, _)| *id == member) {
+            explanation.outcome = Some((outcome, cx.now));
+        }
+        true
     }
 
     /// Schedules the timeout of a suspicion from its number of accusers. The deadline only ever moves earlier.
@@ -146,7 +148,9 @@ impl Suspicions {
 
     /// Excludes the duration of a local stall.
     pub(crate) fn postpone(&mut self, by: Duration) {
-        self.running.values_mut().for_each(|since| *since = *since + by);
+        for since in self.running.values_mut() {
+            *since = *since + by;
+        }
     }
 
     /// Updates the circuit breaker, and emits an event when it suspends or resumes evictions.

@@ -60,10 +60,12 @@ impl Tombstones {
         self.dead.remove(&member);
         cx.timers.schedule(Task::Expire(member), cx.now + cx.config.quarantine_ttl / 2);
         if record.status() == MemberStatus::Dead {
-            let member = record.member().clone();
-            let from = Some(MemberStatus::Dead);
-            let to = MemberStatus::Removed;
-            cx.out.event(Event::StatusChanged { member, from, to, observed_at: cx.now });
+            cx.out.event(Event::StatusChanged {
+                member: record.member().clone(),
+                from: Some(MemberStatus::Dead),
+                to: MemberStatus::Removed,
+                observed_at: cx.now,
+            });
         }
         true
     }

@@ -30,6 +30,7 @@ impl Admission<'_> {
             Phase::Idle | Phase::Joining => return Some(self.joining.not_ready()),
             Phase::Leaving | Phase::Stopped => return Some(JoinAnswer::ShuttingDown),
         }
+
         let id = joiner.id();
         let table = &self.cx.table;
         let config = &self.cx.config;
@@ -40,6 +41,7 @@ impl Admission<'_> {
         if joiner.member().address == table.me().member().address {
             return blocked("the contacted node has the same address".into(), Duration::ZERO);
         }
+
         let expires = self.cx.timers.deadline(Task::Expire(id)).map_or(Duration::ZERO, |at| at.since(self.cx.now));
         if let Some(dead) = self.tombstones.quarantined(self.cx).into_iter().find(|dead| dead.member.id == id) {
             blocked(dead.to_string(), expires + config.quarantine_ttl / 2)

@@ -60,6 +60,7 @@ pub(super) fn answer(to: MemberId, theirs: &[TableDigest], cx: &mut Context) {
             bucket.push(Arc::clone(record));
         }
     }
+
     let mut records = Vec::new();
     let mut complete = 0_u64;
     for (number, mut bucket) in held {

@@ -7,7 +7,7 @@ use gristmill_messages::MemberId;
 
 use super::Membership;
 use crate::member::{Address, MemberStatus};
-use crate::membership::context::broadcast_queue::BroadcastQueue;
+use crate::membership::context::broadcast_queue::{BroadcastQueue, UpdateKind};
 use crate::membership::context::{Phase, Task};
 use crate::membership::join::JoinProgress;
 use crate::membership::join::admission::Admission;
@@ -31,21 +31,12 @@ impl Membership {
             }
             answer => answer,
         };
+
         if answer == Err(ContactFailure::Itself) {
             self.joining.record_contact(address, self.cx.me());
         }
         if let Ok(JoinAnswer::Accepted { records }) = &answer {
-            if let Some(answerer) = records.first() {
-                self.joining.record_contact(address, answerer.id());
-                self.joining.heard(answerer.id(), &self.cx);
-            }
-            self.cx.table.reserve(records.len());
-            for record in records {
-                self.merge_update(record, None);
-                if self.cx.phase == Phase::Stopped {
-                    return;
-                }
-            }
+            self.merge_table(address, records);
         }
         if self.cx.phase == Phase::Joining {
             let progress = match answer {
@@ -58,27 +49,26 @@ impl Membership {
         }
     }
 
+    /// Merges the table of the member that has accepted this node.
+    fn merge_table(&mut self, address: &Address, records: &[Arc<Record>]) {
+        if let Some(answerer) = records.first() {
+            self.joining.record_contact(address, answerer.id());
+            self.joining.heard(answerer.id(), &self.cx);
+        }
+        self.cx.table.reserve(records.len());
+        for record in records {
+            self.merge_update(record, None);
+            if self.cx.phase == Phase::Stopped {
+                return;
+            }
+        }
+    }
+
     pub(super) fn progress(&mut self, progress: JoinProgress) {
         match progress {
             JoinProgress::Waiting => {}
             JoinProgress::Joined if !self.unanswered_earlier_entries().is_empty() => {}
-            JoinProgress::Joined => {
-                self.joining.end(&mut self.cx);
-                if !self.cx.is_witness_in_charge {
-                    self.partition.start(&mut self.cx);
-                    self.lease.begin(&self.detector, &mut self.cx);
-                }
-                if self.witnessed.is_none() {
-                    self.cx.timers.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
-                }
-                self.cx.phase = Phase::Up;
-                self.isolation.heard(self.cx.now);
-                self.advance(Stage::Up);
-                self.announce_stage();
-                self.cx.timers.schedule(Task::Gossip, self.cx.now);
-                self.cx.timers.schedule(Task::Probe, self.cx.now + self.cx.config.probe_interval);
-                self.cx.out.event(Event::Joined);
-            }
+            JoinProgress::Joined => self.complete_join(),
             JoinProgress::Failed(error) => {
                 self.stop();
                 self.cx.out.event(Event::JoinFailed(error));
@@ -86,11 +76,32 @@ impl Membership {
         }
     }
 
+    fn complete_join(&mut self) {
+        self.joining.end(&mut self.cx);
+        if !self.cx.is_witness_in_charge {
+            self.partition.start(&mut self.cx);
+            self.lease.begin(&self.detector, &mut self.cx);
+        }
+        if self.witnessed.is_none() {
+            self.cx.timers.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
+        }
+
+        self.cx.phase = Phase::Up;
+        self.isolation.heard(self.cx.now);
+        self.advance(Stage::Up);
+        self.announce_stage();
+
+        self.cx.timers.schedule(Task::Gossip, self.cx.now);
+        self.cx.timers.schedule(Task::Probe, self.cx.now + self.cx.config.probe_interval);
+        self.cx.out.event(Event::Joined);
+    }
+
     pub(super) fn join_requested(&mut self, request: RequestId, joiner: &Record) {
         self.heard();
         if self.cx.phase == Phase::Joining && self.witnessed.is_none() {
             self.joining.asked_by(joiner, &mut self.cx);
         }
+
         let deferred = self.witness_refusal(joiner);
         let Self { cx, joining, partition, tombstones, .. } = self;
         let answer = match (Admission { cx, joining, partition, tombstones }).refusal(joiner).or(deferred) {
@@ -102,6 +113,7 @@ impl Membership {
                 JoinAnswer::Accepted { records: known.cloned().collect() }
             }
         };
+
         let accepted = matches!(answer, JoinAnswer::Accepted { .. });
         self.cx.out.effect(Effect::AnswerJoin { request, answer });
         if accepted {
@@ -113,7 +125,11 @@ impl Membership {
     /// Applies a record about this node: refutes a suspicion, or stops if it was declared dead.
     pub(super) fn merge_own_record(&mut self, record: &Record) -> bool {
         let me = Arc::clone(self.cx.table.me());
-        let Some(heard) = me.merged(record).filter(|_| me.stage() < Stage::Removed) else { return false };
+        if me.stage() == Stage::Removed {
+            return false;
+        }
+        let Some(heard) = me.merged(record) else { return false };
+
         match heard.status() {
             MemberStatus::Dead => self.declared_dead(heard.accusers().first().copied().unwrap_or(me.id())),
             MemberStatus::Suspect => {
@@ -132,7 +148,8 @@ impl Membership {
 
     pub(super) fn declared_dead(&mut self, by: MemberId) {
         if self.cx.phase == Phase::Joining {
-            return self.progress(self.joining.not_reached(&self.cx));
+            self.progress(self.joining.not_reached(&self.cx));
+            return;
         }
         let me = self.cx.table.me().claimed(Verdict::Dead, by);
         let from = self.me().status();
@@ -169,9 +186,12 @@ impl Membership {
     /// Announces that no grains run here any more, so that other members may activate them.
     pub(super) fn drained(&mut self) {
         if self.cx.phase == Phase::Leaving && self.me().stage() == Stage::Leaving {
-            if self.witnessed.as_mut().is_some_and(|witnessed| !witnessed.witness.leave(&self.cx)) {
+            if let Some(witnessed) = &mut self.witnessed
+                && !witnessed.witness.leave(&self.cx)
+            {
                 self.stop();
-                return self.cx.out.event(Event::Left);
+                self.cx.out.event(Event::Left);
+                return;
             }
             self.cx.timers.cancel(Task::Probe);
             self.cx.timers.cancel(Task::Contact);
@@ -200,7 +220,7 @@ impl Membership {
 
     fn set_own_record(&mut self, me: Record) {
         self.changed = true;
-        self.cx.broadcasts.add(me.id(), false);
+        self.cx.broadcasts.add(me.id(), UpdateKind::Ordinary);
         self.cx.table.set_own_record(me);
     }
 

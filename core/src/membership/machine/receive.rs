@@ -11,6 +11,7 @@ use crate::membership::detector::{Finding, Relay};
 use crate::membership::join;
 use crate::membership::protocol::event::{Event, QuarantineReason};
 use crate::membership::protocol::message::{Body, Message, ProbeSequence, SendFailure};
+use crate::membership::table::TableDigest;
 use crate::membership::table::record::{Record, Stage};
 
 impl Membership {
@@ -26,6 +27,7 @@ impl Membership {
             return;
         }
         self.heard();
+
         let mut has_new = false;
         for record in &updates {
             if record.id() == from {
@@ -36,11 +38,25 @@ impl Membership {
                 return;
             }
         }
+
         // Start no comparison after new updates, since more may be in flight, or while one is in progress.
         let compares =
             matches!(&body, Body::Compare { buckets } if !buckets.is_empty()) || matches!(body, Body::Sync { .. });
+        let differs = digest != self.cx.table.digest() && !has_new && !compares;
+        self.dispatch(from, body, &updates, digest);
+
+        if self.cx.phase == Phase::Joining {
+            self.joining.heard(from, &self.cx);
+            let progress = self.joining.check_joined(&self.cx);
+            self.progress(progress);
+        } else if differs {
+            self.anti_entropy.begin(from, &mut self.cx);
+        }
+    }
+
+    /// Handles the body of a message whose updates have been merged.
+    fn dispatch(&mut self, from: MemberId, body: Body, updates: &[Arc<Record>], digest: TableDigest) {
         let is_equal = digest == self.cx.table.digest();
-        let differs = !is_equal && !has_new && !compares;
         match body {
             Body::Ping { sequence } => {
                 if sequence != ProbeSequence::POLL {
@@ -50,24 +66,7 @@ impl Membership {
                     self.cx.send(from, Body::PingAck { sequence });
                 }
             }
-            Body::PingAck { sequence } => {
-                self.detector.acknowledged(from, sequence, &mut self.cx);
-                // A joining node takes no side in a partition, so its acks say nothing about the majority.
-                let is_member = self.cx.table.get(from).is_some_and(|record| record.stage() >= Stage::Up);
-                if is_member && !self.cx.is_witness_in_charge {
-                    self.partition.answered(from, self.cx.now);
-                    self.lease.answered(from, sequence, (&self.partition, &self.detector), &mut self.cx);
-                }
-                if let Some(witnessed) = &mut self.witnessed {
-                    witnessed.witness.acknowledged(from, sequence, &self.cx);
-                    if witnessed.witness.is_in_ping_round() {
-                        self.cx.timers.schedule(Task::Motion, self.cx.now);
-                    }
-                }
-                if self.cx.phase == Phase::Joining {
-                    self.joining.answered(from);
-                }
-            }
+            Body::PingAck { sequence } => self.acknowledged(from, sequence),
             Body::PingRequest { sequence, target, refused } => {
                 let relay = Relay { target, origin: from, sequence };
                 let finding = self.detector.requested(relay, refused, &mut self.cx);
@@ -83,14 +82,27 @@ impl Membership {
             Body::Sync { complete: 0 } if updates.is_empty() && is_equal => {
                 self.partition.confirmed_by(from, &self.cx);
             }
-            Body::Sync { complete } => anti_entropy::complete(from, &updates, complete, &mut self.cx),
+            Body::Sync { complete } => anti_entropy::complete(from, updates, complete, &mut self.cx),
+        }
+    }
+
+    fn acknowledged(&mut self, from: MemberId, sequence: ProbeSequence) {
+        self.detector.acknowledged(from, sequence, &mut self.cx);
+
+        // A joining node takes no side in a partition, so its acks say nothing about the majority.
+        let is_member = self.cx.table.get(from).is_some_and(|record| record.stage() >= Stage::Up);
+        if is_member && !self.cx.is_witness_in_charge {
+            self.partition.answered(from, self.cx.now);
+            self.lease.answered(from, sequence, &self.partition, &self.detector, &mut self.cx);
+        }
+        if let Some(witnessed) = &mut self.witnessed {
+            witnessed.witness.acknowledged(from, sequence, &self.cx);
+            if witnessed.witness.is_in_ping_round() {
+                self.cx.timers.schedule(Task::Motion, self.cx.now);
+            }
         }
         if self.cx.phase == Phase::Joining {
-            self.joining.heard(from, &self.cx);
-            let progress = self.joining.check_joined(&self.cx);
-            self.progress(progress);
-        } else if differs {
-            self.anti_entropy.begin(from, &mut self.cx);
+            self.joining.answered(from);
         }
     }
 
@@ -135,24 +147,30 @@ impl Membership {
                 let finding = self.detector.refused(member, &mut self.cx);
                 self.apply_finding(finding);
             }
-            SendFailure::Superseded { by } => {
-                let old =
-                    self.cx.table.get_live(member).filter(|old| old.stage() < Stage::Removed && by != self.cx.me());
-                let Some(address) = old.map(|old| old.member().address.clone()) else { return };
-                let runs_there = |by: &Arc<Record>| !by.is_gone() && by.member().address == address;
-                if by != member && self.cx.table.get(by).is_none_or(runs_there) && !self.cx.table.has_lapsed(by) {
-                    self.apply_finding(Some(Finding::Dead(member, QuarantineReason::Superseded { by })));
-                    // The new process may be a seed that is searching for its cluster.
-                    if self.witnessed.is_none() {
-                        join::request_join(address, &mut self.cx);
-                    }
-                }
-            }
+            SendFailure::Superseded { by } => self.superseded(member, by),
             SendFailure::Blocked => {
                 if self.cx.table.get_live(member).is_some() {
                     self.declared_dead(member);
                 }
             }
+        }
+    }
+
+    /// Declares a member dead, if it is plausible that the process `by` has taken its address.
+    fn superseded(&mut self, member: MemberId, by: MemberId) {
+        if by == member || by == self.cx.me() || self.cx.table.has_lapsed(by) {
+            return;
+        }
+        let Some(old) = self.cx.table.get_live(member) else { return };
+        let address = old.member().address.clone();
+        if self.cx.table.get(by).is_some_and(|new| new.is_gone() || new.member().address != address) {
+            return;
+        }
+
+        self.apply_finding(Some(Finding::Dead(member, QuarantineReason::Superseded { by })));
+        // The new process may be a seed that is searching for its cluster.
+        if self.witnessed.is_none() {
+            join::request_join(address, &mut self.cx);
         }
     }
 }

@@ -8,6 +8,7 @@ use gristmill_messages::{Incarnation, MemberId};
 
 use super::Membership;
 use crate::member::MemberStatus;
+use crate::membership::context::broadcast_queue::UpdateKind;
 use crate::membership::context::{Phase, Task};
 use crate::membership::detector::Finding;
 use crate::membership::detector::suspicion::{Accusation, SuspicionOutcome};
@@ -28,21 +29,23 @@ impl Membership {
         if own_finding.is_none() && self.awaits_verdict(record) {
             return false;
         }
+
         let Some(merged) = self.cx.table.merge(record) else { return false };
-        let from = merged.from;
-        let to = merged.to;
+        let Merged { from, to, .. } = merged;
         if let Some(reason) = merged.refused {
             self.cx.out.event(Event::TransitionRefused { member: id, from, to: record.status(), reason });
         }
         if !merged.is_new {
             return false;
         }
+
         self.track_witness_use(id);
         self.detect_merge(id, &merged);
         self.queue_broadcast(id, to, own_finding.is_some());
         let begins = self.update_suspicion(id, &merged, own_finding);
         let is_up = self.cx.table.get(id).is_some_and(|record| record.is_active());
         self.partition.set_up(id, is_up, &mut self.cx);
+
         self.emit_status_change(id, from);
         if to == MemberStatus::Suspect {
             self.record_accusers(id, own_finding, begins);
@@ -55,7 +58,8 @@ impl Membership {
         // A joining node is not part of any topology yet.
         self.changed |= to != MemberStatus::Joining;
         if self.cx.phase != Phase::Joining {
-            self.cx.broadcasts.add(id, to == MemberStatus::Suspect);
+            let kind = if to == MemberStatus::Suspect { UpdateKind::Suspicion } else { UpdateKind::Ordinary };
+            self.cx.broadcasts.add(id, kind);
             if is_own {
                 self.cx.timers.schedule(Task::Gossip, self.cx.now);
             }
@@ -120,16 +124,16 @@ impl Membership {
     /// Records the accusers. A few of the members that learn of a new suspicion also probe the suspect.
     fn record_accusers(&mut self, id: MemberId, own_finding: Option<Finding>, begins: bool) {
         let me = self.cx.me();
-        let at = self.cx.now;
         let accusers = self.cx.table.get(id).map_or(Vec::new(), |record| record.accusers().to_vec());
         let evidence = |by| match own_finding {
             Some(Finding::Suspect(_, evidence)) if by == me => evidence,
             _ => Evidence::Reported,
         };
         for by in accusers.iter().copied() {
-            self.suspicions.accused(id, Accusation { by, at, evidence: evidence(by) });
+            self.suspicions.accused(id, Accusation { by, at: self.cx.now, evidence: evidence(by) });
         }
-        if let Some(by) = accusers.first().copied().filter(|_| begins) {
+
+        if begins && let Some(&by) = accusers.first() {
             let by = if own_finding.is_some() { me } else { by };
             self.cx.out.event(Event::Suspected { member: id, by, evidence: evidence(by) });
             self.suspicions.update_breaker(&mut self.cx);

@@ -20,7 +20,7 @@ use crate::membership::partition::lease::Lease;
 use crate::membership::protocol::event::{Event, Evidence, Fence, JoinError, QuarantineReason};
 use crate::membership::protocol::message::{Body, Effect, JoinAnswer, ProbeSequence};
 use crate::membership::table::record::{Record, Stage};
-use crate::membership::witness::{Outcome, Standing, Witness, uses_witness};
+use crate::membership::witness::{Outage, Outcome, Standing, Witness, uses_witness};
 use crate::time::Timestamp;
 
 /// The state of a node that uses the witness.
@@ -50,7 +50,7 @@ impl Membership {
     /// Why the last storage operation failed, if it did.
     #[must_use]
     pub fn witness_outage(&self) -> Option<&str> {
-        self.witnessed.as_ref()?.witness.outage().map(|(_, reason)| reason)
+        self.witnessed.as_ref()?.witness.outage().map(|outage| outage.reason.as_str())
     }
 
     /// Whether the last roster that this node has read does not list it.
@@ -67,8 +67,9 @@ impl Membership {
         let name =
             |node: MemberId| address(node).map_or_else(|| format!("the joining node {node}"), ToString::to_string);
         let silent: Vec<_> = witness.silent(&self.cx).take(3).map(name).collect();
+
         let cause = match witness.outage() {
-            Some((_, reason)) => format!("the witness is unavailable ({reason})"),
+            Some(Outage { reason, .. }) => format!("the witness is unavailable ({reason})"),
             None if witness.roster().accuses(self.cx.me()) => "another node is about to evict this one".into(),
             None => "the witness does not respond in time".into(),
         };
@@ -99,10 +100,11 @@ impl Membership {
 
     /// Lets the witness start a write, if one is due.
     pub(super) fn act_on_roster(&mut self) {
-        let Some(Witnessed { witness, .. }) = self.witnessed.as_mut().filter(|_| self.cx.phase != Phase::Stopped)
-        else {
+        if self.cx.phase == Phase::Stopped {
             return;
-        };
+        }
+        let Some(Witnessed { witness, .. }) = &mut self.witnessed else { return };
+
         for member in witness.act(&self.joining, &self.partition, &mut self.detector, &mut self.cx) {
             if self.status(member) != Some(MemberStatus::Suspect) {
                 self.apply_finding(Some(Finding::Suspect(member, Evidence::ProbeUnanswered)));
@@ -142,11 +144,11 @@ impl Membership {
                 self.declared_dead(by);
             }
             None => {
-                let is_over = |since| self.cx.now.since(since) >= self.cx.config.join_timeout;
-                if let Some((since, reason)) = witness.outage().filter(|_| self.cx.phase == Phase::Joining)
-                    && is_over(since)
+                if self.cx.phase == Phase::Joining
+                    && let Some(Outage { since, reason }) = witness.outage()
+                    && self.cx.now.since(*since) >= self.cx.config.join_timeout
                 {
-                    let error = JoinError::WitnessUnavailable { reason: reason.into() };
+                    let error = JoinError::WitnessUnavailable { reason: reason.clone() };
                     self.progress(JoinProgress::Failed(error));
                 }
             }
@@ -156,11 +158,11 @@ impl Membership {
 
     /// Contacts the listed nodes, or forms the cluster if there are none.
     fn join_listed(&mut self) {
-        let Some(Witnessed { witness, owners_without_witness, .. }) =
-            self.witnessed.as_ref().filter(|_| self.cx.phase == Phase::Joining)
-        else {
+        if self.cx.phase != Phase::Joining {
             return;
-        };
+        }
+        let Some(Witnessed { witness, owners_without_witness, .. }) = &self.witnessed else { return };
+
         let listed = witness.roster().members.iter().filter(|entry| entry.id != self.cx.me());
         let addresses: Vec<_> = listed.map(|entry| &entry.address).chain(owners_without_witness).cloned().collect();
         let progress = if addresses.is_empty() && self.cx.table.live().all(|record| record.stage() < Stage::Up) {
@@ -233,9 +235,11 @@ impl Membership {
     /// Whether a gossiped record reports a death that the roster has not shown yet. The roster is then read at once.
     /// While the majority rules apply, gossip counts, or this node's acks would renew the dead member's lease.
     pub(super) fn awaits_verdict(&mut self, record: &Record) -> bool {
-        let Some(Witnessed { witness, .. }) = self.witnessed.as_mut().filter(|_| self.cx.is_witness_in_charge) else {
+        if !self.cx.is_witness_in_charge {
             return false;
-        };
+        }
+        let Some(Witnessed { witness, .. }) = &mut self.witnessed else { return false };
+
         let may_run = || self.cx.table.get_live(record.id()).is_some() || witness.roster().lists(record.id());
         let awaits = record.status() == MemberStatus::Dead && uses_witness(record.member()) && may_run();
         if awaits {
@@ -259,7 +263,9 @@ impl Membership {
 
     /// Passes evidence that a member's process has exited to the witness.
     pub(super) fn record_exit(&mut self, member: MemberId, reason: QuarantineReason) {
-        if let Some(witnessed) = self.witnessed.as_mut().filter(|_| self.cx.table.get_live(member).is_some()) {
+        if let Some(witnessed) = &mut self.witnessed
+            && self.cx.table.get_live(member).is_some()
+        {
             witnessed.witness.exited(member, reason);
             self.cx.timers.schedule(Task::Motion, self.cx.now);
         }
@@ -267,7 +273,9 @@ impl Membership {
 
     /// Tracks a member whose record has changed. One without the witness brings back the majority rules.
     pub(super) fn track_witness_use(&mut self, member: MemberId) {
-        let (Some(witnessed), Some(record)) = (&mut self.witnessed, self.cx.table.get(member)) else { return };
+        let Some(witnessed) = &mut self.witnessed else { return };
+        let Some(record) = self.cx.table.get(member) else { return };
+
         if record.is_gone() {
             witnessed.members_without_witness.remove(&member);
         } else if uses_witness(record.member()) {
@@ -290,21 +298,34 @@ impl Membership {
             && self.witnessed.as_ref().is_some_and(|it| it.members_without_witness.is_empty())
         {
             self.cx.is_witness_in_charge = true;
-            (self.partition, self.lease) = (Partition::default(), Lease::default());
-            [Task::Watch, Task::Confirm, Task::Lease].into_iter().for_each(|task| self.cx.timers.cancel(task));
+            self.partition = Partition::default();
+            self.lease = Lease::default();
+            for task in [Task::Watch, Task::Confirm, Task::Lease] {
+                self.cx.timers.cancel(task);
+            }
             self.isolation.end(&mut self.suspicions, &mut self.detector, &mut self.cx);
         }
     }
 
     /// Reports a lasting pause, and stops this node if the pause does not end.
     fn watch_lease(&mut self) {
-        let Some(witnessed) = self.witnessed.as_mut().filter(|_| self.cx.may_run_grains()) else { return };
+        if !self.cx.may_run_grains() {
+            return;
+        }
+        let Some(witnessed) = &mut self.witnessed else { return };
         let now = self.cx.now;
         let config = &self.cx.config;
-        witnessed.paused_since = (now >= witnessed.witness.lease()).then_some(witnessed.paused_since.unwrap_or(now));
+
+        if now < witnessed.witness.lease() {
+            witnessed.paused_since = None;
+        } else {
+            witnessed.paused_since.get_or_insert(now);
+        }
         let since = witnessed.paused_since.unwrap_or(now);
+
         let is_lasting = now.since(since) >= config.probe_interval;
-        if core::mem::replace(&mut witnessed.is_reported, is_lasting) != is_lasting {
+        if witnessed.is_reported != is_lasting {
+            witnessed.is_reported = is_lasting;
             self.cx.out.event(if is_lasting { Event::Isolated } else { Event::IsolationEnded });
         }
         if now.since(since) >= config.quarantine_ttl {

@@ -41,9 +41,15 @@ use crate::time::Timestamp;
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     until: Timestamp,
-    /// An ack for a ping after this sequence number proves that this node was reachable after this time.
-    mark: (ProbeSequence, Timestamp),
+    mark: Mark,
     expiry: Option<Expiry>,
+}
+
+/// An ack for a ping after `last_ping` proves that this node was reachable after `at`.
+#[derive(Debug, Default)]
+struct Mark {
+    last_ping: ProbeSequence,
+    at: Timestamp,
 }
 
 #[derive(Debug)]
@@ -65,7 +71,7 @@ impl Lease {
     fn extend(&mut self, since: Timestamp, detector: &Detector, cx: &mut Context) {
         let duration = cx.config.lease(cx.table.size());
         self.until = since + duration;
-        self.mark = (detector.last(), cx.now);
+        self.mark = Mark { last_ping: detector.last(), at: cx.now };
         let half = Timestamp::new(self.until.since_origin().saturating_sub(duration / 2));
         cx.timers.schedule(Task::Lease, half.max(cx.now));
     }
@@ -80,10 +86,11 @@ impl Lease {
         &mut self,
         from: MemberId,
         ping: ProbeSequence,
-        (partition, detector): (&Partition, &Detector),
+        partition: &Partition,
+        detector: &Detector,
         cx: &mut Context,
     ) {
-        if ping <= self.mark.0 {
+        if ping <= self.mark.last_ping {
             return;
         }
         if let Some(expiry) = &mut self.expiry {
@@ -91,7 +98,7 @@ impl Lease {
         }
         if self.is_heard(partition, cx) {
             self.expiry = None;
-            self.extend(self.mark.1, detector, cx);
+            self.extend(self.mark.at, detector, cx);
         }
     }
 
@@ -104,7 +111,7 @@ impl Lease {
     /// Discards earlier pings after this node has refuted a suspicion. Only acks for later pings show that the
     /// refutation arrived.
     pub(crate) fn suspected(&mut self, detector: &Detector, cx: &mut Context) {
-        self.mark = (detector.last(), cx.now);
+        self.mark = Mark { last_ping: detector.last(), at: cx.now };
         if let Some(expiry) = &mut self.expiry {
             expiry.answered.clear();
             cx.timers.schedule(Task::Lease, cx.now);
@@ -120,8 +127,9 @@ impl Lease {
     ) -> Result<(), Fence> {
         if self.expiry.is_none() && cx.now >= self.until {
             self.expiry = Some(Expiry { noticed_at: cx.now, answered: BTreeSet::new() });
-            self.mark = (detector.last(), cx.now);
+            self.mark = Mark { last_ping: detector.last(), at: cx.now };
         }
+
         let me = cx.me();
         let asked = match &self.expiry {
             None if partition.has_majority(|member| member == me) => {
@@ -131,7 +139,7 @@ impl Lease {
             None => cx.random_members(Self::RENEWAL_FANOUT, |_| true),
             Some(_) if self.is_heard(partition, cx) => {
                 self.expiry = None;
-                self.extend(self.mark.1, detector, cx);
+                self.extend(self.mark.at, detector, cx);
                 return Ok(());
             }
             Some(expiry)
@@ -145,6 +153,7 @@ impl Lease {
                 live.filter(|member| !expiry.answered.contains(member)).collect::<Vec<_>>()
             }
         };
+
         for member in asked {
             detector.ping(member, cx);
         }

@@ -134,9 +134,11 @@ impl From<&Message> for wire::MembershipMessage {
                     PingOutcome::Silent => Outcome::Silent,
                     PingOutcome::Refused => Outcome::Refused,
                 };
-                let sequence = sequence.get();
-                let target = id_bytes(*target);
-                Some(WireBody::PingReport(wire::PingReport { sequence, target, outcome: outcome.into() }))
+                Some(WireBody::PingReport(wire::PingReport {
+                    sequence: sequence.get(),
+                    target: id_bytes(*target),
+                    outcome: outcome.into(),
+                }))
             }
             Body::Gossip => None,
             Body::Compare { buckets } => {
@@ -234,27 +236,35 @@ fn decode_record(record: wire::MemberRecord) -> Result<Record, WireError> {
         Ok(MemberStatus::Dead) => Some(Verdict::Dead),
         _ => return Err(WireError::Value { field: "verdict", value: record.verdict }),
     };
+
     within("address", record.address.len(), MAX_ADDRESS)?;
     let address = Address::from(record.address);
     if !address.is_host_and_port() {
         return Err(WireError::Address(address));
     }
     within("kinds", record.kinds.len(), MAX_KINDS)?;
-    record.kinds.iter().try_for_each(|kind| within("kind", kind.len(), MAX_KIND))?;
+    for kind in &record.kinds {
+        within("kind", kind.len(), MAX_KIND)?;
+    }
     within("asserted_by", record.asserted_by.len(), Claim::MAX_ACCUSERS * ID_LENGTH)?;
+
     let member = Member {
         id: MemberId::try_from(record.member_id.as_ref())?,
         address,
         kinds: Arc::new(record.kinds.into_iter().map(|kind: String| KindName::from(kind)).collect()),
         weight: NonZeroU32::new(record.weight).unwrap_or(NonZeroU32::MIN),
     };
-    let own = Record::new(member, Incarnation::new(record.incarnation), stage);
     if verdict.is_some() == record.asserted_by.is_empty() {
         return Err(WireError::Missing("the verdict or its author"));
     }
-    let Some(verdict) = verdict else { return Ok(own) };
-    let mut accusers = record.asserted_by.chunks(ID_LENGTH).map(MemberId::try_from);
-    Ok(accusers.try_fold(own, |record, by| Ok::<_, InvalidId>(record.claimed(verdict, by?)))?)
+
+    let mut decoded = Record::new(member, Incarnation::new(record.incarnation), stage);
+    if let Some(verdict) = verdict {
+        for accuser in record.asserted_by.chunks(ID_LENGTH) {
+            decoded = decoded.claimed(verdict, MemberId::try_from(accuser)?);
+        }
+    }
+    Ok(decoded)
 }
 
 const fn within(field: &'static str, length: usize, limit: usize) -> Result<(), WireError> {

@@ -9,7 +9,9 @@ impl Node {
         for milliseconds in (0..5000).step_by(100) {
             self.run_to(milliseconds);
             for (to, body) in self.bodies() {
-                if let (true, Body::Ping { sequence }) = (to == member, body) {
+                if to == member
+                    && let Body::Ping { sequence } = body
+                {
                     return (milliseconds, sequence);
                 }
             }

@@ -37,7 +37,9 @@ impl Witnessed {
         let mut this = Self::start(&[]);
         this.edit(|roster| roster.members.extend(others.iter().copied().map(entry)));
         this.run(200, &[]);
-        others.iter().for_each(|id| this.node.gossip(200, *id, vec![witnessed(*id, 1, Stage::Up)]));
+        for id in others {
+            this.node.gossip(200, *id, vec![witnessed(*id, 1, Stage::Up)]);
+        }
         this.run(10_000, others);
         this
     }
@@ -118,7 +120,11 @@ fn wait_depends_on_the_evidence_and_on_who_remains() {
     let cases = [(&[B][..], true, 750), (&[B], false, 2500), (&[B, C], true, 2000), (&[B, C], false, 5000)];
     for (others, refuse, expected) in cases {
         let mut this = Witnessed::among(others);
-        others.iter().filter(|_| refuse).for_each(|member| this.refuse(*member));
+        if refuse {
+            for member in others {
+                this.refuse(*member);
+            }
+        }
         this.time_until(&[], |this| this.roster.motion.is_some());
         assert_eq!(this.node.membership.status(B), Some(MemberStatus::Suspect));
         assert_eq!(this.time_until(&[], |this| !this.roster.lists(B)), expected);

@@ -29,11 +29,18 @@ pub(super) struct WitnessLease {
     accuser: Option<MemberId>,
     /// The time of the latest ping that each member has acknowledged.
     acked: BTreeMap<MemberId, Timestamp>,
-    /// The recent rounds of pings: the last sequence number before each, and its time.
-    rounds: VecDeque<(ProbeSequence, Timestamp)>,
+    /// The recent rounds of pings, oldest first.
+    rounds: VecDeque<PingRound>,
     /// The end of a stall during which the whole cluster may have been replaced. Acks renew nothing until the backend
     /// has been tried again.
     stalled_until: Option<Timestamp>,
+}
+
+#[derive(Debug)]
+struct PingRound {
+    /// The last ping before the round.
+    after: ProbeSequence,
+    sent_at: Timestamp,
 }
 
 impl WitnessLease {
@@ -91,7 +98,7 @@ impl WitnessLease {
         if self.rounds.len() == Self::MAX_ROUNDS {
             self.rounds.pop_front();
         }
-        self.rounds.push_back((detector.last(), cx.now));
+        self.rounds.push_back(PingRound { after: detector.last(), sent_at: cx.now });
         for member in cx.table.live().map(|record| record.id()).collect::<Vec<_>>() {
             detector.ping(member, cx);
         }
@@ -99,7 +106,7 @@ impl WitnessLease {
     }
 
     pub(super) fn acknowledged(&mut self, from: MemberId, ping: ProbeSequence, cx: &Context) {
-        if let Some((_, sent_at)) = self.rounds.iter().rev().find(|(before, _)| *before < ping) {
+        if let Some(PingRound { sent_at, .. }) = self.rounds.iter().rev().find(|round| round.after < ping) {
             let acked = self.acked.entry(from).or_default();
             if *sent_at > *acked {
                 *acked = *sent_at;
@@ -120,16 +127,16 @@ impl WitnessLease {
     }
 
     fn renew_from_acks(&mut self, cx: &Context) {
-        let Some((_, last_round)) = self.rounds.back().filter(|_| self.stalled_until.is_none()) else {
+        if self.stalled_until.is_some() {
             return;
-        };
-        let oldest = self
-            .required
-            .keys()
-            .chain(&self.accuser)
-            .try_fold(*last_round, |oldest, node| Some(oldest.min(*self.acked.get(node)?)));
-        if let Some(oldest) = oldest {
-            self.until = self.until.max(oldest + cx.config.witness_lease());
         }
+        let Some(last_round) = self.rounds.back() else { return };
+
+        let mut oldest = last_round.sent_at;
+        for node in self.required.keys().chain(&self.accuser) {
+            let Some(sent_at) = self.acked.get(node) else { return };
+            oldest = oldest.min(*sent_at);
+        }
+        self.until = self.until.max(oldest + cx.config.witness_lease());
     }
 }

@@ -22,6 +22,7 @@ use gristmill_messages::MemberId;
 use super::lease::WitnessLease;
 use super::roster::{Entry, Motion, Roster, uses_witness};
 use crate::member::MemberStatus;
+use crate::membership::config::timing::{Accused, Reach};
 use crate::membership::context::{Context, Phase, Task};
 use crate::membership::join::Joining;
 use crate::membership::partition::Partition;
@@ -41,8 +42,8 @@ pub(super) struct MotionInputs<'a> {
 pub(super) struct Motions {
     /// The stored motion, if it is this node's.
     own: Option<OwnMotion>,
-    /// The mover and number of the stored motion, and when this node first saw it.
-    stored: Option<((MemberId, u64), Timestamp)>,
+    /// The stored motion, whichever node's it is.
+    stored: Option<SeenMotion>,
     last_number: u64,
     /// Set during a *ping round*, in which this node pings all members to find out which of them it reaches.
     ping_round_since: Option<Timestamp>,
@@ -54,6 +55,14 @@ pub(super) struct Motions {
     /// The earliest time for the next challenge, if the listed nodes may be running.
     challenge_at: Option<Timestamp>,
     was_challenge_answered: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct SeenMotion {
+    by: MemberId,
+    number: u64,
+    /// When this node first saw it.
+    since: Timestamp,
 }
 
 #[derive(Debug)]
@@ -81,7 +90,7 @@ impl Motions {
 
     /// Whether the stored motion has stood for so long that any node may replace it.
     pub(super) fn is_abandoned(&self, cx: &Context) -> bool {
-        self.stored.is_some_and(|(_, since)| cx.now.since(since) >= cx.config.motion_abandoned_after())
+        self.stored.is_some_and(|stored| cx.now.since(stored.since) >= cx.config.motion_abandoned_after())
     }
 
     pub(super) fn exit_reason(&self, member: MemberId) -> Option<QuarantineReason> {
@@ -104,21 +113,37 @@ impl Motions {
     /// Applies a roster that was read or written by an operation that began at `began`.
     pub(super) fn observe(&mut self, roster: &Roster, version: Option<u64>, began: Timestamp, cx: &Context) {
         let key = roster.motion.as_ref().map(|motion| (motion.by, motion.number));
-        let is_same = key == self.stored.map(|(key, _)| key);
+        let is_same = key == self.stored.map(|stored| (stored.by, stored.number));
         if !is_same {
-            self.stored = key.map(|key| (key, cx.now));
-            let was_challenge = self.own.as_ref().is_some_and(|own| own.motion.is_challenge());
-            if was_challenge && roster.members.len() > 1 && !roster.motion.as_ref().is_some_and(Motion::is_challenge) {
-                self.was_challenge_answered = true;
-                self.challenge_at = Some(cx.now + cx.config.challenge_interval());
-            }
-            let own = roster.motion.clone().filter(|motion| motion.by == cx.me());
-            self.own = own.map(|motion| OwnMotion { motion, since: cx.now, verdict_for: None });
+            self.motion_replaced(roster, cx);
         } else if let Some(own) = &mut self.own {
             own.verdict_for.take_if(|expected| Some(*expected) != version);
             // While the backend is slow, the others cannot object either.
             own.since = cx.now.min(own.since + cx.now.since(began).saturating_sub(cx.config.witness_interval()));
         }
+
+        self.update_strangers(roster, cx);
+        self.exited.retain(|member, _| cx.table.get_live(*member).is_some());
+        if roster.lists(cx.me()) {
+            self.challenge_at.get_or_insert(cx.now + cx.config.challenge_after());
+        }
+    }
+
+    fn motion_replaced(&mut self, roster: &Roster, cx: &Context) {
+        self.stored =
+            roster.motion.as_ref().map(|motion| SeenMotion { by: motion.by, number: motion.number, since: cx.now });
+
+        let was_challenge = self.own.as_ref().is_some_and(|own| own.motion.is_challenge());
+        if was_challenge && roster.members.len() > 1 && !roster.motion.as_ref().is_some_and(Motion::is_challenge) {
+            self.was_challenge_answered = true;
+            self.challenge_at = Some(cx.now + cx.config.challenge_interval());
+        }
+
+        let own = roster.motion.clone().filter(|motion| motion.by == cx.me());
+        self.own = own.map(|motion| OwnMotion { motion, since: cx.now, verdict_for: None });
+    }
+
+    fn update_strangers(&mut self, roster: &Roster, cx: &Context) {
         // The member that answered may have left, and those that remain may be unable to read the roster.
         if self.strangers.keys().any(|node| !roster.lists(*node)) {
             self.was_challenge_answered = false;
@@ -126,10 +151,6 @@ impl Motions {
         let is_stranger = |node: &MemberId| cx.table.get_live(*node).is_none();
         let strangers = roster.members.iter().map(|entry| entry.id).filter(is_stranger);
         self.strangers = strangers.map(|node| (node, self.strangers.get(&node).copied().unwrap_or(cx.now))).collect();
-        self.exited.retain(|member, _| cx.table.get_live(*member).is_some());
-        if roster.lists(cx.me()) {
-            self.challenge_at.get_or_insert(cx.now + cx.config.challenge_after());
-        }
     }
 
     /// Starts the wait again, because an outage has kept the others from objecting.
@@ -142,7 +163,9 @@ impl Motions {
     /// Excludes the duration of a local stall, during which refutations and acks were not read.
     pub(super) fn postpone(&mut self, by: Duration, now: Timestamp) {
         let times = self.strangers.values_mut().chain(self.own.as_mut().map(|own| &mut own.since));
-        times.for_each(|since| *since = now.min(*since + by));
+        for since in times {
+            *since = now.min(*since + by);
+        }
         self.ping_round_since = None;
     }
 
@@ -150,12 +173,17 @@ impl Motions {
     pub(super) fn update_ping_round(&mut self, roster: &Roster, cx: &mut Context) -> bool {
         let is_opposed = roster.accuses(cx.me()) && !roster.motion.as_ref().is_some_and(Motion::is_challenge);
         let is_needed = cx.may_run_grains() && (is_opposed || self.accused(roster, cx).next().is_some());
-        let starts = is_needed && self.ping_round_since.is_none();
-        self.ping_round_since = is_needed.then_some(self.ping_round_since.unwrap_or(cx.now));
-        if starts {
-            cx.timers.schedule(Task::Motion, cx.now + cx.config.probe_timeout);
+        if !is_needed {
+            self.ping_round_since = None;
+            return false;
         }
-        starts
+        if self.is_in_ping_round() {
+            return false;
+        }
+
+        self.ping_round_since = Some(cx.now);
+        cx.timers.schedule(Task::Motion, cx.now + cx.config.probe_timeout);
+        true
     }
 
     /// The roster to write now, if any. `version` is that of the current one.
@@ -167,6 +195,7 @@ impl Motions {
         if cx.phase == Phase::Joining {
             return self.challenge(at, cx).filter(|_| is_free);
         }
+
         let clears = || at.roster.motion.is_some().then(|| at.roster.with_motion(None));
         if at.roster.motion.as_ref().is_some_and(Motion::is_challenge) {
             return clears();
@@ -174,6 +203,7 @@ impl Motions {
         if !self.is_in_ping_round() {
             return clears().filter(|_| is_free);
         }
+
         let motion = self.motion_against_silent(at, cx)?;
         let prevails = match at.roster.motion.as_ref().filter(|_| at.roster.accuses(cx.me())) {
             Some(opposed) => is_free || motion.keeps > opposed.keeps,
@@ -210,11 +240,13 @@ impl Motions {
         let window = cx.config.probe_timeout + cx.config.witness_interval();
         let since = started.max(Timestamp::new(cx.now.since_origin().saturating_sub(window)));
         let is_reached = |member: MemberId| member == cx.me() || at.lease.has_acked(member, since);
+
         let (reached, silent): (Vec<_>, Vec<_>) = cx.table.live().partition(|record| is_reached(record.id()));
         let may_answer = silent.iter().any(|record| !self.exited.contains_key(&record.id()));
         if may_answer && cx.now.since(started) < cx.config.probe_timeout {
             return None;
         }
+
         let silent = silent.into_iter().filter(|record| uses_witness(record.member())).map(|record| record.id());
         let strangers = self.accused(at.roster, cx).filter(|node| cx.table.get_live(*node).is_none());
         let against: Vec<_> = silent.filter(|member| at.roster.lists(*member)).chain(strangers).collect();
@@ -246,6 +278,7 @@ impl Motions {
         if at.roster.motion.as_ref() != Some(motion) {
             return Some(at.roster.with_motion(Some(motion.clone())));
         }
+
         let due = *since + self.wait(motion, at, cx);
         if cx.now < due {
             cx.timers.schedule(Task::Motion, due);
@@ -260,8 +293,12 @@ impl Motions {
     pub(super) fn spare(&mut self, cx: &Context) {
         let Some(OwnMotion { motion, verdict_for: None, .. }) = &mut self.own else { return };
         if motion.is_challenge() {
-            return motion.against.retain(|_| cx.phase == Phase::Joining);
+            if cx.phase != Phase::Joining {
+                motion.against.clear();
+            }
+            return;
         }
+
         let named = motion.against.len();
         motion.against.retain(|node| cx.table.get_live(*node).is_none_or(|it| it.status() == MemberStatus::Suspect));
         motion.keeps = motion.keeps.saturating_add(u32::try_from(named - motion.against.len()).unwrap_or(u32::MAX));
@@ -270,9 +307,11 @@ impl Motions {
     /// The time from a motion to its verdict: see the [module](self).
     fn wait(&self, motion: &Motion, at: &MotionInputs<'_>, cx: &Context) -> Duration {
         let named = at.roster.members.iter().filter(|entry| motion.against.contains(&entry.id));
-        let keeps_half = 2 * motion.keeps as usize >= cx.table.size();
+        let reach = if 2 * motion.keeps as usize >= cx.table.size() { Reach::AtLeastHalf } else { Reach::Minority };
         let have_exited = named.clone().all(|entry| self.has_exited(entry, at, cx));
-        let for_objections = cx.config.objection_time(keeps_half, have_exited);
+        let accused = if have_exited { Accused::Exited } else { Accused::Unresponsive };
+        let for_objections = cx.config.objection_time(reach, accused);
+
         // A quarter more outlasts a lease on a clock that runs at 0.9, measured on one that runs at 1.1.
         let longest_lease = named.map(|entry| entry.lease).max().unwrap_or_default();
         let for_leases = longest_lease.saturating_add(longest_lease / 4);

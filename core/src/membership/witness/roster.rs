@@ -114,9 +114,12 @@ impl Roster {
             against: motion.against.iter().map(|node| node.to_bytes().into()).collect(),
             keeps: motion.keeps,
         };
-        let members = self.members.iter().map(entry).collect();
-        let motion = self.motion.as_ref().map(motion);
-        StoredRoster { members, motion, is_queried: self.is_queried }.encode_to_vec()
+        let stored = StoredRoster {
+            members: self.members.iter().map(entry).collect(),
+            motion: self.motion.as_ref().map(motion),
+            is_queried: self.is_queried,
+        };
+        stored.encode_to_vec()
     }
 
     /// Decodes stored bytes; `None` if they are not a roster.

@@ -641,7 +641,8 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..120), halts_before in 1_u64..240, patient in any::<bool>(),
     ) {
         let config = Config { max_waiters: 3, max_activations: 5, ..CONFIG };
-        let (mut activations, mut world) = (Activations::new(config, ME, Duration::ZERO), World::default());
+        let mut activations = Activations::new(config, ME, Duration::ZERO);
+        let mut world = World::default();
         let mut drawn = 0_u64;
         for (version, step) in (1..).zip(steps) {
             if version == halts_before {
@@ -655,7 +656,8 @@ proptest! {
                 }
                 DirectoryStep::Request(name, early) => {
                     drawn += 1;
-                    let (request, identity) = (RequestId::new(drawn), identity(name));
+                    let request = RequestId::new(drawn);
+                    let identity = identity(name);
                     world.requests.insert(request, (Arc::clone(&identity), early));
                     if early { Input::RequestedEarly(request, identity) } else { Input::Requested(request, identity) }
                 }

@@ -117,7 +117,9 @@ fn shares_are_even_from_2_to_1000_members() {
 #[test]
 fn neighbouring_ids_share_evenly() {
     let mut eight = members(8);
-    eight.iter_mut().zip(1..).for_each(|(member, id)| member.id = MemberId::new(id));
+    for (member, id) in eight.iter_mut().zip(1..) {
+        member.id = MemberId::new(id);
+    }
     let rendezvous = rendezvous(eight.clone());
     for member in &eight {
         let share = (0..20_000).filter(|number| rendezvous.owner(&key(*number)) == Some(member)).count();
@@ -181,7 +183,8 @@ proptest! {
     fn owner_matches_the_reference_implementation(cluster in cluster(), keys in any::<[u16; 8]>()) {
         let mut reversed = cluster.clone();
         reversed.reverse();
-        let (one, other) = (rendezvous(cluster), rendezvous(reversed));
+        let one = rendezvous(cluster);
+        let other = rendezvous(reversed);
         for identity in keys.map(|number| key(number.into())) {
             prop_assert_eq!(one.owner(&identity), reference(one.topology().members(), &identity));
             prop_assert_eq!(one.owner(&identity), other.owner(&identity));
@@ -211,7 +214,8 @@ proptest! {
             let unchanged = before.iter().filter(|member| after.iter().all(|other| other.id != member.id));
             after.extend(unchanged.cloned().collect::<Vec<_>>());
         }
-        let (before, after) = (rendezvous(before), rendezvous(after));
+        let before = rendezvous(before);
+        let after = rendezvous(after);
         for kind in [KIND, "printer"] {
             for identity in keys.map(|number| ClusterIdentity::new(kind, number.to_string())) {
                 let Some(owner) = before.owner(&identity) else { continue };

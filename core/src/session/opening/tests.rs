@@ -10,9 +10,10 @@ fn side(is_initiator: bool, has: &str) -> Opening {
     let former_secret = secrets.next().unwrap_or_default();
     let local = LocalPeer { cluster: "shop".into(), member: MemberId::new(is_initiator.into()), address: None, secret };
     let policy = Policy { former_secret, has_certificate: has.contains('+'), requires_encryption: has.contains('!') };
-    let mut side = match is_initiator {
-        true => Opening::initiator(local, &policy, Lane::Data, None, Nonce::new([1; 16])),
-        false => Opening::acceptor(local, &policy, Nonce::new([2; 16])),
+    let mut side = if is_initiator {
+        Opening::initiator(local, &policy, Lane::Data, None, Nonce::new([1; 16]))
+    } else {
+        Opening::acceptor(local, &policy, Nonce::new([2; 16]))
     };
     if has.contains('4') {
         side.encrypts = false;

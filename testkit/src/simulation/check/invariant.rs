@@ -75,7 +75,7 @@ impl Checker {
         match event {
             Event::StatusChanged { member, from, to, .. } => {
                 if let Some(subject) = cluster.process_of(member.id) {
-                    self.status_changed(cluster, (observer, subject), *from, *to);
+                    self.status_changed(cluster, observer, subject, *from, *to);
                 }
             }
             // A death that another member declared was checked on that member.
@@ -106,6 +106,7 @@ impl Checker {
         if knows_others && serving.iter().copied().any(is_member_of) {
             return;
         }
+
         // A leaving member may still run grains.
         self.has_split_brain |= cluster.running_processes().any(|(other, process)| {
             other != id && matches!(process.node.machine().phase(), Phase::Up | Phase::Leaving)
@@ -113,6 +114,7 @@ impl Checker {
         if self.is_split_brain_permitted(cluster) {
             return;
         }
+
         match cluster.cut_off(process.host) {
             // A seed node that cannot reach any member at start forms an island, which has no guarantees.
             None => self.has_island |= !serving.is_empty(),
@@ -146,39 +148,44 @@ impl Checker {
     fn status_changed(
         &mut self,
         cluster: &ClusterView<'_>,
-        key: (ProcessId, ProcessId),
+        observer: ProcessId,
+        subject: ProcessId,
         from: Option<MemberStatus>,
         to: MemberStatus,
     ) {
         let now = cluster.now;
+        let key = (observer, subject);
         if to >= MemberStatus::Dead {
             self.gone.entry(key).or_insert(now + self.memory);
         } else if from.is_some_and(|from| from >= MemberStatus::Dead)
             || self.gone.remove(&key).is_some_and(|until| now < until)
         {
-            let observer = cluster.name(key.0);
-            let subject = cluster.name(key.1);
+            let observer = cluster.name(observer);
+            let subject = cluster.name(subject);
             self.report(now, "M6", format!("{observer} sees {subject} as {to} after its departure"));
         }
     }
 
     fn declared_dead(&mut self, cluster: &ClusterView<'_>, by: ProcessId, subject: ProcessId) {
-        let [observer, process] = [by, subject].map(|id| &cluster.processes[id.0]);
-        let [by_life, life] = [by, subject].map(|id| &cluster.history.lives[id.0]);
-        let names = || (cluster.name(by), cluster.name(subject));
+        let observer = &cluster.processes[by.0];
+        let process = &cluster.processes[subject.0];
+        let by_life = &cluster.history.lives[by.0];
+        let life = &cluster.history.lives[subject.0];
+        let describe = |state| format!("{} declares {} dead, which {state}", cluster.name(by), cluster.name(subject));
+
         let healthy_since = cluster.healthy_since(observer.host).max(cluster.healthy_since(process.host));
         // An observer that was itself declared dead is about to learn that.
         let is_false = process.runs && by_life.dead.is_none() && is_long_ago(cluster, healthy_since);
         if is_false && cluster.config.strict {
-            let (by, subject) = names();
-            self.report(cluster.now, "M4", format!("{by} declares {subject} dead, which is running and healthy"));
+            self.report(cluster.now, "M4", describe("is running and healthy"));
         }
+
         let holds = |end| cluster.config.bug == Some(Bug::IgnoresLease) || process.clock.at(cluster.now) < end;
         let begins = process.node.machine().lease().is_some_and(holds);
         if process.runs && begins && !self.has_island && !self.has_split_brain && !cluster.may_miss_suspicion() {
-            let (by, subject) = names();
-            self.report(cluster.now, "P3", format!("{by} declares {subject} dead, which can still start turns"));
+            self.report(cluster.now, "P3", describe("can still start turns"));
         }
+
         // A member that was never up in this view has owned no keys here.
         let was_up = subject.0 < cluster.config.hosts || life.up_at.iter().any(|(id, _)| *id == by);
         let is_judged = cluster.config.membership.downing == Downing::KeepMajority;
@@ -191,8 +198,7 @@ impl Checker {
         let have_met =
             process.node.machine().status(observer.id).is_some() && met_at.is_none_or(|at| is_long_ago(cluster, at));
         if have_met && is_serving(cluster, subject) {
-            let (by, subject) = names();
-            self.report(cluster.now, "P2", format!("{by} declares {subject} dead, which is still serving"));
+            self.report(cluster.now, "P2", describe("is still serving"));
         }
     }
 
@@ -203,6 +209,7 @@ impl Checker {
         if !cfg!(debug_assertions) && self.checks.is_multiple_of(8) {
             node.machine().check_invariants();
         }
+
         let views = node.views();
         if self.known.len() <= observer.0 {
             self.known.resize(observer.0 + 1, Vec::new());

@@ -35,6 +35,7 @@ pub(crate) fn violated_rule(
     let life = &cluster.history.lives[id.0];
     let poll_interval = cluster.config.membership.probe_interval / 2;
     let placement = process.placement_state.as_ref()?;
+
     let stalls = cluster.faults.iter().filter(|(at, fault)| {
         *at <= cluster.now && fault.kind == Kind::Stall && fault.hosts.first() == Some(&process.host)
     });
@@ -45,10 +46,13 @@ pub(crate) fn violated_rule(
     if entered_at.is_none() && write.generation != generation && stalls.any(missed_challenge) {
         return Some("S1");
     }
+
     let evicted_at = life.gone_at.iter().filter(|(by, _)| *by == write.by).map(|(_, at)| *at).max();
     if let Some(entered_at) = entered_at {
-        return life.dead.filter(|_| evicted_at.is_none_or(|at| at > *entered_at)).is_none().then_some("S2");
+        let is_excused = life.dead.is_some() && evicted_at.is_none_or(|at| at > *entered_at);
+        return (!is_excused).then_some("S2");
     }
+
     let writer_life = &cluster.history.lives[write.by.0];
     let has_counted = |process: &Process| {
         let conflict_at = process.ownership_state.as_ref().and_then(|state| state.conflict_at);
@@ -57,6 +61,7 @@ pub(crate) fn violated_rule(
     if life.dead.or(writer_life.dead).is_some() && !has_counted(process) && !has_counted(writer) {
         return None;
     }
+
     let (stopped_at, _) = writer_life.ended?;
     let reaches_storage = (0..cluster.hosts.len()).map(|host| cluster.reaches_storage_since(Host(host)));
     let undisturbed_since: Timestamp = reaches_storage.chain([stopped_at, awake_since]).max()?;

@@ -65,7 +65,9 @@ impl Values {
             Event::Updated { member, key, value, sequence } => (*member, key, (*sequence, Some(value.clone()))),
             Event::Removed { member, key, sequence } => (*member, key, (*sequence, None)),
             Event::Purged { member } => {
-                seen.values.iter_mut().for_each(|values| _ = values.remove(member));
+                for values in &mut seen.values {
+                    values.remove(member);
+                }
                 let is_member = gossip_state.topology.member(*member).is_some();
                 return if is_member { Err(("G2", format!("purges {member}, which is a member"))) } else { Ok(()) };
             }
@@ -74,12 +76,14 @@ impl Values {
         let Some(index) = KEYS.iter().position(|one| *one == key.as_str()) else {
             return Err(("G1", format!("holds {key} of {member}, which no member writes")));
         };
+
         let written = self.written[index].entry(member).or_default();
         // A member may write its last value again, under a newer sequence.
         let is_last = written.last().and_then(|last| last.1.as_ref()) == version.1.as_ref();
         if member == gossip_state.me && (writes || is_last) {
             written.push(version.clone());
         }
+
         let known = seen.values[index].get(&member);
         // The values of a departed member are removed without a new sequence, and the member is purged.
         let is_gone = gossip_state.topology.member(member).is_none() && member != gossip_state.me;
@@ -106,10 +110,14 @@ impl Values {
         let now = &updated.topology;
         let seen = self.seen.entry(observer).or_default();
         let before = std::mem::replace(&mut seen.topology, (**now).clone());
+
         let ids = |members: &[gristmill_core::Member]| members.iter().map(|member| member.id).collect::<BTreeSet<_>>();
-        let [joined, left, dead] = [&updated.joined, &updated.left, &updated.dead].map(|members| ids(members));
+        let joined = ids(&updated.joined);
+        let left = ids(&updated.left);
+        let dead = ids(&updated.dead);
         let old = ids(before.members());
         let new = ids(now.members());
+
         let content = |topology: &Topology| (topology.content_hash(), ids(topology.leaving()));
         if content(now) == content(&before) || now.version() <= before.version() {
             Err("it is not newer")
@@ -164,6 +172,7 @@ fn held(gossip_state: &GossipState, seen: &Seen) -> Result<(), RuleFailure> {
         if !gossip.get(key).eq(reported.iter().map(|(member, value)| (*member, *value))) {
             return Err(("G2", format!("holds values of {key} that differ from those it reported")));
         }
+
         let Some((_, found)) = all_agreed.iter().find(|(of, _)| *of == key) else { continue };
         let others = topology.members().iter().map(|member| member.id).filter(|id| id != me);
         let mut values = others.chain([*me]).map(|member| reported.get(&member).copied());

@@ -49,8 +49,12 @@ impl Simulation {
                     self.processes[process.0].clock = state.clock;
                 }
             }
-            _ if begins => _ = self.network.faults.insert(number, fault),
-            _ => _ = self.network.faults.remove(&number),
+            _ if begins => {
+                self.network.faults.insert(number, fault);
+            }
+            _ => {
+                self.network.faults.remove(&number);
+            }
         }
     }
 

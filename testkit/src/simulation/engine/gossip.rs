@@ -12,12 +12,22 @@ use gristmill_core::membership::Stage;
 use gristmill_core::{Outbox, RequestId, Timestamp};
 use gristmill_messages::{MemberId, cluster};
 use rand::RngExt;
+use rand::rngs::Xoshiro256PlusPlus;
 
 use super::Simulation;
 use super::event::{GossipStep, SimulationEvent};
 use crate::simulation::model::bug::Bug;
 use crate::simulation::model::history::ProcessId;
+use crate::simulation::model::process::Process;
 use crate::simulation::model::process::gossip::{GossipState, KEYS, topology_value};
+
+/// The sender of a delta, which waits for the response until the deadline.
+#[derive(Clone, Copy)]
+struct Asker {
+    process: ProcessId,
+    delta: DeltaId,
+    deadline: Timestamp,
+}
 
 impl Simulation {
     /// Gossips at the probe interval: the order of events matters, not their rate.
@@ -67,6 +77,7 @@ impl Simulation {
         let members =
             updated.topology.members().iter().map(|member| member.id).filter(|id| *id != process.id).collect();
         let value = topology_value(updated.topology.hash());
+
         // Check the member that left, because the observer may have forgotten it.
         let stage = |id| self.process_of(id).map(|id| self.processes[id.0].node.machine().me().stage());
         let has_announced = updated.left.iter().all(|member| stage(member.id) >= Some(Stage::Leaving));
@@ -74,6 +85,7 @@ impl Simulation {
             let name = self.name(id);
             self.checker.report(self.now, "G4", format!("{name} has a new topology, but {what}: {updated:?}"));
         }
+
         self.feed_gossip(id, Input::MembersChanged { members }, None);
         self.feed_gossip(id, Input::Set { key: TOPOLOGY.into(), value }, None);
     }
@@ -85,7 +97,7 @@ impl Simulation {
             GossipStep::Delta { from, delta, deadline } => {
                 // The response comes within this step, so any request id works.
                 let request = RequestId::new(0);
-                let asker = (from, delta.id, deadline);
+                let asker = Asker { process: from, delta: delta.id, deadline };
                 self.feed_gossip(id, Input::Requested { request, delta }, Some(asker));
             }
             GossipStep::Answer { from, id: delta, answer, deadline } => {
@@ -109,44 +121,26 @@ impl Simulation {
 
     /// Writes a random value. A process's first write is its heartbeat.
     fn write_value(&mut self, id: ProcessId) {
-        let (Some(until), Some(gossip_state)) = (self.config.gossip_until, &mut self.processes[id.0].gossip_state)
-        else {
-            return;
-        };
+        let Some(until) = self.config.gossip_until else { return };
+        let Some(gossip_state) = &mut self.processes[id.0].gossip_state else { return };
         gossip_state.written += 1;
-        let written = gossip_state.written;
-        let rng = &mut self.gossip_rng;
-        let text = |text: String| GossipValue { type_name: "simulation.Text".into(), data: text.into() };
-        let (key, value) = match if written == 1 { 0 } else { rng.random_range(0..6) } {
-            0 => {
-                let actor_count = [("grain".into(), rng.random_range(0..9))].into();
-                let actor_statistics = Some(cluster::ActorStatistics { actor_count });
-                (HEARTBEAT, Some(GossipValue::of(&cluster::MemberHeartbeat { actor_statistics })))
-            }
-            1 => (HEARTBEAT, None),
-            2 => (KEYS[2], Some(text(written.to_string()))),
-            3 => (KEYS[3], Some(text(rng.random_range(0..2).to_string()))),
-            4 => (KEYS[4], Some(text(written.to_string()))),
-            _ => (KEYS[4], None),
-        };
-        let key = key.into();
-        let pause = (self.config.membership.probe_interval * 4).mul_f64(rng.random_range(0.1..1.9));
-        let input = match value {
-            Some(value) => Input::Set { key, value },
-            None => Input::Remove { key },
-        };
+
+        let input = random_write(&mut self.gossip_rng, gossip_state.written);
+        let pause = (self.config.membership.probe_interval * 4).mul_f64(self.gossip_rng.random_range(0.1..1.9));
+
         self.feed_gossip(id, input, None);
         if self.now + pause <= until {
             self.push(self.now + pause, SimulationEvent::Gossip { process: id, step: GossipStep::Write });
         }
     }
 
-    /// Feeds one input to a process's gossip. `asker` waits for the response to its delta until a deadline.
-    fn feed_gossip(&mut self, id: ProcessId, input: Input, asker: Option<(ProcessId, DeltaId, Timestamp)>) {
+    /// Feeds one input to a process's gossip.
+    fn feed_gossip(&mut self, id: ProcessId, input: Input, asker: Option<Asker>) {
         let process = &mut self.processes[id.0];
         let here = process.host;
         let clock = process.clock;
         let Some(gossip_state) = &mut process.gossip_state else { return };
+
         let stops = input == Input::Stop;
         let writes = matches!(input, Input::Set { .. } | Input::Remove { .. });
         let mut out = Outbox::new();
@@ -155,38 +149,44 @@ impl Simulation {
             let what = format!("{}.{} {what}", here, id.0);
             self.checker.report(self.now, rule, what);
         }
+
         let digest = gossip_state.gossip.digest().get();
         self.mix(digest ^ id.0 as u64);
         for effect in out.drain_effects() {
-            match effect {
-                Effect::Send { to, delta } => {
-                    let Some(target) = self.process_of(to) else { continue };
-                    let deadline = self.now + self.config.membership.probe_interval / 2;
-                    let there = self.processes[target.0].host;
-                    let copies = self.network.transmit(&mut self.gossip_rng, here, there);
-                    if copies == [None, None] {
-                        self.gossip_lost(target, GossipStep::Delta { from: id, delta, deadline });
-                        continue;
-                    }
-                    for after in copies.into_iter().flatten() {
-                        let step = GossipStep::Delta { from: id, delta: delta.clone(), deadline };
-                        self.push(self.now + after, SimulationEvent::Gossip { process: target, step });
-                    }
+            self.perform_gossip(id, effect, asker);
+        }
+    }
+
+    fn perform_gossip(&mut self, id: ProcessId, effect: Effect, asker: Option<Asker>) {
+        let Process { host: here, clock, .. } = self.processes[id.0];
+        match effect {
+            Effect::Send { to, delta } => {
+                let Some(target) = self.process_of(to) else { return };
+                let deadline = self.now + self.config.membership.probe_interval / 2;
+                let there = self.processes[target.0].host;
+                let copies = self.network.transmit(&mut self.gossip_rng, here, there);
+                if copies == [None, None] {
+                    self.gossip_lost(target, GossipStep::Delta { from: id, delta, deadline });
+                    return;
                 }
-                Effect::Answer { answer, .. } => {
-                    let Some((asker, delta, deadline)) = asker else { continue };
-                    let there = self.processes[asker.0].host;
-                    let at = match self.network.transmit(&mut self.gossip_rng, here, there) {
-                        [Some(after), _] => self.now + after,
-                        _ => deadline.max(self.now) + Duration::from_nanos(1),
-                    };
-                    let step = GossipStep::Answer { from: id, id: delta, answer: answer.ok(), deadline };
-                    self.push(at, SimulationEvent::Gossip { process: asker, step });
+                for after in copies.into_iter().flatten() {
+                    let step = GossipStep::Delta { from: id, delta: delta.clone(), deadline };
+                    self.push(self.now + after, SimulationEvent::Gossip { process: target, step });
                 }
-                Effect::SetTimer(timer) => {
-                    let step = GossipStep::Timer(timer.epoch);
-                    self.push(self.now + clock.real(timer.after), SimulationEvent::Gossip { process: id, step });
-                }
+            }
+            Effect::Answer { answer, .. } => {
+                let Some(Asker { process: asker, delta, deadline }) = asker else { return };
+                let there = self.processes[asker.0].host;
+                let at = match self.network.transmit(&mut self.gossip_rng, here, there) {
+                    [Some(after), _] => self.now + after,
+                    _ => deadline.max(self.now) + Duration::from_nanos(1),
+                };
+                let step = GossipStep::Answer { from: id, id: delta, answer: answer.ok(), deadline };
+                self.push(at, SimulationEvent::Gossip { process: asker, step });
+            }
+            Effect::SetTimer(timer) => {
+                let step = GossipStep::Timer(timer.epoch);
+                self.push(self.now + clock.real(timer.after), SimulationEvent::Gossip { process: id, step });
             }
         }
     }
@@ -209,5 +209,28 @@ impl Simulation {
             }
         }
         Ok(())
+    }
+}
+
+/// A process's write with this number, counted from 1.
+fn random_write(rng: &mut Xoshiro256PlusPlus, written: u64) -> Input {
+    let text = |text: String| GossipValue { type_name: "simulation.Text".into(), data: text.into() };
+    let choice = if written == 1 { 0 } else { rng.random_range(0..6) };
+    let (key, value) = match choice {
+        0 => {
+            let actor_count = [("grain".into(), rng.random_range(0..9))].into();
+            let actor_statistics = Some(cluster::ActorStatistics { actor_count });
+            (HEARTBEAT, Some(GossipValue::of(&cluster::MemberHeartbeat { actor_statistics })))
+        }
+        1 => (HEARTBEAT, None),
+        2 => (KEYS[2], Some(text(written.to_string()))),
+        3 => (KEYS[3], Some(text(rng.random_range(0..2).to_string()))),
+        4 => (KEYS[4], Some(text(written.to_string()))),
+        _ => (KEYS[4], None),
+    };
+    let key = key.into();
+    match value {
+        Some(value) => Input::Set { key, value },
+        None => Input::Remove { key },
     }
 }

@@ -1,5 +1,6 @@
 //! Starts, stops and restarts processes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::{Effect, Input, JoinAnswer, Phase, Record, Stage};
@@ -25,26 +26,9 @@ impl Simulation {
         };
         let records: Vec<_> = self.processes.iter().map(up).collect();
         for id in ids {
-            // Staggered over the first interval, so that probes are not synchronized.
-            let begin = Timestamp::new(self.rng.random_range(Duration::ZERO..self.config.membership.probe_interval));
-            let seeds = self.seeds();
-            let process = &mut self.processes[id.0];
-            let start = process.clock.at(begin);
-            let mut out = Outbox::new();
             let mut others = records.clone();
             others.remove(id.0);
-            let machine = process.node.machine_mut();
-            machine.handle(start, Input::Start { seeds: Vec::new() }, &mut out);
-            let answer = Ok(JoinAnswer::Accepted { records: others });
-            machine.handle(start, Input::JoinAnswered { address: "".into(), answer }, &mut out);
-            machine.handle(start, Input::Discovered { addresses: seeds }, &mut out);
-            machine.assume_settled();
-            let timers = out.drain_effects().filter(|effect| matches!(effect, Effect::SetTimer(_)));
-            if let Some(Effect::SetTimer(timer)) = timers.last() {
-                let at = begin + process.clock.real(timer.after);
-                self.push(at, SimulationEvent::Timer { process: id, epoch: timer.epoch });
-            }
-            self.history.lives[id.0].joined = true;
+            self.assume_joined(id, others);
             self.start_gossip(id);
             self.refresh_gossip(id);
             self.refresh_placement(id, TopologyChange::Ordinary);
@@ -53,13 +37,38 @@ impl Simulation {
         }
     }
 
+    /// Makes a process a settled member that knows the `others`, without sending a message.
+    fn assume_joined(&mut self, id: ProcessId, others: Vec<Arc<Record>>) {
+        // Staggered over the first interval, so that probes are not synchronized.
+        let begin = Timestamp::new(self.rng.random_range(Duration::ZERO..self.config.membership.probe_interval));
+        let seeds = self.seeds();
+        let process = &mut self.processes[id.0];
+        let start = process.clock.at(begin);
+
+        let mut out = Outbox::new();
+        let machine = process.node.machine_mut();
+        machine.handle(start, Input::Start { seeds: Vec::new() }, &mut out);
+        let answer = Ok(JoinAnswer::Accepted { records: others });
+        machine.handle(start, Input::JoinAnswered { address: "".into(), answer }, &mut out);
+        machine.handle(start, Input::Discovered { addresses: seeds }, &mut out);
+        machine.assume_settled();
+
+        let timers = out.drain_effects().filter(|effect| matches!(effect, Effect::SetTimer(_)));
+        if let Some(Effect::SetTimer(timer)) = timers.last() {
+            let at = begin + process.clock.real(timer.after);
+            self.push(at, SimulationEvent::Timer { process: id, epoch: timer.epoch });
+        }
+        self.history.lives[id.0].joined = true;
+    }
+
     fn new_process(&mut self, host: Host) -> ProcessId {
         let process = ProcessId(self.processes.len());
         let id = MemberId::new(u128::from(self.rng.random::<u64>()) << 64 | process.0 as u128);
         let state = &mut self.hosts[host.0];
         let member = Member::new(id, state.address.clone(), ["grain".into()]);
         let node = Node::new(&self.config.membership, member, self.rng.random(), self.config.bug);
-        (state.process, state.crashed) = (Some(process), false);
+        state.process = Some(process);
+        state.crashed = false;
         let clock = state.clock;
         let gossip_state = self.new_gossip_state(id);
         let placement_state = self.new_placement_state(id, clock);

@@ -45,7 +45,8 @@ impl Simulation {
         let here = self.processes[from.0].host;
         let there = self.processes[target.0].host;
         if self.network.is_cut(here, there) {
-            return self.send_failed(from, to, SendFailure::Unreachable);
+            self.send_failed(from, to, SendFailure::Unreachable);
+            return;
         }
         for after in self.network.transmit(&mut self.network_rng, here, there).into_iter().flatten() {
             let message = message.clone();

@@ -12,10 +12,10 @@ use std::time::Duration;
 use gristmill_core::membership::{Membership, Phase};
 use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
-use gristmill_core::placement::{DeactivationReason, Location, Rendezvous, Unresolved};
+use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::{Member, Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyVersion};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
 use prost::Message;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
@@ -143,7 +143,8 @@ impl Simulation {
 
     /// Makes all members confirm the initial topology, as in a long-running cluster.
     pub(super) fn assume_confirmed(&mut self, id: ProcessId) {
-        (self.placement.counts.questions, self.placement.counts.handover_bytes) = (0, 0);
+        self.placement.counts.questions = 0;
+        self.placement.counts.handover_bytes = 0;
         let Some(placement_state) = &self.processes[id.0].placement_state else { return };
         let me = placement_state.me;
         let topology = Arc::clone(placement_state.rendezvous.topology());
@@ -270,11 +271,13 @@ impl Simulation {
             }
             _ => false,
         };
+
         let mut out = Outbox::new();
         let served = placement_state.activations.serves();
         let waits = placement_state.handle(clock.at(self.now), input, &mut out);
         let running = placement_state.activations.len() as u64;
         let serves = placement_state.activations.serves();
+
         if serves != served {
             self.begin_to_serve(id);
         }
@@ -288,13 +291,11 @@ impl Simulation {
     }
 
     fn perform_placement(&mut self, id: ProcessId, mut out: ActivationsOut) {
-        let Process { id: me, clock, placement_state: Some(placement_state), .. } = &self.processes[id.0] else {
-            return;
-        };
-        let me = *me;
-        let clock = *clock;
+        let Process { id: me, clock, .. } = self.processes[id.0];
+        let Some(placement_state) = &self.processes[id.0].placement_state else { return };
         let topology = placement_state.activations.topology();
         let shared_clock = placement_state.activations.clock();
+
         for event in out.drain_events() {
             match event {
                 InternalEvent::Discarded(activations) => self.count_discard(id, activations),
@@ -311,47 +312,48 @@ impl Simulation {
                     }
                 }
                 Effect::Answer(_, Err(_)) => {}
-                // The request id is the number of the requesting process.
-                Effect::AskConfirmation(member) => {
-                    let question = TopologyConfirmationRequest { hash: topology.get(), clock: shared_clock.get() };
-                    self.placement.counts.questions += 1;
-                    self.placement.counts.handover_bytes += question.encoded_len() as u64;
-                    let request = RequestId::new(id.0 as u64);
-                    self.send_placement(
-                        id,
-                        member,
-                        &Input::ConfirmationRequested(request, me, topology, shared_clock),
-                        0,
-                    );
-                }
-                Effect::Confirm(request, confirmation) => {
-                    let answer = TopologyConfirmation::from(&confirmation);
-                    self.placement.counts.handover_bytes += answer.encoded_len() as u64;
-                    let asker = self.processes[request.get() as usize].id;
-                    self.send_placement(id, asker, &Input::Confirmed(me, confirmation), 0);
-                }
+                Effect::AskConfirmation(member) => self.ask_confirmation(id, member, topology, shared_clock),
+                Effect::Confirm(request, confirmation) => self.confirm(id, request, confirmation),
                 Effect::Drain(activation, reason) => {
                     let after = self.placement.mostly_within(20, 600);
                     self.schedule_placement(id, after, Input::Ended(activation, reason));
                 }
                 Effect::Stop(activation) => {
                     self.grain_ended(id, activation);
-                    self.schedule_placement(
-                        id,
-                        Duration::ZERO,
-                        Input::Ended(activation, DeactivationReason::Unresponsive),
-                    );
+                    let ended = Input::Ended(activation, DeactivationReason::Unresponsive);
+                    self.schedule_placement(id, Duration::ZERO, ended);
                 }
                 Effect::Announce(location, identity, _) => {
                     let ended = Input::EndedElsewhere(me, identity.stable_hash(), location.activation, shared_clock);
                     let others = self.processes[id.0].node.machine().active().into_iter().map(|member| member.id);
-                    others.filter(|other| *other != me).for_each(|other| self.send_placement(id, other, &ended, 500));
+                    for other in others.filter(|other| *other != me) {
+                        self.send_placement(id, other, &ended, 500);
+                    }
                 }
                 Effect::SetTimer(timer) => {
                     self.schedule_placement(id, clock.real(timer.after), Input::TimerFired(timer.epoch))
                 }
             }
         }
+    }
+
+    /// The request id is the number of the requesting process.
+    fn ask_confirmation(&mut self, id: ProcessId, member: MemberId, topology: TopologyHash, clock: ActivationEpoch) {
+        let question = TopologyConfirmationRequest { hash: topology.get(), clock: clock.get() };
+        self.placement.counts.questions += 1;
+        self.placement.counts.handover_bytes += question.encoded_len() as u64;
+
+        let request = RequestId::new(id.0 as u64);
+        let input = Input::ConfirmationRequested(request, self.processes[id.0].id, topology, clock);
+        self.send_placement(id, member, &input, 0);
+    }
+
+    fn confirm(&mut self, id: ProcessId, request: RequestId, confirmation: Confirmation) {
+        let answer = TopologyConfirmation::from(&confirmation);
+        self.placement.counts.handover_bytes += answer.encoded_len() as u64;
+
+        let asker = self.processes[request.get() as usize].id;
+        self.send_placement(id, asker, &Input::Confirmed(self.processes[id.0].id, confirmation), 0);
     }
 
     // ---- grains ----
@@ -365,7 +367,9 @@ impl Simulation {
         };
         if !self.running_processes().any(|(other, process)| other != id && serves(process)) {
             // Its wall clock may be behind the clocks of former members.
-            self.placement.identities.iter_mut().for_each(|identity| identity.epoch = ActivationEpoch::default());
+            for identity in &mut self.placement.identities {
+                identity.epoch = ActivationEpoch::default();
+            }
         }
     }
 
@@ -378,6 +382,7 @@ impl Simulation {
         }
         self.log(|all| format!("{name} starts on {}", all.name(process)));
         self.open_state(process, activation, &name);
+
         let mut is_late = false;
         let Workload { identities, counts, grains, .. } = &mut self.placement;
         if let Some(identity) = identities.iter_mut().find(|identity| identity.name == name) {
@@ -394,6 +399,11 @@ impl Simulation {
         if let Some(placement_state) = &mut self.processes[process.0].placement_state {
             placement_state.settled.push(name);
         }
+        self.schedule_lifetime(process, activation);
+    }
+
+    /// Draws when a grain activates or fails to, and whether it later panics or becomes idle.
+    fn schedule_lifetime(&mut self, process: ProcessId, activation: ActivationId) {
         let activates = self.placement.mostly_within(2, 100);
         let input = if self.placement.rng.random_ratio(1, 64) {
             Input::ActivationFailed(activation, Unresolved::ActivationFailed(String::new()))
@@ -401,6 +411,7 @@ impl Simulation {
             Input::Activated(activation)
         };
         self.schedule_placement(process, activates, input);
+
         let ends = self.placement.within(1000);
         match self.placement.rng.random_range(0..8) {
             0 => self.schedule_placement(process, ends, Input::Ended(activation, DeactivationReason::Panicked)),
@@ -424,7 +435,9 @@ impl Simulation {
     pub(super) fn grains_lost(&mut self, process: ProcessId) -> usize {
         let lost = self.placement.grains.iter().filter(|grain| grain.process == process);
         let lost: Vec<_> = lost.map(|grain| grain.activation).collect();
-        lost.iter().for_each(|activation| self.grain_ended(process, *activation));
+        for activation in &lost {
+            self.grain_ended(process, *activation);
+        }
         lost.len()
     }
 

@@ -18,11 +18,13 @@ impl Simulation {
         if let Some(process) = event.process() {
             let Process { host, runs, .. } = self.processes[process.0];
             if !runs {
-                return self.missed(event);
+                self.missed(event);
+                return;
             }
             let stalled_until = self.hosts[host.0].stalled_until;
             if stalled_until > self.now {
-                return self.push(stalled_until, event);
+                self.push(stalled_until, event);
+                return;
             }
         }
         match event {
@@ -84,6 +86,7 @@ impl Simulation {
         let stopped = process.node.machine().phase() == Phase::Stopped;
         let digest = process.node.machine().digest().get();
         self.mix(id.0 as u64 ^ digest);
+
         let mut end = None;
         let mut change = None;
         for event in out.drain_events() {
@@ -106,6 +109,7 @@ impl Simulation {
             checker.check_view(&self.view(), id);
             self.checker = checker;
         }
+
         if stopped {
             // A machine that stops without an event either never joined, or was fenced earlier and kept running.
             let joined = self.history.lives[id.0].joined;

@@ -34,8 +34,15 @@ pub(super) struct Backend {
 #[derive(Debug)]
 struct GrainState {
     identity: Arc<ClusterIdentity>,
-    /// The version in memory, and the generation of the owners when it was loaded.
-    loaded: Option<(usize, u64)>,
+    loaded: Option<LoadedState>,
+}
+
+#[derive(Debug)]
+struct LoadedState {
+    /// The version in memory.
+    version: usize,
+    /// The generation of the owners when the state was loaded.
+    generation: u64,
 }
 
 impl Simulation {
@@ -49,16 +56,20 @@ impl Simulation {
         let rng = Xoshiro256PlusPlus::seed_from_u64(self.config.seed ^ 0x7374_6f72_6167_6500);
         self.backend.get_or_insert(Backend { storage: Storage::default(), rng, states: BTreeMap::new(), discards: 0 });
         let running: Vec<_> = self.running_processes().map(|(id, _)| id).collect();
-        running.into_iter().for_each(|id| self.start_ownership(id));
+        for id in running {
+            self.start_ownership(id);
+        }
     }
 
     /// Starts to acquire the ownership, if the process has just joined.
     pub(super) fn start_ownership(&mut self, id: ProcessId) {
         let poll_interval = self.poll_interval();
-        let (Some(backend), process) = (&mut self.backend, &mut self.processes[id.0]) else { return };
+        let Some(backend) = &mut self.backend else { return };
+        let process = &mut self.processes[id.0];
         if process.ownership_state.is_some() || process.node.machine().phase() != Phase::Up {
             return;
         }
+
         let allows_split_brain = self.config.membership.downing == Downing::Off;
         let config =
             Config { cluster: "shop".into(), me: process.id, process: None, poll_interval, allows_split_brain };
@@ -71,7 +82,8 @@ impl Simulation {
     /// Removes a process that has drained from the owners.
     pub(super) fn release_storage(&mut self, id: ProcessId) {
         let reaches_storage = self.reaches_storage(id);
-        let (Some(backend), process) = (&mut self.backend, &mut self.processes[id.0]) else { return };
+        let Some(backend) = &mut self.backend else { return };
+        let process = &mut self.processes[id.0];
         let Some(state) = &mut process.ownership_state else { return };
         state.is_released = true;
         if reaches_storage {
@@ -99,20 +111,22 @@ impl Simulation {
     fn feed_ownership(&mut self, id: ProcessId, input: Input) {
         let may_be_dead = !self.holds_membership_lease(id);
         let process = &mut self.processes[id.0];
-        let (Some(state), Some(placement)) = (&mut process.ownership_state, &process.placement_state) else { return };
+        let Some(state) = &mut process.ownership_state else { return };
+        let Some(placement) = &process.placement_state else { return };
+
         let now = process.clock.at(self.now);
         let topology = placement.rendezvous.topology();
         let mut out = Outbox::new();
         let is_isolated = process.node.machine().is_isolated();
         state.handle(Environment { now, topology, may_be_dead, is_isolated, has_witness: false }, input, &mut out);
+
         for effect in out.drain_effects() {
             match effect {
                 Effect::Read => self.operate(id, |storage| Input::Read(storage.record.clone())),
                 Effect::Write(version, owners) => {
                     self.log(|all| format!("{} writes {owners:?}", all.name(id)));
-                    self.operate(id, |storage| match storage.replace_record(version, owners) {
-                        true => Input::Written,
-                        false => Input::Outdated,
+                    self.operate(id, |storage| {
+                        if storage.replace_record(version, owners) { Input::Written } else { Input::Outdated }
                     });
                 }
                 Effect::Discard => self.discard(id, None),
@@ -129,9 +143,8 @@ impl Simulation {
     /// Applies an operation immediately, and delivers its result after a delay.
     fn operate(&mut self, id: ProcessId, operation: impl FnOnce(&mut Storage) -> Input) {
         let reaches_storage = self.reaches_storage(id);
-        let (Some(backend), Some(state)) = (&mut self.backend, &mut self.processes[id.0].ownership_state) else {
-            return;
-        };
+        let Some(backend) = &mut self.backend else { return };
+        let Some(state) = &mut self.processes[id.0].ownership_state else { return };
         state.operation += 1;
         let result = if reaches_storage { operation(&mut backend.storage) } else { Input::Failed };
         let at = self.now + backend.rng.random_range(Duration::from_micros(200)..Duration::from_millis(10));
@@ -141,7 +154,11 @@ impl Simulation {
 
     pub(super) fn count_discard(&mut self, id: ProcessId, activations: usize) {
         self.log(|all| format!("{} discards {activations} activations", all.name(id)));
-        self.backend.iter_mut().for_each(|backend| backend.discards += usize::from(activations > 0));
+        if activations > 0
+            && let Some(backend) = &mut self.backend
+        {
+            backend.discards += 1;
+        }
     }
 
     pub(super) fn may_activate(&self, id: ProcessId) -> bool {
@@ -156,7 +173,9 @@ impl Simulation {
     }
 
     pub(super) fn close_state(&mut self, id: ProcessId, activation: ActivationId) {
-        self.backend.as_mut().map(|backend| backend.states.remove(&(id, activation)));
+        if let Some(backend) = &mut self.backend {
+            backend.states.remove(&(id, activation));
+        }
     }
 
     /// Runs a turn and checks the rules for stale activations. Returns whether the grain has replied.
@@ -173,7 +192,9 @@ impl Simulation {
         if is_first && !reaches_storage {
             return false;
         }
-        let (version, generation) = loaded.get_or_insert((storage.version(identity), storage.record.owners.generation));
+        let stored = LoadedState { version: storage.version(identity), generation: storage.record.owners.generation };
+        let LoadedState { version, generation } = loaded.get_or_insert(stored);
+
         if reaches_storage && rng.random_ratio(1, if is_first { 2 } else { 32 }) {
             let is_saved = storage.save(identity, version, id, self.now);
             if !is_saved {
@@ -182,6 +203,7 @@ impl Simulation {
             }
             return is_saved;
         }
+
         let missed = storage.write_after(identity, *version);
         let identity = Arc::clone(identity);
         let generation = *generation;
@@ -200,7 +222,8 @@ impl Simulation {
     pub(super) fn finish_turn(&mut self, id: ProcessId, activation: ActivationId) {
         let reaches_storage = self.reaches_storage(id);
         let Some(Backend { storage, rng, states, .. }) = &mut self.backend else { return };
-        if let Some(GrainState { identity, loaded: Some((version, _)) }) = states.get_mut(&(id, activation))
+        if let Some(GrainState { identity, loaded: Some(LoadedState { version, .. }) }) =
+            states.get_mut(&(id, activation))
             && reaches_storage
             && rng.random()
         {

@@ -183,37 +183,23 @@ fn parse(line: &str) -> Option<(Timestamp, Fault)> {
 /// The number of spare hosts on which a random schedule may start processes.
 pub(crate) const SPARE_HOSTS: usize = 2;
 
+/// The faults that a [`random`] schedule may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Faults {
+    Any,
+    /// Partitions, and no fault that permits split brain.
+    Splits,
+}
+
 /// Generates a cluster size and a fault schedule from a seed.
 ///
 /// Swarm testing (Groce et al., ISSTA 2012): each schedule draws from a random subset of the fault kinds, because some
-/// failures occur only when other faults are absent. Two thirds of the stopped processes restart on the same host. With
-/// `splits`, the schedule has partitions and no fault that permits split brain.
-pub(crate) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool) -> (usize, Schedule) {
-    // `None`: a process starts on a spare host.
-    const KINDS: [Option<Kind>; 14] = [
-        Some(Kind::Crash),
-        Some(Kind::Kill),
-        Some(Kind::Restart),
-        Some(Kind::Leave),
-        None,
-        Some(Kind::Stall),
-        Some(Kind::Drift),
-        Some(Kind::Deaf),
-        Some(Kind::Mute),
-        Some(Kind::Cut),
-        Some(Kind::Partition),
-        Some(Kind::Loss),
-        Some(Kind::Duplicate),
-        Some(Kind::Delay),
-    ];
+/// failures occur only when other faults are absent. Two thirds of the stopped processes restart on the same host.
+pub(crate) fn random(seed: u64, max_hosts: usize, config: &Config, faults: Faults) -> (usize, Schedule) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x7363_6865_6475_6c65);
     let hosts = rng.random_range(2..=max_hosts.max(2));
-    let mut enabled: Vec<_> = KINDS.into_iter().filter(|_| rng.random::<bool>()).collect();
-    if splits {
-        let excuses = |kind: Kind| Fault::new(kind, [], Duration::ZERO).permits_split_brain();
-        enabled.retain(|kind| kind.is_none_or(|kind| kind != Kind::Partition && !excuses(kind)));
-        enabled.push(Some(Kind::Partition));
-    }
+    let enabled = enabled_kinds(&mut rng, faults);
+
     // Truncated to milliseconds, so that the printed schedule is exactly the one that ran.
     let time = |intervals: f64| Duration::from_millis(config.probe_interval.mul_f64(intervals).as_millis() as u64);
     let mut schedule = Schedule::default();
@@ -229,6 +215,7 @@ pub(crate) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool)
             schedule.0.push((at, Fault::new(Kind::Restart, [spare], Duration::ZERO)));
             continue;
         };
+
         let mut fault = Fault::new(kind, [one], if kind.lasts() { lasts } else { Duration::ZERO });
         match kind {
             Kind::Drift => fault.amount = rng.random_range(900..=1100),
@@ -259,6 +246,34 @@ pub(crate) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool)
     (hosts, schedule)
 }
 
+/// Draws the kinds of faults for one schedule.
+fn enabled_kinds(rng: &mut Xoshiro256PlusPlus, faults: Faults) -> Vec<Option<Kind>> {
+    // `None`: a process starts on a spare host.
+    const KINDS: [Option<Kind>; 14] = [
+        Some(Kind::Crash),
+        Some(Kind::Kill),
+        Some(Kind::Restart),
+        Some(Kind::Leave),
+        None,
+        Some(Kind::Stall),
+        Some(Kind::Drift),
+        Some(Kind::Deaf),
+        Some(Kind::Mute),
+        Some(Kind::Cut),
+        Some(Kind::Partition),
+        Some(Kind::Loss),
+        Some(Kind::Duplicate),
+        Some(Kind::Delay),
+    ];
+    let mut enabled: Vec<_> = KINDS.into_iter().filter(|_| rng.random::<bool>()).collect();
+    if faults == Faults::Splits {
+        let excuses = |kind: Kind| Fault::new(kind, [], Duration::ZERO).permits_split_brain();
+        enabled.retain(|kind| kind.is_none_or(|kind| kind != Kind::Partition && !excuses(kind)));
+        enabled.push(Some(Kind::Partition));
+    }
+    enabled
+}
+
 /// Generates a schedule in which members join and leave, several at a time, with little message loss and delay.
 pub(crate) fn deploys(seed: u64, max_hosts: usize, config: &Config) -> (usize, Schedule) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x6465_706c_6f79_7300);
@@ -272,12 +287,14 @@ pub(crate) fn deploys(seed: u64, max_hosts: usize, config: &Config) -> (usize, S
         let max = config.probe_interval * max;
         Duration::from_millis(rng.random_range(0..=max.as_millis() as u64))
     };
+
     let all = config.probe_interval * 20;
     for (kind, max) in [(Kind::Loss, 10), (Kind::Duplicate, 50), (Kind::Delay, 50)] {
         if rng.random_ratio(1, 3) {
             add(Duration::ZERO, kind, None, rng.random_range(1..=max), all);
         }
     }
+
     for _ in 0..rng.random_range(1..=4) {
         let at = time(&mut rng, 15);
         let pause = time(&mut rng, 5);
@@ -314,6 +331,7 @@ pub(crate) fn takeovers(seed: u64, max_hosts: usize, config: &Config) -> (usize,
     let time = |rng: &mut Xoshiro256PlusPlus, max: Duration| {
         Duration::from_millis(rng.random_range(1..=max.as_millis().max(1) as u64))
     };
+
     let mut at = config.probe_interval * 5;
     for _ in 0..rng.random_range(1..=2) {
         let first = Host(rng.random_range(0..hosts));
@@ -322,7 +340,9 @@ pub(crate) fn takeovers(seed: u64, max_hosts: usize, config: &Config) -> (usize,
         // Long enough, at times, for the sides to forget each other.
         let lasts = time(&mut rng, config.quarantine_ttl * 3);
         if rng.random() {
-            away.iter().for_each(|host| add(at, Kind::Stall, &[*host], lasts));
+            for host in &away {
+                add(at, Kind::Stall, &[*host], lasts);
+            }
         } else {
             add(at, Kind::Partition, &away, lasts);
         }
@@ -334,7 +354,11 @@ pub(crate) fn takeovers(seed: u64, max_hosts: usize, config: &Config) -> (usize,
             let happens = rng.random();
             let kind = kinds[rng.random_range(0..2)];
             let when = at + time(&mut rng, if kind == Kind::Restart { lasts / 4 } else { lasts });
-            others.iter().filter(|_| happens).for_each(|host| add(when, kind, &[*host], Duration::ZERO));
+            if happens {
+                for host in &others {
+                    add(when, kind, &[*host], Duration::ZERO);
+                }
+            }
         }
         at += lasts + time(&mut rng, config.quarantine_ttl);
     }
@@ -349,7 +373,7 @@ mod tests {
     #[test]
     fn schedule_round_trips_through_text() {
         for seed in 0..200 {
-            let (_, schedule) = random(seed, 12, &Config::test(), false);
+            let (_, schedule) = random(seed, 12, &Config::test(), Faults::Any);
             assert_eq!(schedule.to_string().parse(), Ok(schedule));
         }
         assert!("@1ms explode n1".parse::<Schedule>().is_err());

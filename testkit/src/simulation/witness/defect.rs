@@ -107,7 +107,10 @@ impl Injector {
     }
 
     pub(super) fn handle(&mut self, machine: &mut Membership, now: Timestamp, input: Input, out: &mut MembershipOut) {
-        let Some(defect) = self.defect else { return machine.handle_internal(now, input.into(), out) };
+        let Some(defect) = self.defect else {
+            machine.handle_internal(now, input.into(), out);
+            return;
+        };
         self.now = now;
         let received = match &input {
             Input::JoinRequested { .. } if defect == Defect::IgnoresChallenger && self.has_failed => return,
@@ -125,6 +128,7 @@ impl Injector {
             _ => None,
         };
         machine.handle_internal(now, input.into(), out);
+
         match (defect, received) {
             (Defect::MoverAnswers, Some((from, Body::Ping { sequence }))) => acknowledge(machine, from, sequence, out),
             (Defect::AnswersInDoubt, Some((from, Body::Ping { sequence }))) if self.is_in_doubt => {
@@ -134,7 +138,9 @@ impl Injector {
                 let members = machine.active();
                 self.acked.extend([from, machine.me().id()]);
                 if 2 * self.acked.len() > members.len() {
-                    members.iter().for_each(|member| receive(machine, now, member.id, Vec::new(), ack.clone(), out));
+                    for member in &members {
+                        receive(machine, now, member.id, Vec::new(), ack.clone(), out);
+                    }
                 }
             }
             (Defect::HearsayShrinks, Some(_)) => forget_the_gone(machine, now, out),
@@ -145,23 +151,22 @@ impl Injector {
 
     /// The operation to send instead; `None` to drop it.
     pub(super) fn operation(&mut self, machine: &Membership, operation: Operation) -> Option<Operation> {
-        let (Some(defect), Operation::Replace { expected, mut roster }) = (self.defect, operation.clone()) else {
-            return Some(operation);
-        };
+        let Some(defect) = self.defect else { return Some(operation) };
+        let Operation::Replace { expected, mut roster } = operation else { return Some(operation) };
+
         let me = machine.me().id();
         let is_verdict = roster.lists(me) && roster.members.len() < self.roster.members.len();
         self.is_in_doubt |= is_verdict;
         self.written_at = self.now;
+
         let is_stranger = |node: &MemberId| machine.status(*node).is_none_or(|status| status >= MemberStatus::Dead);
         let own = roster.motion.as_ref().filter(|motion| motion.by == me);
         let replaced = self.roster.motion.as_ref().filter(|it| it.by != me && roster.motion.as_ref() != Some(it));
         match defect {
-            Defect::ShortWait => {
-                roster
-                    .members
-                    .iter_mut()
-                    .filter(|it| it.id == me && !self.roster.lists(me))
-                    .for_each(|it| it.lease = it.lease * 4 / 5);
+            Defect::ShortWait if !self.roster.lists(me) => {
+                for entry in roster.members.iter_mut().filter(|entry| entry.id == me) {
+                    entry.lease = entry.lease * 4 / 5;
+                }
             }
             Defect::WaitSurvivesAnswer if is_verdict => roster.members.retain(|it| !self.named.contains(&it.id)),
             Defect::FormsAtOnce if !self.roster.lists(me) => roster.members.retain(|it| it.id == me),
@@ -184,14 +189,20 @@ impl Injector {
         mut outcome: Outcome,
         out: &mut MembershipOut,
     ) {
-        (self.now, self.has_failed) = (now, matches!(outcome, Outcome::Failed(_)));
+        self.now = now;
+        self.has_failed = matches!(outcome, Outcome::Failed(_));
         let mut now = now;
-        if let (Some(defect), Outcome::Stored { roster, .. }) = (self.defect, &mut outcome) {
+        if let Some(defect) = self.defect
+            && let Outcome::Stored { roster, .. } = &mut outcome
+        {
             let me = machine.me().id();
             let own_entry = self.roster.members.iter().find(|entry| entry.id == me).cloned();
             match roster.motion.as_ref().filter(|motion| motion.by == me) {
                 Some(own) => self.named.extend(&own.against),
-                None => (self.named, self.is_in_doubt) = (BTreeSet::new(), false),
+                None => {
+                    self.named = BTreeSet::new();
+                    self.is_in_doubt = false;
+                }
             }
             match defect {
                 Defect::WaitsFromSending
@@ -199,9 +210,13 @@ impl Injector {
                 {
                     now = self.written_at
                 }
-                Defect::NamedGetsLease => _ = roster.motion.take_if(|motion| motion.against.contains(&me)),
+                Defect::NamedGetsLease if roster.accuses(me) => roster.motion = None,
                 Defect::AnyMotionReplaces => {
-                    roster.motion.iter_mut().filter(|it| it.against.contains(&me)).for_each(|it| it.keeps = 0)
+                    if let Some(motion) = &mut roster.motion
+                        && motion.against.contains(&me)
+                    {
+                        motion.keeps = 0;
+                    }
                 }
                 Defect::SkipsEarlierJoiners if machine.phase() == Phase::Joining => roster.members.reverse(),
                 Defect::IgnoresRemoval if !roster.lists(me) => roster.members.extend(own_entry),

@@ -121,53 +121,61 @@ impl Plan {
         for _ in 0..dice.0.random_range(1..=10) {
             let Some(choice) = enabled.choose(&mut dice.0).copied() else { break };
             let at = dice.time(0.0, span);
-            let lasts = dice.time(0.3, 12.0);
-            let one = dice.host(self.members);
-            let other = dice.host(hosts);
-            let amount = |kind, amount| Action::Fault(Fault { amount, ..Fault::new(kind, [], lasts) });
-            match choice {
-                0..=2 => {
-                    self.add_fault(at, [Kind::Crash, Kind::Kill, Kind::Leave][choice], [one], Duration::ZERO);
-                    if dice.0.random() {
-                        self.add_fault(at + lasts, Kind::Restart, [one], Duration::ZERO);
-                    }
-                }
-                3 => {
-                    dice.side(hosts).into_iter().for_each(|it| self.add_fault(at, Kind::Restart, [it], Duration::ZERO))
-                }
-                4 => self.add_fault(at, Kind::Stall, [one], lasts / 2),
-                5 => self.add_fault(at, Kind::Stall, [Self::DATABASE], lasts / 2),
-                6 => {
-                    let rate = *[900, 1100].choose(&mut dice.0).unwrap_or(&1000);
-                    self.add(
-                        at,
-                        Action::Fault(Fault { amount: rate, ..Fault::new(Kind::Drift, [one], Duration::ZERO) }),
-                    );
-                }
-                7 => {
-                    // One way, and only between members.
-                    let is_mute = dice.0.random();
-                    for peer in (0..hosts).map(Host).filter(|peer| *peer != one) {
-                        self.add_fault(at, Kind::Cut, if is_mute { [one, peer] } else { [peer, one] }, lasts);
-                    }
-                }
-                8 => self.add_fault(at, Kind::Cut, [one, other], lasts),
-                9 => self.add_fault(at, Kind::Cut, [one, Self::DATABASE], lasts),
-                10 => self.add_fault(at, Kind::Partition, [Self::DATABASE], lasts),
-                11 => self.add_fault(at, Kind::Partition, dice.side(hosts), lasts),
-                12 => self.add(at, Action::Reject(dice.side(hosts), lasts)),
-                13 => self.add(at, Action::SlowDatabase(one, dice.time(0.1, 3.0), lasts)),
-                14 => self.add(at, amount(Kind::Loss, dice.0.random_range(1..=60))),
-                _ => self.add(at, amount(Kind::Delay, dice.0.random_range(10..=800))),
-            }
+            self.add_chosen_fault(choice, at, hosts, dice);
         }
+
         let at = dice.time(0.0, span + 5.0);
         match self.family {
             Family::Failover => self.add(at, Action::Failover(dice.0.random_range(1..=6))),
             Family::Copy => {
-                (7..=8).for_each(|host| self.add(at + dice.time(0.0, 2.0), Action::StartOnCopy(Host(host))))
+                for host in 7..=8 {
+                    self.add(at + dice.time(0.0, 2.0), Action::StartOnCopy(Host(host)));
+                }
             }
             _ => self.lasting_partition = dice.0.random::<bool>().then(|| dice.side(hosts)),
+        }
+    }
+
+    /// Adds the fault with the number `choice`, among this many hosts.
+    fn add_chosen_fault(&mut self, choice: usize, at: Duration, hosts: usize, dice: &mut Dice) {
+        let lasts = dice.time(0.3, 12.0);
+        let one = dice.host(self.members);
+        let other = dice.host(hosts);
+        let amount = |kind, amount| Action::Fault(Fault { amount, ..Fault::new(kind, [], lasts) });
+        match choice {
+            0..=2 => {
+                self.add_fault(at, [Kind::Crash, Kind::Kill, Kind::Leave][choice], [one], Duration::ZERO);
+                if dice.0.random() {
+                    self.add_fault(at + lasts, Kind::Restart, [one], Duration::ZERO);
+                }
+            }
+            3 => {
+                for host in dice.side(hosts) {
+                    self.add_fault(at, Kind::Restart, [host], Duration::ZERO);
+                }
+            }
+            4 => self.add_fault(at, Kind::Stall, [one], lasts / 2),
+            5 => self.add_fault(at, Kind::Stall, [Self::DATABASE], lasts / 2),
+            6 => {
+                let rate = *[900, 1100].choose(&mut dice.0).unwrap_or(&1000);
+                let drift = Fault { amount: rate, ..Fault::new(Kind::Drift, [one], Duration::ZERO) };
+                self.add(at, Action::Fault(drift));
+            }
+            7 => {
+                // One way, and only between members.
+                let is_mute = dice.0.random();
+                for peer in (0..hosts).map(Host).filter(|peer| *peer != one) {
+                    self.add_fault(at, Kind::Cut, if is_mute { [one, peer] } else { [peer, one] }, lasts);
+                }
+            }
+            8 => self.add_fault(at, Kind::Cut, [one, other], lasts),
+            9 => self.add_fault(at, Kind::Cut, [one, Self::DATABASE], lasts),
+            10 => self.add_fault(at, Kind::Partition, [Self::DATABASE], lasts),
+            11 => self.add_fault(at, Kind::Partition, dice.side(hosts), lasts),
+            12 => self.add(at, Action::Reject(dice.side(hosts), lasts)),
+            13 => self.add(at, Action::SlowDatabase(one, dice.time(0.1, 3.0), lasts)),
+            14 => self.add(at, amount(Kind::Loss, dice.0.random_range(1..=60))),
+            _ => self.add(at, amount(Kind::Delay, dice.0.random_range(10..=800))),
         }
     }
 
@@ -184,7 +192,9 @@ impl Plan {
             0 => {
                 self.add(dice.time(0.0, 0.2), Action::Reject(vec![second], lasts));
                 let delay = dice.time(0.0, 0.6);
-                [first, third].into_iter().for_each(|host| self.add(now, Action::SlowDatabase(host, delay, lasts)));
+                for host in [first, third] {
+                    self.add(now, Action::SlowDatabase(host, delay, lasts));
+                }
             }
             // A member without the database wakes up while the verdict against it is in flight.
             1 => {
@@ -202,13 +212,17 @@ impl Plan {
             }
             // A node starts while the members have no database.
             3 => {
-                (0..self.members).for_each(|host| self.add_fault(now, Kind::Cut, [Host(host), Self::DATABASE], lasts));
+                for host in 0..self.members {
+                    self.add_fault(now, Kind::Cut, [Host(host), Self::DATABASE], lasts);
+                }
                 self.add_fault(dice.time(0.0, 3.0), Kind::Restart, [Host(3)], now);
             }
             // Nodes join at once, and the network splits just then.
             _ => {
                 self.add(now, Action::Fault(Fault { amount: 40, ..Fault::new(Kind::Loss, [], dice.time(0.0, 2.0)) }));
-                (3..6).for_each(|host| self.add_fault(dice.time(0.0, 0.05), Kind::Restart, [Host(host)], now));
+                for host in 3..6 {
+                    self.add_fault(dice.time(0.0, 0.05), Kind::Restart, [Host(host)], now);
+                }
                 for _ in 0..6 {
                     self.add_fault(dice.time(0.0, 0.5), Kind::Cut, [dice.host(6), dice.host(6)], lasts);
                 }
@@ -262,9 +276,8 @@ impl Plan {
                 2 => {
                     // Both sides reach the database.
                     let side = dice.side(self.members);
-                    for (here, there) in side.iter().flat_map(|here| (0..Self::MAX_MEMBERS).map(|it| (*here, Host(it))))
-                    {
-                        if !side.contains(&there) {
+                    for &here in &side {
+                        for there in (0..Self::MAX_MEMBERS).map(Host).filter(|host| !side.contains(host)) {
                             self.add_fault(at, Kind::Cut, [here, there], lasts);
                             self.add_fault(at, Kind::Cut, [there, here], lasts);
                         }

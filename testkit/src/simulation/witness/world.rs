@@ -43,8 +43,7 @@ pub(super) struct World {
     serial: u64,
     rng: Xoshiro256PlusPlus,
     defect: Option<Defect>,
-    /// One side of each firewall that refuses connections, and when it ends.
-    firewalls: Vec<(Vec<Host>, Timestamp)>,
+    firewalls: Vec<Firewall>,
     /// The pending join requests: the joiner and the address that it contacted.
     joins: BTreeMap<RequestId, (usize, Address)>,
     log: Option<Vec<String>>,
@@ -57,12 +56,25 @@ pub(super) struct HostState {
     address: Address,
     has_crashed: bool,
     stalled_until: Timestamp,
-    /// The longest delay of a storage operation in each direction, and when that ends.
-    slow_database: (Duration, Timestamp),
+    slow_database: SlowDatabase,
     uses_witness: bool,
     database: usize,
     /// A process without the witness rejoins with this input after an eviction, once.
     rejoin: Option<Input>,
+}
+
+/// Refuses connections between the hosts on one side and the others.
+#[derive(Debug)]
+struct Firewall {
+    side: Vec<Host>,
+    until: Timestamp,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct SlowDatabase {
+    /// The longest delay of a storage operation in each direction.
+    delay: Duration,
+    until: Timestamp,
 }
 
 #[derive(Debug)]
@@ -107,7 +119,7 @@ enum Step {
 }
 
 impl World {
-    pub(super) fn new(plan: &Plan, defect: Option<Defect>, logs: bool) -> Self {
+    pub(super) fn new(plan: &Plan, defect: Option<Defect>) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(plan.seed);
         let host = |number| HostState {
             process: None,
@@ -115,7 +127,7 @@ impl World {
             address: format!("10.0.0.{number}:7700").into(),
             has_crashed: false,
             stalled_until: Timestamp::ZERO,
-            slow_database: Default::default(),
+            slow_database: SlowDatabase::default(),
             uses_witness: plan.family != Family::Switch,
             database: 0,
             rejoin: None,
@@ -134,10 +146,14 @@ impl World {
             defect,
             firewalls: Vec::new(),
             joins: BTreeMap::new(),
-            log: logs.then(Vec::new),
+            log: None,
         };
-        (0..plan.members).for_each(|host| world.after(Duration::ZERO, Step::Start(Host(host))));
-        plan.actions.iter().for_each(|(at, action)| world.after(at.since_origin(), Step::Act(action.clone())));
+        for host in 0..plan.members {
+            world.after(Duration::ZERO, Step::Start(Host(host)));
+        }
+        for (at, action) in &plan.actions {
+            world.after(at.since_origin(), Step::Act(action.clone()));
+        }
         world
     }
 
@@ -177,6 +193,10 @@ impl World {
         self.queue.values().any(|step| matches!(step, Step::Start(_) | Step::StartWithAccess(_)))
     }
 
+    pub(super) fn enable_log(&mut self) {
+        self.log = Some(Vec::new());
+    }
+
     pub(super) fn into_log(self) -> Vec<String> {
         self.log.unwrap_or_default()
     }
@@ -193,11 +213,15 @@ impl World {
             Step::Act(_) | Step::EndFault(_) | Step::Start(_) | Step::StartWithAccess(_) => None,
         };
         if let Some(until) = host.map(|host| self.hosts[host.0].stalled_until).filter(|until| *until > self.now) {
-            return self.after(until.since(self.now), step);
+            self.after(until.since(self.now), step);
+            return;
         }
+
         match step {
             Step::Act(action) => self.act(action),
-            Step::EndFault(number) => _ = self.network.faults.remove(&number),
+            Step::EndFault(number) => {
+                self.network.faults.remove(&number);
+            }
             Step::Start(host) => self.start(host),
             Step::StartWithAccess(host) => self.start_with_access(host),
             Step::BeginAccessCheck(process) => self.begin_access_check(process),
@@ -220,8 +244,10 @@ impl World {
         self.log(|_| format!("{action:?}"));
         match action {
             Action::Fault(fault) => self.begin_fault(fault),
-            Action::Reject(side, lasts) => self.firewalls.push((side, self.now + lasts)),
-            Action::SlowDatabase(host, delay, lasts) => self.hosts[host.0].slow_database = (delay, self.now + lasts),
+            Action::Reject(side, lasts) => self.firewalls.push(Firewall { side, until: self.now + lasts }),
+            Action::SlowDatabase(host, delay, lasts) => {
+                self.hosts[host.0].slow_database = SlowDatabase { delay, until: self.now + lasts }
+            }
             Action::Failover(writes) => self.databases[0].lose(writes),
             Action::StartOnCopy(host) => {
                 if self.databases.len() == 1 {
@@ -238,7 +264,10 @@ impl World {
         let host = fault.hosts.first().copied().unwrap_or(Host(0));
         let state = &mut self.hosts[host.0];
         match (fault.kind, state.process) {
-            (Kind::Crash, _) => (state.process, state.has_crashed) = (None, true),
+            (Kind::Crash, _) => {
+                state.process = None;
+                state.has_crashed = true;
+            }
             (Kind::Kill, _) => self.kill(host),
             (Kind::Restart, _) => {
                 self.kill(host);
@@ -270,7 +299,9 @@ impl World {
         let Some(killed) = self.hosts[host.0].process.take() else { return };
         let member = self.processes[killed].machine.me().id();
         for peer in (0..self.hosts.len()).map(Host) {
-            if let Some(process) = self.hosts[peer.0].process.filter(|_| self.connects(peer, host)) {
+            if let Some(process) = self.hosts[peer.0].process
+                && self.connects(peer, host)
+            {
                 let after = self.network.latency(&mut self.rng);
                 self.after(after, Step::Feed(process, Input::SendFailed { member, failure: SendFailure::Refused }));
             }
@@ -285,7 +316,8 @@ impl World {
         let state = &mut self.hosts[host.0];
         let kinds = state.uses_witness.then(|| KIND.into());
         let me = Member::new(MemberId::new(number as u128), state.address.clone(), kinds);
-        (state.process, state.has_crashed) = (Some(number), false);
+        state.process = Some(number);
+        state.has_crashed = false;
         let database = state.database;
         let uses_witness = state.uses_witness;
         let rejoin = state.rejoin.take();
@@ -302,9 +334,10 @@ impl World {
             injector: Injector::new(self.defect),
         });
         self.log(|_| format!("{host}.{number} starts, witness: {uses_witness}"));
-        let input = match uses_witness {
-            true => Input::Start { seeds: self.live_owners(database) },
-            false => rejoin.unwrap_or_else(|| Input::Start { seeds: self.addresses() }),
+        let input = if uses_witness {
+            Input::Start { seeds: self.live_owners(database) }
+        } else {
+            rejoin.unwrap_or_else(|| Input::Start { seeds: self.addresses() })
         };
         self.feed(number, input);
     }
@@ -351,43 +384,32 @@ impl World {
     }
 
     fn observe(&mut self, number: usize, event: &Event) {
-        let Process { host, database, machine, .. } = &self.processes[number];
+        let Process { host, machine, .. } = &self.processes[number];
         let host = *host;
         let was = machine.me().id();
         let rejoin = |members| Some(Input::Return { through: self.addresses(), was, members });
-        // Storage ownership stops a member that forms a second cluster, unless the witness is in charge of both.
-        let is_second_cluster = || {
-            let is_member = |it: &&Process| it.database == *database && it.host != host && it.machine.lease().is_some();
-            let is_checked = |other: &Process| {
-                !machine.is_witness_in_charge()
-                    || !other.machine.is_witness_in_charge() && self.defect != Some(Defect::IgnoresOwners)
-            };
-            let is_live = |status: Option<MemberStatus>| status.is_some_and(|it| it < MemberStatus::Dead);
-            let is_joined = |other: &Process| {
-                let is_known = is_live(other.machine.status(was)) && self.connects(host, other.host);
-                is_known && is_live(machine.status(other.machine.me().id()))
-            };
-            let mut members = self.running().filter(is_member);
-            !members.clone().any(is_joined) && members.any(is_checked)
-        };
+
         let (rejoin, delay) = match event {
             Event::Fenced(fence) => (rejoin(fence.members.clone()), Some(RESTART_DELAY)),
             Event::Evicted { .. } => (rejoin(Vec::new()), Some(RESTART_DELAY)),
             Event::JoinFailed(JoinError::Displaced) => (None, Some(Duration::ZERO)),
             Event::JoinFailed(_) => (None, Some(RESTART_DELAY)),
-            Event::Joined if is_second_cluster() => (None, Some(RESTART_DELAY)),
+            Event::Joined if self.is_second_cluster(number) => (None, Some(RESTART_DELAY)),
             Event::Left => (None, None),
             Event::Joined => {
                 if uses_witness(machine.me().member()) {
                     self.after(Duration::ZERO, Step::BeginAccessCheck(number));
                 }
-                return self.log(|_| format!("{host}.{number} has joined"));
+                self.log(|_| format!("{host}.{number} has joined"));
+                return;
             }
             Event::StatusChanged { member, to: to @ (MemberStatus::Dead | MemberStatus::Suspect), .. } => {
-                return self.log(|_| format!("{host}.{number} sees {} as {to}", member.id.bits()));
+                self.log(|_| format!("{host}.{number} sees {} as {to}", member.id.bits()));
+                return;
             }
             _ => return,
         };
+
         self.log(|_| format!("{host}.{number} stops: {event:?}"));
         self.kill(host);
         self.hosts[host.0].rejoin = rejoin;
@@ -396,6 +418,23 @@ impl World {
         } else if let Some(delay) = delay {
             self.after(delay, Step::Start(host));
         }
+    }
+
+    /// Storage ownership stops a member that forms a second cluster, unless the witness is in charge of both.
+    fn is_second_cluster(&self, number: usize) -> bool {
+        let Process { host, database, ref machine, .. } = self.processes[number];
+        let is_member = |it: &&Process| it.database == database && it.host != host && it.machine.lease().is_some();
+        let is_checked = |other: &Process| {
+            !machine.is_witness_in_charge()
+                || !other.machine.is_witness_in_charge() && self.defect != Some(Defect::IgnoresOwners)
+        };
+        let is_live = |status: Option<MemberStatus>| status.is_some_and(|it| it < MemberStatus::Dead);
+        let is_joined = |other: &Process| {
+            let is_known = is_live(other.machine.status(machine.me().id())) && self.connects(host, other.host);
+            is_known && is_live(machine.status(other.machine.me().id()))
+        };
+        let mut members = self.running().filter(is_member);
+        !members.clone().any(is_joined) && members.any(is_checked)
     }
 
     fn after(&mut self, delay: Duration, step: Step) {

@@ -152,7 +152,9 @@ async fn late_part_is_reported_and_applies_the_next_topology() {
 #[tokio::test(start_paused = true)]
 async fn refusing_part_is_reported_and_applies_the_next_topology() {
     let mut fixture = PublishFixture::start().await;
-    (0..2).for_each(|_| fixture.permit.send(()).unwrap());
+    for _ in 0..2 {
+        fixture.permit.send(()).unwrap();
+    }
     let first = fixture.publish(1, 1);
     let refused = TopologyApplyError::Refused(SetRefusal::NotStarted);
     assert_eq!(fixture.failures().await, [failed(first, TopologyPart::Gossip, refused)]);
@@ -168,7 +170,9 @@ async fn refusing_part_is_reported_and_applies_the_next_topology() {
 async fn stopped_part_is_reported_unless_the_node_is_stopping() {
     let mut fixture = PublishFixture::start().await;
     fixture.gossip().send(GossipMessage::Start);
-    (0..2).for_each(|_| fixture.permit.send(()).unwrap());
+    for _ in 0..2 {
+        fixture.permit.send(()).unwrap();
+    }
     fixture.pid_cache.stop_and_wait(None, None).await.unwrap();
     let hash = fixture.publish(1, 1);
     assert_eq!(fixture.failures().await, [failed(hash, TopologyPart::PidCache, TopologyApplyError::Ended)]);

@@ -32,7 +32,26 @@ impl GossipState {
     /// Handles one input and returns the resulting events.
     pub(crate) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) -> Vec<Event> {
         let has_changed = matches!(input, Input::MembersChanged { .. } | Input::Stop);
-        match (self.bug, &mut input) {
+        self.inject(now, &mut input, out);
+        self.gossip.handle(now, input, out);
+        if matches!(self.bug, Some(Bug::TakesSentForReceived | Bug::WritesValuesOfOthers)) {
+            self.inject_into_effects(now, out);
+        }
+
+        let events: Vec<_> = out.drain_events().collect();
+        if has_changed || !events.is_empty() {
+            for (key, agreed) in &mut self.agreed {
+                if self.bug != Some(Bug::MissesDisagreement) || agreed.is_none() {
+                    *agreed = self.gossip.consensus(key).cloned();
+                }
+            }
+        }
+        events
+    }
+
+    /// Injects the defect by changing an input, or by inserting another input before it.
+    fn inject(&mut self, now: Timestamp, input: &mut Input, out: &mut Outbox<Effect, Event>) {
+        match (self.bug, input) {
             (Some(Bug::TakesSentForReceived), Input::Requested { delta, .. }) => {
                 delta.full_state_wanted = false;
                 delta.digest = self.gossip.digest();
@@ -47,34 +66,26 @@ impl GossipState {
             }
             _ => {}
         }
-        self.gossip.handle(now, input, out);
-        if matches!(self.bug, Some(Bug::TakesSentForReceived | Bug::WritesValuesOfOthers)) {
-            for mut effect in out.drain_effects().collect::<Vec<_>>() {
-                match &mut effect {
-                    Effect::Send { to, delta } if self.bug == Some(Bug::TakesSentForReceived) => {
-                        let ack = DeltaAck { id: delta.id, digest: self.gossip.digest(), full_state_wanted: false };
-                        self.gossip.handle(now, Input::Answered { from: *to, ack }, out);
-                    }
-                    Effect::Answer { answer: Ok(ack), .. } => ack.full_state_wanted = false,
-                    Effect::Send { to, delta } => {
-                        let others =
-                            delta.entries.iter_mut().filter(|entry| ![delta.from, *to].contains(&entry.member));
-                        others.for_each(|entry| entry.sequence = entry.sequence.next());
-                    }
-                    _ => {}
+    }
+
+    fn inject_into_effects(&mut self, now: Timestamp, out: &mut Outbox<Effect, Event>) {
+        for mut effect in out.drain_effects().collect::<Vec<_>>() {
+            match &mut effect {
+                Effect::Send { to, delta } if self.bug == Some(Bug::TakesSentForReceived) => {
+                    let ack = DeltaAck { id: delta.id, digest: self.gossip.digest(), full_state_wanted: false };
+                    self.gossip.handle(now, Input::Answered { from: *to, ack }, out);
                 }
-                out.effect(effect);
-            }
-        }
-        let events: Vec<_> = out.drain_events().collect();
-        if has_changed || !events.is_empty() {
-            for (key, agreed) in &mut self.agreed {
-                if self.bug != Some(Bug::MissesDisagreement) || agreed.is_none() {
-                    *agreed = self.gossip.consensus(key).cloned();
+                Effect::Answer { answer: Ok(ack), .. } => ack.full_state_wanted = false,
+                Effect::Send { to, delta } => {
+                    let others = delta.entries.iter_mut().filter(|entry| ![delta.from, *to].contains(&entry.member));
+                    for entry in others {
+                        entry.sequence = entry.sequence.next();
+                    }
                 }
+                _ => {}
             }
+            out.effect(effect);
         }
-        events
     }
 }
 

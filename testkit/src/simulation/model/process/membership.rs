@@ -53,35 +53,52 @@ impl Node {
     }
 
     pub(crate) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut MembershipOut) {
-        let me = self.machine.me().id();
         if let Input::Received { message, .. } = &mut input {
-            match self.bug {
-                Some(Bug::NeverCompares) => message.digest = self.machine.digest(),
-                Some(Bug::NeverRefutes) => {
-                    message.updates.retain(|record| record.id() != me || record.status() != MemberStatus::Suspect)
-                }
-                _ => {}
-            }
+            self.inject_into_message(message);
         }
         let confirms = matches!(&input, Input::Received { message, .. } if message.body == Body::Sync { complete: 0 });
         self.machine.handle_internal(now, input.into(), out);
+
         let Some(bug) = self.bug else { return };
-        if matches!(bug, Bug::Resurrects | Bug::GoesBack) {
-            for record in self.machine.records().filter(|record| !record.is_gone()) {
-                if self.seen.get(&record.id()).is_none_or(|known| known.incarnation() < record.incarnation()) {
-                    self.seen.insert(record.id(), record.clone().into());
-                }
+        match bug {
+            Bug::Resurrects | Bug::GoesBack => self.remember_records(),
+            Bug::TakesOneConfirmationForAll if confirms => self.forge_confirmations(now, out),
+            _ => {}
+        }
+        self.inject_into_output(bug, now, out);
+    }
+
+    fn inject_into_message(&self, message: &mut Message) {
+        let me = self.machine.me().id();
+        match self.bug {
+            Some(Bug::NeverCompares) => message.digest = self.machine.digest(),
+            Some(Bug::NeverRefutes) => {
+                message.updates.retain(|record| record.id() != me || record.status() != MemberStatus::Suspect)
+            }
+            _ => {}
+        }
+    }
+
+    fn remember_records(&mut self) {
+        for record in self.machine.records().filter(|record| !record.is_gone()) {
+            if self.seen.get(&record.id()).is_none_or(|known| known.incarnation() < record.incarnation()) {
+                self.seen.insert(record.id(), record.clone().into());
             }
         }
+    }
+
+    fn forge_confirmations(&mut self, now: Timestamp, out: &mut MembershipOut) {
+        let me = self.machine.me().id();
+        for from in self.machine.active().into_iter().map(|member| member.id).filter(|id| *id != me) {
+            let message =
+                Message { updates: Vec::new(), digest: self.machine.digest(), body: Body::Sync { complete: 0 } };
+            self.machine.handle_internal(now, Input::Received { from, message }.into(), out);
+        }
+    }
+
+    fn inject_into_output(&self, bug: Bug, now: Timestamp, out: &mut MembershipOut) {
+        let me = self.machine.me().id();
         match bug {
-            Bug::TakesOneConfirmationForAll if confirms => {
-                for from in self.machine.active().into_iter().map(|member| member.id).filter(|id| *id != me) {
-                    let digest = self.machine.digest();
-                    let body = Body::Sync { complete: 0 };
-                    let message = Message { updates: Vec::new(), digest, body };
-                    self.machine.handle_internal(now, Input::Received { from, message }.into(), out);
-                }
-            }
             Bug::NeverProbes => {
                 rewrite(out, |_, message| !matches!(message.body, Body::Ping { .. } | Body::PingRequest { .. }));
             }

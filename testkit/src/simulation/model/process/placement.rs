@@ -71,7 +71,9 @@ impl PlacementState {
             }
             (Bug::TakesOldConfirmations, Input::Confirmed(_, confirmation)) => confirmation.topology = hash,
             (Bug::TakesLateEnds, Input::Confirmed(_, confirmation)) => {
-                confirmation.running.iter_mut().for_each(|(_, activation)| *activation = any);
+                for (_, activation) in &mut confirmation.running {
+                    *activation = any;
+                }
             }
             (Bug::TakesLateEnds, Input::EndedElsewhere(_, _, activation, _)) => *activation = any,
             (
@@ -85,7 +87,9 @@ impl PlacementState {
             (Bug::IgnoresHalt, Input::Halt) => *input = Input::TimerFired(TimerEpoch::default()),
             _ => {}
         }
-        before.into_iter().for_each(|input| self.activations.handle_internal(now, input.into(), out));
+        for input in before {
+            self.activations.handle_internal(now, input.into(), out);
+        }
     }
 
     fn inject_into_effects(&mut self, bug: Bug, out: &mut ActivationsOut) {

@@ -37,7 +37,8 @@ impl World {
             self.log(|_| format!("{host}.{number} withdraws"));
             self.processes[number].has_withdrawn = true;
             self.feed(number, Input::Leave);
-            return self.after(GRACE, Step::Feed(number, Input::Drained));
+            self.after(GRACE, Step::Feed(number, Input::Drained));
+            return;
         }
         let next = began + self.processes[number].access.interval();
         self.after(clock.real(next.since(now)), Step::BeginAccessCheck(number));

@@ -6,7 +6,7 @@ use gristmill_core::membership::Config;
 use gristmill_core::membership::witness::{Motion, Operation, Outcome, Roster};
 use rand::RngExt;
 
-use super::{Step, World};
+use super::{SlowDatabase, Step, World};
 use crate::simulation::witness::defect::Defect;
 use crate::simulation::witness::plan::Plan;
 
@@ -42,8 +42,10 @@ impl World {
         assert_eq!(self.processes[process].operation.replace(number), None, "one operation at a time");
         let sender = &mut self.processes[process];
         let Some(operation) = sender.injector.operation(&sender.machine, operation) else {
-            return self.after(Config::lan().witness_interval(), Step::Complete(process, number, Outcome::Conflict));
+            self.after(Config::lan().witness_interval(), Step::Complete(process, number, Outcome::Conflict));
+            return;
         };
+
         // An operation on a broken link fails at once, or hangs.
         let fails_at_once = !self.connects(host, Plan::DATABASE) && self.rng.random();
         let timeout = if fails_at_once { Duration::from_millis(1) } else { Config::lan().witness_timeout() };
@@ -83,22 +85,18 @@ impl World {
         self.log(|world| {
             let members: Vec<_> = roster.members.iter().map(|entry| entry.id.bits()).collect();
             let motion = roster.motion.as_ref().map(|Motion { by, against, keeps, .. }| {
-                format!(
-                    "{} against {:?}, keeps {keeps}",
-                    by.bits(),
-                    against.iter().map(|id| id.bits()).collect::<Vec<_>>()
-                )
+                let against: Vec<_> = against.iter().map(|id| id.bits()).collect();
+                format!("{} against {against:?}, keeps {keeps}", by.bits())
             });
             format!("{} writes {members:?} {}", world.processes[process].name(), motion.unwrap_or_default())
         });
+
         let Some(challenge) = before.motion.as_ref().filter(|motion| motion.is_challenge()) else { return };
         for replaced in challenge.against.iter().filter(|node| !roster.lists(**node)) {
             let replaced = &mut self.processes[replaced.bits() as usize];
-            let had_notice =
-                [replaced.heard_of.get(&challenge.by), replaced.read_of.get(&(challenge.by, challenge.number))]
-                    .into_iter()
-                    .flatten()
-                    .any(|at| *at + NOTICE <= self.now);
+            let heard_at = replaced.heard_of.get(&challenge.by);
+            let read_at = replaced.read_of.get(&(challenge.by, challenge.number));
+            let had_notice = heard_at.into_iter().chain(read_at).any(|at| *at + NOTICE <= self.now);
             replaced.is_excused |= replaced.database == index && !had_notice;
         }
     }
@@ -115,7 +113,7 @@ impl World {
     }
 
     fn slowness(&mut self, process: usize) -> Duration {
-        let (delay, until) = self.hosts[self.processes[process].host.0].slow_database;
+        let SlowDatabase { delay, until } = self.hosts[self.processes[process].host.0].slow_database;
         if self.now < until && self.rng.random() {
             self.rng.random_range(Duration::ZERO..=delay)
         } else {

@@ -7,7 +7,7 @@ use gristmill_core::membership::internal::InternalEffect;
 use gristmill_core::membership::{ContactFailure, Effect, Input, JoinAnswer, Message, Record, SendFailure};
 use gristmill_messages::MemberId;
 
-use super::{Step, World};
+use super::{Firewall, Step, World};
 use crate::simulation::model::host::Host;
 
 /// How long a join request waits for its answer.
@@ -35,11 +35,13 @@ impl World {
             InternalEffect::StartOperation(operation) => return self.submit(from, operation),
             InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let after = self.hosts[here.0].clock.real(timer.after);
-                return self.after(after, Step::Feed(from, Input::Timer(timer.epoch)));
+                self.after(after, Step::Feed(from, Input::Timer(timer.epoch)));
+                return;
             }
             InternalEffect::Public(Effect::AnswerJoin { request, answer }) => {
                 let Some((joiner, _)) = self.joins.get(&request) else { return };
-                return self.reply(here, *joiner, Step::AnswerJoin(*joiner, request, Ok(answer)));
+                self.reply(here, *joiner, Step::AnswerJoin(*joiner, request, Ok(answer)));
+                return;
             }
             InternalEffect::Public(Effect::Send { to, address, message }) => (address, Content::Message(to, message)),
             InternalEffect::Public(Effect::Join { address, joiner }) => {
@@ -94,6 +96,8 @@ impl World {
     }
 
     fn is_firewalled(&self, one: Host, other: Host) -> bool {
-        self.firewalls.iter().any(|(side, until)| self.now < *until && side.contains(&one) != side.contains(&other))
+        self.firewalls
+            .iter()
+            .any(|Firewall { side, until }| self.now < *until && side.contains(&one) != side.contains(&other))
     }
 }
