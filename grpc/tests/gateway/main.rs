@@ -1,13 +1,9 @@
 //! A tonic client calls a member over TLS. The example `grpc` covers reflection, and a member that is killed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "gateway/metadata.rs"]
 mod metadata;
-#[path = "gateway/protocol.rs"]
 mod protocol;
-#[path = "gateway/redaction.rs"]
 mod redaction;
-#[path = "gateway/streams.rs"]
 mod streams;
 
 use gristmill::prost::Message;

@@ -1,21 +1,14 @@
 //! Requests to the router of a cluster in this process.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-#[path = "api/calls.rs"]
 mod calls;
-#[path = "api/constraints.rs"]
 mod constraints;
-#[path = "api/document.rs"]
 mod document;
-#[path = "api/errors.rs"]
 mod errors;
-#[path = "../examples/http_bank/grains.rs"]
+#[path = "../../examples/http_bank/grains.rs"]
 mod grains;
-#[path = "api/keys.rs"]
 mod keys;
-#[path = "api/streams.rs"]
 mod streams;
-#[path = "api/values.rs"]
 mod values;
 
 use axum::Router;

@@ -1,7 +1,6 @@
 //! This process hosts the kind `front`, and a second one the kind `back`. Each has an in-memory span exporter.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-#[path = "two_processes/propagation.rs"]
 mod propagation;
 
 use std::process::{Command, Stdio};
