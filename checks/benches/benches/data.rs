@@ -1,12 +1,6 @@
 //! Collections, indexes and SQL statements, on SQLite and on PostgreSQL, both with `fsync`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
-#[path = "../../integration/tests/storage/folder.rs"]
-mod folder;
-#[path = "../../integration/tests/storage/postgres.rs"]
-#[allow(dead_code)] // the tests use more of it
-mod postgres;
-
 use std::time::{Duration, Instant};
 
 use gristmill::{
@@ -14,9 +8,8 @@ use gristmill::{
     Rows, Shutdown, Sql, SqliteStorage, State, Turn,
 };
 use gristmill_benches::{closed_loop, repetitions, report, run, setting, wanted};
-
-use crate::folder::Folder;
-use crate::postgres::Server;
+use gristmill_support::folder::Folder;
+use gristmill_support::postgres::Server;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Lot {

@@ -1,5 +1,5 @@
 //! Failover with and without the database as witness, as a Markdown table. Members and PostgreSQL run in network
-//! namespaces, which needs root, with the default timing and under the load of the tests in `checks/integration/tests/witness`.
+//! namespaces, which needs root, with the default timing and under the load of the test `witness`.
 //!
 //! After a crash, the time runs from the fault until every grain answers a read through one surviving member. For an
 //! outage and a rolling restart, it is the longest time between two probes that every grain answered. A fault hits the
@@ -12,25 +12,19 @@
 //! `REPS` (5) is the number of rounds, each with a new cluster. `ONLY` selects rows by comma-separated substrings.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // it reports by failing
 
-#[path = "../../integration/tests/witness/harness.rs"]
-#[allow(dead_code, reason = "the tests use more of it")]
-mod harness;
-
 use std::ops::Range;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use gristmill_benches::{repetitions, wanted};
-
-use crate::harness::database::Database;
-use crate::harness::deployment::{Deployment, Discovery, agree, settle};
-use crate::harness::folder::Folder;
-use crate::harness::grains::GRAINS;
-use crate::harness::history::{Operation, Time, now};
-use crate::harness::lab::Lab;
-use crate::harness::program::{DEADLINE, run_if_node};
-use crate::harness::replica::{Replica, until};
+use gristmill_support::lab::Lab;
+use gristmill_support::witness::database::Database;
+use gristmill_support::witness::deployment::{Deployment, Discovery, agree, settle};
+use gristmill_support::witness::grains::GRAINS;
+use gristmill_support::witness::history::{Operation, Time, now};
+use gristmill_support::witness::program::{DEADLINE, run_if_node};
+use gristmill_support::witness::replica::{Replica, until};
 
 /// The pause between two probes for gaps, and thus the smallest gap.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);

@@ -9,12 +9,6 @@
 //! | `1 grains` | all of them share one grain |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
-#[path = "../../integration/tests/storage/folder.rs"]
-mod folder;
-#[path = "../../integration/tests/storage/postgres.rs"]
-#[allow(dead_code)] // the tests use more of it
-mod postgres;
-
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
@@ -25,12 +19,10 @@ use gristmill::durable::Job;
 use gristmill::storage::PostgresStorage;
 use gristmill::{ClusterActor, ClusterConfig, Kind, Turn};
 use gristmill_benches::{compare_calls, run};
+use gristmill_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
-
-use crate::folder::Folder;
-use crate::postgres::Server;
 
 const GRAINS: usize = 1_000;
 const STEPS: u64 = 10;

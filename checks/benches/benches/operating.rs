@@ -6,12 +6,6 @@
 //! a client the other half.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
-#[path = "../../integration/tests/storage/folder.rs"]
-mod folder;
-#[path = "../../integration/tests/storage/postgres.rs"]
-#[allow(dead_code)] // the tests use more of it
-mod postgres;
-
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,11 +22,10 @@ use gristmill_benches::{
 };
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::Table;
+use gristmill_support::postgres;
 use prost::Message as _;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-
-use crate::folder::Folder;
 
 const KINDS: u64 = 40;
 

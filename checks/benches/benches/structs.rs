@@ -8,23 +8,15 @@
 //! | `size` | a change of a state of 100 bytes to 1 MB, and of a collection with the same entries |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
-#[path = "../../integration/tests/storage/folder.rs"]
-mod folder;
-#[path = "../../integration/tests/storage/postgres.rs"]
-#[allow(dead_code)] // the tests use more of it
-mod postgres;
-
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use gristmill::storage::{MemoryStorage, PostgresStorage};
 use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Collection, GrainContext, GrainError, Kind, State, Turn};
 use gristmill_benches::{IN_FLIGHT, Number, OtherProcess, argument, calls, compare_calls, run, say, wanted};
+use gristmill_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
-
-use crate::folder::Folder;
-use crate::postgres::Server;
 
 const GRAINS: usize = 1_000;
 

@@ -2,24 +2,23 @@
 //! starve them of CPU time.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
-#[allow(dead_code)] // the other tests use the rest
-#[path = "e2e/process.rs"]
-mod process;
-#[path = "e2e/program.rs"]
-mod program;
-
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use process::Node;
+use gristmill_support::process::Node;
 
 /// Enough processes to keep two cores busy for longer than a join may go without progress.
 const NODES: usize = 30;
 
+fn spawn(flags: &[&str]) -> Node {
+    Node::launch(Command::new(env!("CARGO_BIN_EXE_testkit-node")), flags)
+}
+
 #[test]
 fn many_processes_join_at_once() {
-    let seed = Node::spawn(&[]);
+    let seed = spawn(&[]);
     let flags = ["--seed", &seed.address()];
-    let nodes: Vec<Node> = (0..NODES).map(|_| Node::spawn(&flags)).collect();
+    let nodes: Vec<Node> = (0..NODES).map(|_| spawn(&flags)).collect();
     // A node that fails to start prints `* failed`.
     let deadline = Instant::now() + Duration::from_secs(180);
     for node in &nodes {

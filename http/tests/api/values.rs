@@ -1,15 +1,11 @@
 //! A method receives what a plain axum handler would, and its caller gets the same response.
 
-#[path = "../../../checks/integration/tests/structs/round_trips/cases.rs"]
-#[allow(dead_code, reason = "axum decides what is expected here")]
-mod cases;
-
 use axum::extract::{Path, Query};
 use axum::{Json, routing};
+use gristmill_support::serde_cases::{self, Case};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserializer;
 
-use self::cases::Case;
 use super::*;
 
 /// Cases that a client can send, although `Serialize` would not write them.
@@ -86,7 +82,8 @@ impl Echo {
 }
 
 /// Clones of a hash table have the same order.
-static CASES: std::sync::LazyLock<Vec<(&str, Case, cases::Expected)>> = std::sync::LazyLock::new(cases::all);
+static CASES: std::sync::LazyLock<Vec<(&str, Case, serde_cases::Expected)>> =
+    std::sync::LazyLock::new(serde_cases::all);
 
 #[derive(Default, Clone)]
 struct Price;

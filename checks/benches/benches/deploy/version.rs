@@ -5,12 +5,6 @@
 //! schedules calls to a second payee and to the payer itself. Members of 0.1.0 host payees but no payers, so a payment
 //! waits while one of them owns its payee.
 
-#[path = "../../../integration/tests/storage/folder.rs"]
-mod folder;
-#[path = "../../../integration/tests/storage/postgres.rs"]
-#[allow(dead_code)] // the tests use more of it
-mod postgres;
-
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -22,10 +16,9 @@ use gristmill::{
     ClusterActor, ClusterContext, GrainClient, GrainContext, GrainError, GrainStorage, Index, Kind, Order,
     PostgresStorage, Rows, Shutdown, State, Turn,
 };
+use gristmill_support::postgres::Server;
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::folder::Folder;
-use self::postgres::Server;
 use crate::client::Report;
 use crate::member::append;
 use crate::{TIMEOUT, config, end_of_input, row};

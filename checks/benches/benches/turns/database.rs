@@ -4,10 +4,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use deadpool_postgres::tokio_postgres::Client;
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
+use gristmill_support::target::Target;
 
-use crate::postgres::{Pooler, Server};
 use crate::process;
-use crate::target::Target;
 
 pub(crate) struct Database {
     /// The server that the services connect to.

@@ -15,15 +15,6 @@
 //! `GRAINS` (10000) is the number of accounts.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // reports by failing
 
-#[path = "../../../integration/tests/storage/folder.rs"]
-mod folder;
-#[path = "../../../integration/tests/storage/postgres.rs"]
-#[allow(dead_code)] // the tests use more of it
-mod postgres;
-#[path = "../../../integration/tests/storage/target.rs"]
-#[allow(dead_code)]
-mod target;
-
 mod backlog;
 mod comparison;
 mod database;
@@ -40,8 +31,7 @@ mod system;
 use std::sync::LazyLock;
 
 use gristmill_benches::{argument, run, setting};
-
-use crate::folder::Folder;
+use gristmill_support::postgres;
 
 /// The number of accounts, which are numbered from 0.
 static ACCOUNTS: LazyLock<i64> = LazyLock::new(|| setting("GRAINS", 10_000).try_into().unwrap());

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use gristmill_benches::{OtherProcess, report};
+use gristmill_support::postgres::free_port;
 use prost::Message as _;
 use tokio::net::UdpSocket;
 
 use crate::database::Database;
 use crate::load::{Load, OPERATION_TIMEOUT, Pace, Workload};
 use crate::member::{Balance, KIND};
-use crate::postgres::free_port;
 use crate::{ACCOUNTS, plain, process};
 
 #[derive(Clone, Copy)]

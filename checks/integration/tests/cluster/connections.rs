@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use gristmill::{ClusterEvent, MemberId, OnEviction};
+use gristmill_support::timing::slow_gossip;
 use gristmill_testkit::{Probe, TestCluster, TestNode};
 use tokio::time::sleep;
-
-use crate::timing::slow_gossip;
 
 /// The number of connections with these peers that are open according to the node's events.
 fn open_connections(node: &TestNode, peers: &[MemberId]) -> usize {

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use gristmill::{Call, ClusterEvent, Grain, GrainContext, GrainError, Kind, Reply};
 use gristmill_messages::logging;
+use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::TestCluster;
 use tokio::time::sleep;
-
-use crate::log::{capture_log, take_log};
 
 const TEXT: &str = "é\n\r\u{1b}[2J\u{202e}";
 const ESCAPED: &str = r"é\n\r\u{1b}[2J\u{202e}";

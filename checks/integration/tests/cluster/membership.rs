@@ -4,9 +4,8 @@ use std::time::Duration;
 use gristmill::{
     ClusterConfigBuilder, ClusterEvent, Downing, FenceReason, Member, MemberId, MemberStatus, SuspicionOutcome, Timing,
 };
+use gristmill_support::log::{capture_log, count_logged, take_log};
 use gristmill_testkit::{Probe, Said, Say, TestCluster, TestNode};
-
-use crate::log::{capture_log, count_logged, take_log};
 
 /// The statuses that a node has reported for a member, in order.
 fn statuses(node: &TestNode, of: MemberId) -> Vec<MemberStatus> {

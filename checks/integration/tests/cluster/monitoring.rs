@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use gristmill::report::{Subject, Wanted};
 use gristmill::{ClusterEvent, ClusterIdentity};
+use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::{Panic, Probe, Said, Say, TestCluster};
 use tokio::time::{sleep, timeout};
-
-use crate::log::{capture_log, take_log};
 
 // proves VA-4.2
 #[tokio::test(start_paused = true)]

@@ -9,10 +9,9 @@ use gristmill::{
     Call, ClusterConfigBuilder, ClusterEvent, ErrorCode, Grain, GrainContext, GrainError, Kind, Reply, RequestError,
     Undelivered, Unresolved,
 };
+use gristmill_support::timing::slow_gossip;
 use gristmill_testkit::{Add, Fail, Forward, Panic, Probe, Said, Say, Stop, TestCluster, Total, Wait};
 use tokio::time::Instant;
-
-use crate::timing::slow_gossip;
 
 const LONG_DEADLINE: Duration = Duration::from_secs(30);
 

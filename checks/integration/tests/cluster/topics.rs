@@ -10,12 +10,11 @@ use gristmill::{
     Call, ClusterActor, ClusterConfig, ClusterContext, DeliveryStatus, Grain, GrainContext, GrainError, Kind,
     MemoryNetwork, MemoryStorage, PublishReceipt, Reply, RequestError, StorageError, Subscriber, Subscription, Timing,
 };
+use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::{Probe, Say, TestCluster, Wait};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
-
-use crate::log::{capture_log, take_log};
 
 async fn next(room: &mut Subscription<Say>) -> String {
     room.next().await.unwrap().unwrap().text

@@ -4,10 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join_all;
 use gristmill::{GrainContext, GrainError, PostgresStorage, Sql, State, Timing, Turn};
+use gristmill_support::postgres::Server;
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
-use crate::postgres::Server;
 use crate::{Database, Storage, TIMEOUT};
 
 struct Backlog {

@@ -7,10 +7,10 @@ use futures_util::future::try_join_all;
 use gristmill::{Commit, GrainContext, GrainError, GrainStorage, PostgresStorage, RowChange, Rows, State, Turn};
 use gristmill_core::transaction::keys::Table;
 use gristmill_core::transaction::{IndexScan, StoredCall};
+use gristmill_support::postgres::Server;
 use gristmill_testkit::TestCluster;
 use prost::Message as _;
 
-use crate::postgres::Server;
 use crate::{Database, Storage, eventually};
 
 #[gristmill::grain]

@@ -11,11 +11,11 @@ use gristmill::{
     RedbStorage, RowChange, Rows, Sql, State, Turn,
 };
 use gristmill_core::transaction::keys::{self, Table};
+use gristmill_support::folder::Folder;
 use gristmill_testkit::TestCluster;
 use rusqlite::types::ValueRef;
 use tokio::sync::Notify;
 
-use crate::folder::Folder;
 use crate::{Database, eventually, rejection};
 
 const NAME: &str = "marguerite";

@@ -12,8 +12,8 @@ use gristmill::{
     ClusterActor, ClusterConfig, ClusterContext, ErrorCode, GrainClient as _, GrainContext, GrainError, Index,
     PostgresStorage, RequestError, Rows, Sql, SqliteStorage, State, Timing, Turn,
 };
+use gristmill_support::postgres::free_port;
 
-use crate::postgres::free_port;
 use crate::{Database, TIMEOUT, eventually};
 
 const BUYERS: u64 = 6;

@@ -24,15 +24,10 @@ mod backlog;
 mod cost;
 mod delete;
 mod find;
-#[path = "../storage/folder.rs"]
-mod folder;
 mod in_memory;
 mod key_types;
 #[cfg(unix)]
 mod killed;
-#[path = "../storage/postgres.rs"]
-#[allow(dead_code)] // the storage tests use more of this module
-mod postgres;
 mod retention;
 mod rows;
 mod tables;
@@ -45,11 +40,11 @@ use std::time::Duration;
 use gristmill::{
     ClusterConfigBuilder, GrainError, GrainStorage, Kind, PostgresStorage, RequestError, Sql, SqliteStorage, Timing,
 };
+use gristmill_support::folder::Folder;
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep};
-
-use crate::folder::Folder;
-use crate::postgres::{Pooler, Server};
 
 /// Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use gristmill::{ClusterIdentity, GrainStorage as _, PostgresStorage};
+use gristmill_support::postgres::Server;
+use gristmill_support::target::Target;
 
 use crate::grains::TABLES;
-use crate::postgres::Server;
 use crate::settings::Settings;
-use crate::target::Target;
 
 pub(crate) struct Database {
     /// A direct connection, which the proxy does not affect.

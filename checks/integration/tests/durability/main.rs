@@ -22,26 +22,18 @@
 
 mod backup;
 mod database;
-#[path = "../storage/folder.rs"]
-mod folder;
 mod grains;
 mod history;
 mod members;
 mod messages;
 mod nemesis;
 mod oracle;
-#[path = "../storage/postgres.rs"]
-#[allow(dead_code, reason = "the storage tests use more of it")]
-mod postgres;
 mod proxy;
 mod report;
 mod service;
 mod settings;
 mod snapshot;
 mod tally;
-#[path = "../storage/target.rs"]
-#[allow(dead_code, reason = "the storage tests use more of it")]
-mod target;
 mod wallet;
 mod workers;
 mod workload;
@@ -54,7 +46,6 @@ use tokio::time::Instant;
 
 use crate::backup::Backup;
 use crate::database::Database;
-use crate::folder::Folder;
 use crate::history::{History, Names};
 use crate::nemesis::Nemesis;
 use crate::proxy::Proxy;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use gristmill_support::target::Target;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, RngExt as _};
 use tokio::time::sleep;
 
 use crate::tally::{Fault, Tally};
-use crate::target::Target;
 
 /// The coordinator has this row once it has decided to commit.
 const IS_COMMITTED: &str = "SELECT FROM pg_dist_transaction WHERE gid = ANY ($1)";

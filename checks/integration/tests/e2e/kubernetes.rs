@@ -10,10 +10,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use gristmill_support::lab::{self, Lab, skip};
+use gristmill_support::process::{Node, WAIT_TIMEOUT};
 use yaml_rust2::{Yaml, YamlLoader};
-
-use crate::lab::{self, Lab, skip};
-use crate::process::{Node, WAIT_TIMEOUT};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_shop");
 

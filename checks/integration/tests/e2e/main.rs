@@ -3,10 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod kubernetes;
-mod lab;
 mod netns;
-mod process;
-mod program;
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -14,15 +11,23 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use process::{Node, WAIT_TIMEOUT, agree, assert_none_died, grains_of, settle};
+use gristmill_support::process::{Node, WAIT_TIMEOUT, agree, assert_none_died, grains_of, settle};
+
+/// The node binary; see `testkit/src/bin/node.rs`.
+const PROGRAM: &str = env!("CARGO_BIN_EXE_testkit-node");
+
+/// Starts a process, and does not wait for it to join.
+fn spawn(flags: &[&str]) -> Node {
+    Node::launch(Command::new(PROGRAM), flags)
+}
 
 /// Starts members and waits until they agree on the topology.
 fn cluster<const N: usize>(flags: &[&str]) -> [Node; N] {
-    let seed = Node::spawn(flags);
+    let seed = spawn(flags);
     let address = seed.address();
     let flags = [flags, &["--seed", &address]].concat();
     let mut seed = Some(seed);
-    let nodes = std::array::from_fn(|_| seed.take().unwrap_or_else(|| Node::spawn(&flags)));
+    let nodes = std::array::from_fn(|_| seed.take().unwrap_or_else(|| spawn(&flags)));
     agree(&nodes.each_ref());
     nodes
 }
@@ -139,16 +144,16 @@ fn only_grains_of_a_killed_member_move() {
 // proves MG-3.2, FT-5: fault 7, a restart on the same port before the crash is detected
 #[test]
 fn a_killed_member_restarts_on_its_port() {
-    let seed = Node::spawn(&[]);
+    let seed = spawn(&[]);
     let address = free_address();
     let first = seed.address();
     let flags = ["--listen", &address, "--seed", &first];
-    let old = Node::spawn(&flags);
+    let old = spawn(&flags);
     agree(&[&seed, &old]);
     let grain = grains_of(&old, &seed, 1).remove(0);
     assert!(seed.ask(&format!("call {grain} 5000")).is_ok());
     old.kill();
-    let new = Node::spawn(&flags);
+    let new = spawn(&flags);
     assert_ne!(new.id(), old.id());
     agree(&[&seed, &new]);
     let answer = seed.ask(&format!("call {grain} 20000")).unwrap();
@@ -159,7 +164,7 @@ fn a_killed_member_restarts_on_its_port() {
 fn a_killed_cluster_forms_again() {
     let addresses: [_; 3] = std::array::from_fn(|_| free_address());
     let seeds: Vec<&str> = addresses.iter().flat_map(|address| ["--seed", address]).collect();
-    let start = |address: &String| Node::spawn(&[&["--listen", address], &seeds[..]].concat());
+    let start = |address: &String| spawn(&[&["--listen", address], &seeds[..]].concat());
     for _ in 0..2 {
         let nodes = addresses.each_ref().map(start);
         agree(&nodes.each_ref());

@@ -6,9 +6,10 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::lab::{Lab, skip};
-use crate::process::{Node, agree, assert_none_died, grains_of, settle};
-use crate::program::PROGRAM;
+use gristmill_support::lab::{Lab, skip};
+use gristmill_support::process::{Node, agree, assert_none_died, grains_of, settle};
+
+use crate::PROGRAM;
 
 const FAST: &[&str] = &["--fast"];
 

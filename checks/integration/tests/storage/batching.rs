@@ -9,11 +9,12 @@ use gristmill::{
     StateChange, StorageError,
 };
 use gristmill_core::transaction::Appended;
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::count;
 
 use crate::databases::save;
-use crate::postgres::{Pooler, Server};
 use crate::record;
-use crate::standby::count;
 
 const ENTRIES: &str = "CREATE TABLE parents (id BIGINT PRIMARY KEY); INSERT INTO parents VALUES (0);
     CREATE TABLE entries (

@@ -10,14 +10,14 @@ use gristmill::{
 };
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_storage::internal::Caller;
+use gristmill_support::folder::Folder;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::{count, until};
+use gristmill_support::target::{Target, eventually};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::folder::Folder;
-use crate::postgres::Server;
 use crate::record;
-use crate::standby::{count, until};
-use crate::target::{Target, eventually};
 
 /// The value of the distribution column for each slot.
 const PARTS: [i32; 16] = [1, 24, 10, 5, 4, 16, 0, 3, 52, 28, 6, 13, 2, 41, 9, 11];

@@ -14,11 +14,12 @@ use gristmill::{
 };
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{IndexScan, StoredAnswer};
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
+use gristmill_support::target::Target;
 use gristmill_testkit::storage::check_commits;
 use prost::Message as _;
 
-use crate::postgres::{Pooler, Server};
-use crate::target::Target;
 use crate::{record, reminder, suite};
 
 async fn target(name: &str) -> Option<Target> {

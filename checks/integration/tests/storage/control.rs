@@ -7,12 +7,12 @@ use deadpool_postgres::{Hook, Manager, Pool};
 use futures_util::future::{join_all, try_join_all};
 use gristmill::{ClusterIdentity, GrainStorage, PostgresStorage, StorageError};
 use gristmill_storage::internal::Caller;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::{count, until};
+use gristmill_support::target::{Target, eventually};
 use tokio::time::{Instant, timeout};
 
-use crate::postgres::Server;
 use crate::record;
-use crate::standby::{count, until};
-use crate::target::{Target, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 

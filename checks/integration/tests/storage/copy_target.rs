@@ -8,10 +8,11 @@ use gristmill::{
     Timing, copy_storage,
 };
 use gristmill_core::transaction::keys::Table;
+use gristmill_support::folder::Folder;
 use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 
-use crate::{Folder, record, reminder};
+use crate::{record, reminder};
 
 fn account(name: &str) -> ClusterIdentity {
     ClusterIdentity::new("account", name)

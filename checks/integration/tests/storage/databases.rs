@@ -9,6 +9,8 @@ use gristmill::{
     ClusterIdentity, Commit, ErrorCode, GrainStorage, NewState, Order, PostgresStorage, RequestError, RowChange,
     StateChange, StorageError,
 };
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::{ENCRYPTED, Server, free_port};
 use gristmill_testkit::storage::check_commits;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, copy_bidirectional, sink};
 use tokio::net::{TcpListener, TcpStream};
@@ -16,7 +18,6 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::postgres::{ENCRYPTED, Pooler, Server, free_port};
 use crate::state::{AccountClient, start};
 use crate::{record, reminder, states_and_reminders, suite};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use gristmill::{ClusterActor, ClusterConfig, GrainStorage as _, PostgresStorage};
+use gristmill_support::postgres::Server;
+use gristmill_support::target::Target;
 use gristmill_testkit::storage::check_commits;
 
-use crate::postgres::Server;
 use crate::suite;
-use crate::target::Target;
 
 const YUGABYTE: &str = "PostgreSQL 15.2-YB-2.25.0.0-b0 on x86_64-pc-linux-gnu, compiled by clang 17.0.6, 64-bit";
 

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use gristmill::{ClusterIdentity, GrainStorage, Record, RedbStorage, SqliteStorage, StorageError};
-
-use crate::Folder;
+use gristmill_support::folder::Folder;
 
 #[tokio::test]
 async fn special_names_of_sqlite_create_no_file() {

@@ -10,9 +10,10 @@ use gristmill::{
     ClusterIdentity, Commit, GrainStorage, NewState, Order, Record, RedbStorage, RowChange, SqliteStorage, StateChange,
     StorageError,
 };
+use gristmill_support::folder::Folder;
 use tokio::task::JoinSet;
 
-use crate::{Folder, record};
+use crate::record;
 
 const GRAINS: u64 = 8;
 

@@ -10,10 +10,10 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use gristmill::{GrainStorage as _, PostgresStorage, Sql};
+use gristmill_support::folder::Folder;
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
 use tokio::net::TcpSocket;
-
-use crate::Folder;
-use crate::postgres::{Pooler, Server};
 
 /// Every password contains this, so no message may.
 const SECRET: &str = "hush";

@@ -11,14 +11,12 @@ mod databases;
 mod engines;
 #[cfg(unix)]
 mod files;
-mod folder;
 mod killed;
 #[cfg(unix)]
 mod libpq;
 mod migration;
 mod optional_objects;
 mod ownership;
-mod postgres;
 mod reminders;
 mod replaced;
 mod replication;
@@ -33,9 +31,7 @@ mod sqlite_answers;
 mod sqlite_rows;
 mod sqlite_wal;
 mod stale;
-mod standby;
 mod state;
-mod target;
 mod user_errors;
 mod withdrawal;
 
@@ -44,9 +40,8 @@ use std::sync::Arc;
 
 use gristmill::{ClusterIdentity, GrainStorage, MemoryStorage, Record, RedbStorage, Reminder, StorageError};
 use gristmill_storage::internal::Caller;
+use gristmill_support::folder::Folder;
 use gristmill_testkit::storage::{check_commits, check_listing, check_reminders, check_state};
-
-use crate::folder::Folder;
 
 fn record(version: u64, data: &'static [u8]) -> Record {
     Record { version, schema: 7, data: data.into() }

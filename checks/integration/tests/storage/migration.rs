@@ -7,9 +7,10 @@ use gristmill::{
     ClusterIdentity, Commit, GrainStorage, MemoryStorage, Order, PostgresStorage, Record, RedbStorage, Reminder,
     RowChange, SqliteStorage, StorageError, copy_storage,
 };
+use gristmill_support::folder::Folder;
+use gristmill_support::postgres::Server;
 
-use crate::postgres::Server;
-use crate::{Folder, record};
+use crate::record;
 
 /// More than one batch of the copy.
 const GRAINS: u64 = 450;

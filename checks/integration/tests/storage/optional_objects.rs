@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use gristmill::{Commit, GrainStorage, Order, PostgresStorage, RowChange, Sql};
 use gristmill_core::transaction::{IndexScan, StoredAnswer};
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::{count, until};
 use prost::Message as _;
 
 use crate::databases::save;
-use crate::postgres::Server;
-use crate::standby::{count, until};
 use crate::suite;
 
 const AS_IN_0_1_1: &str = "DROP FUNCTION gristmill_commit_2, gristmill_commit_small_1, gristmill_scan_1,

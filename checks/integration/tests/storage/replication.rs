@@ -9,11 +9,12 @@ use gristmill::{
     Cluster, ClusterActor, ClusterConfig, ClusterIdentity, Commit, GrainStorage, Health, PostgresStorage, RowChange,
     Shutdown, Sql, StorageError,
 };
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::{TIMEOUT, count, promote, require_standby, until, until_standby_is};
 
 use crate::databases::{retry_until_saved, save};
-use crate::postgres::{Pooler, Server};
 use crate::record;
-use crate::standby::{TIMEOUT, count, promote, require_standby, until, until_standby_is};
 use crate::state::{AccountClient, start};
 
 /// The warnings, without that of `fsync`, which is off for speed.

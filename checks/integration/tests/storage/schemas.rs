@@ -5,9 +5,9 @@ use std::sync::Arc;
 use gristmill::{
     ClusterActor, ClusterConfig, ClusterIdentity, Commit, GrainStorage, PostgresStorage, Shutdown, StorageError,
 };
+use gristmill_support::postgres::Server;
 
 use crate::databases::save;
-use crate::postgres::Server;
 use crate::suite;
 
 fn with_path(url: &str, path: &str) -> String {

@@ -1,9 +1,8 @@
 //! `execute_batch` on SQLite: a script is applied atomically, or rejected.
 
 use gristmill::{Commit, GrainStorage, Sql, SqliteStorage, StorageError};
+use gristmill_support::folder::Folder;
 use rusqlite::Connection;
-
-use crate::Folder;
 
 const SHOP: &str = "CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT);
     CREATE TABLE orders (buyer INT REFERENCES users ON DELETE CASCADE);

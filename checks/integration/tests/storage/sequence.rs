@@ -4,12 +4,13 @@ use std::process::Command;
 
 use gristmill::{ClusterIdentity, Commit, GrainStorage, Order, PostgresStorage, RowChange, SqliteStorage};
 use gristmill_core::transaction::keys::Table;
+use gristmill_support::folder::Folder;
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::{Server, programs};
+use gristmill_support::standby::{count, until};
+use gristmill_support::target::Target;
 
-use crate::folder::Folder;
 use crate::patiently;
-use crate::postgres::{Pooler, Server, programs};
-use crate::standby::{count, until};
-use crate::target::Target;
 
 const RESTART: &str = "ALTER SEQUENCE gristmill_appended RESTART";
 

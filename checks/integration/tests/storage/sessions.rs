@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 use deadpool_postgres::tokio_postgres::NoTls;
 use deadpool_postgres::{Hook, Manager, Pool};
 use gristmill::{Commit, GrainStorage, PostgresStorage, Sql, SqlRow, StorageError};
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::{Server, programs};
 
 use crate::databases::save;
-use crate::postgres::{Pooler, Server, programs};
 use crate::suite;
 
 /// Selects all session state that the scripts below change.

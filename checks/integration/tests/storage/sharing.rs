@@ -7,10 +7,11 @@ use std::time::Duration;
 use deadpool_postgres::tokio_postgres::Client;
 use futures_util::future::join_all;
 use gristmill::{Commit, GrainStorage, PostgresStorage, RowChange, Sql, StorageError};
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::{count, until};
 
 use crate::patiently;
-use crate::postgres::{Pooler, Server};
-use crate::standby::{count, until};
 
 const TURNS: i64 = 8;
 

@@ -8,13 +8,14 @@ use deadpool_postgres::tokio_postgres::NoTls;
 use deadpool_postgres::{Manager, ManagerConfig, Pool, RecyclingMethod};
 use futures_util::future::{join_all, try_join_all};
 use gristmill::{ClusterIdentity, Commit, GrainStorage as _, NewState, PostgresStorage, Record, Sql, StateChange};
+use gristmill_support::pooler::Pooler;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::{count, until};
+use gristmill_support::target::Target;
 use tokio::time::timeout;
 
 use self::link::Link;
-use crate::postgres::{Pooler, Server};
 use crate::record;
-use crate::standby::{count, until};
-use crate::target::Target;
 
 /// Only a failing test waits this long. It is below the limits for sessions that lock no row.
 const TIMEOUT: Duration = Duration::from_secs(25);

@@ -7,12 +7,13 @@ use std::thread;
 use std::time::Duration;
 
 use gristmill::{ClusterIdentity, GrainError, GrainStorage, SqliteStorage, StorageError};
+use gristmill_support::folder::Folder;
 use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::check_commits;
 use rusqlite::Connection;
 use tokio::time::{sleep, timeout};
 
-use crate::{Folder, record, recovers_from_a_full_disk, small_disk, suite};
+use crate::{record, recovers_from_a_full_disk, small_disk, suite};
 
 fn open(path: &Path) -> Arc<dyn GrainStorage> {
     Arc::new(SqliteStorage::open(path).unwrap())

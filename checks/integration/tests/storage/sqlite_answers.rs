@@ -5,10 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use gristmill::{Commit, GrainStorage as _, RowChange, SqliteStorage, copy_storage};
 use gristmill_core::transaction::{IndexScan, Rows, StoredAnswer};
+use gristmill_support::folder::Folder;
 use prost::Message as _;
 use rusqlite::Connection;
-
-use crate::Folder;
 
 const STEP: u64 = IndexScan::TIME_STEP;
 const NOW: u64 = 110_000_000 * STEP;

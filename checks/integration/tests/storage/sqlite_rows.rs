@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gristmill::{Commit, GrainStorage as _, Order, RowChange, SqliteStorage, StorageError};
+use gristmill_support::folder::Folder;
 use rusqlite::Connection;
-
-use crate::Folder;
 
 const APPEND: RowChange = RowChange::Append(Bytes::new());
 const ADD: RowChange = RowChange::Add(Bytes::new());

@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
 use gristmill::{ClusterIdentity, GrainStorage as _, Record, Sql, SqliteStorage};
+use gristmill_support::folder::Folder;
+use gristmill_support::standby::until;
 use rusqlite::Connection;
 use tokio::sync::Notify;
-
-use crate::Folder;
-use crate::standby::until;
 
 const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 16 * MIB;

@@ -7,14 +7,14 @@ use futures_util::future::join_all;
 use gristmill::durable::{DurableCallStatus, Job};
 use gristmill::pubsub::Topic;
 use gristmill::{Commit, GrainError, GrainStorage, Kind, PostgresStorage, Sql, SqliteStorage, StorageError, Turn};
+use gristmill_support::folder::Folder;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::{count, until};
+use gristmill_support::target::Target;
 use gristmill_testkit::TestCluster;
 use serde::{Deserialize, Serialize};
 
-use crate::folder::Folder;
 use crate::patiently;
-use crate::postgres::Server;
-use crate::standby::{count, until};
-use crate::target::Target;
 
 const INTERNAL_ERROR: &str = "SELECT setweight('a:1'::tsvector, 'E')";
 

@@ -3,9 +3,8 @@
 use deadpool_postgres::tokio_postgres::NoTls;
 use deadpool_postgres::{Manager, Pool};
 use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterContext, PostgresStorage, Unhealthy};
-
-use crate::postgres::Server;
-use crate::standby::until;
+use gristmill_support::postgres::Server;
+use gristmill_support::standby::until;
 
 async fn member(url: &str) -> (Cluster, ClusterContext) {
     let pool = Pool::builder(Manager::new(url.parse().unwrap(), NoTls)).max_size(4).build().unwrap();

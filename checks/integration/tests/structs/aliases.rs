@@ -1,10 +1,10 @@
 //! A version that renames fields with `serde(alias)` is deployed, rolled back, and deployed again.
 
 use gristmill::{CallError, Collection, Kind, Turn};
+use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::TestCluster;
 use rand::prelude::*;
 
-use crate::log::{capture_log, count_logged};
 use crate::{builder, deploy, store, stored};
 
 mod old {

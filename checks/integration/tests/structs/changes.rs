@@ -9,13 +9,13 @@ use gristmill::storage::MemoryStorage;
 use gristmill::{
     CallError, ClusterActor, ClusterConfig, ErrorCode, GrainClient as _, GrainError, Kind, RequestError, State, Turn,
 };
+use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::TestCluster;
 use tokio::time::sleep;
 
 use crate::account::{
     Account, AccountClient, Declined, Ending, Gate, account, is_commit_of_alice, local_and_remote, start,
 };
-use crate::log::{capture_log, count_logged};
 use crate::{SECOND, becomes, builder, failure, stored};
 
 #[test]

@@ -13,9 +13,6 @@ mod jobs;
 #[path = "../../../neighbours/src/json.rs"]
 mod json_features;
 mod lifecycle;
-#[path = "../cluster/log.rs"]
-#[allow(dead_code)] // other tests use more of it
-mod log;
 mod metadata;
 mod migration;
 mod operator_races;

@@ -1,7 +1,6 @@
-//! Each of the [`cases`] on each way that a value travels: it arrives as expected, or its sender gets an error.
+//! Each of the [`serde_cases`] on each way that a value travels: it arrives as expected, or its sender gets an error.
 
 mod bytes;
-mod cases;
 mod keys;
 mod replies;
 
@@ -14,11 +13,11 @@ use gristmill::calls::{MetadataKey, MetadataValue};
 use gristmill::durable::{DurableCallStatus, Job};
 use gristmill::pubsub::{Producer, ProducerConfig, Topic};
 use gristmill::{CallError, ClusterContext, Collection, Kind, RequestError, Turn, View};
+use gristmill_support::log::{capture_log, take_log};
+use gristmill_support::serde_cases::{self, Case, Expected};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use self::cases::{Case, Expected};
-use crate::log::{capture_log, take_log};
 use crate::{becomes, builder};
 
 const CASES: Topic<Case> = Topic::durable("cases");
@@ -40,7 +39,7 @@ impl Arrival {
 
 /// The case that a grain is named after.
 fn case_of(grain: &str) -> Case {
-    cases::all().into_iter().find(|(name, ..)| *name == grain).unwrap().1
+    serde_cases::all().into_iter().find(|(name, ..)| *name == grain).unwrap().1
 }
 
 #[derive(Debug, thiserror::Error, Serialize, Deserialize)]
@@ -165,7 +164,7 @@ async fn check_all<E: Display>(send: impl AsyncFn(Cell) -> Result<(), E>) {
     let cluster = builder().members(2).kind(Kind::with::<Carrier>(Arc::clone(&arrival))).start().await;
     let context = cluster.member(0).context();
     let mut failures = Vec::new();
-    for (name, case, expected) in cases::all() {
+    for (name, case, expected) in serde_cases::all() {
         arrival.set(None);
         let grain = CarrierClient::new(context, name);
         let cell = Cell { name, case: case.clone(), grain, context: context.clone(), arrival: Arc::clone(&arrival) };
@@ -248,7 +247,7 @@ async fn name() {
     capture_log();
     let arrival = Arc::<Arrival>::default();
     let cluster = builder().members(2).kind(Kind::with::<Named>(Arc::clone(&arrival))).start().await;
-    for (name, case, expected) in cases::all() {
+    for (name, case, expected) in serde_cases::all() {
         let sent = NamedClient::new(cluster.member(0).context(), &case).receive_name().await;
         let has_warned = take_log().contains("have the same text");
         assert_eq!(has_warned, AMBIGUOUS.contains(&name), "{name}");

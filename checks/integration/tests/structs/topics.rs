@@ -12,12 +12,12 @@ use gristmill::hosting::IncomingCall;
 use gristmill::pubsub::Topic;
 use gristmill::storage::{GrainStorage as _, Order, StorageError};
 use gristmill::{CallError, ClusterContext, ErrorCode, GrainError, Kind, RequestError, Turn};
+use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::StorageOperation;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::log::{capture_log, take_log};
 use crate::{SECOND, becomes, builder, failure};
 
 const NEWS: Topic<u32> = Topic::durable("news");

@@ -5,11 +5,11 @@ mod one_version;
 mod programs;
 
 use gristmill::Kind;
+use gristmill_support::log::{capture_log, count_logged, take_log};
 use gristmill_testkit::TestCluster;
 use serde_json::{Value, json};
 
 use self::programs::{new, old};
-use crate::log::{capture_log, count_logged, take_log};
 use crate::{becomes, builder, deploy_all, store, stored};
 
 /// The kind; the state that the new version stores; where the old version then sets which value; the fields after the

@@ -6,11 +6,11 @@ use gristmill::{
     ClusterConfigBuilder, ErrorCode, GrainError, GrainStorage as _, MemoryStorage, Order, RedbStorage, RequestError,
     Turn,
 };
+use gristmill_support::folder::Folder;
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::bank::{AccountClient, Payment};
-use crate::folder::Folder;
 use crate::{accounts, has, start, start_on};
 
 #[tokio::test(start_paused = true)]

@@ -13,6 +13,7 @@ use gristmill::{
     ClusterConfigBuilder, ClusterIdentity, Commit, Downing, GrainStorage, MemoryStorage, OnEviction, Order, Record,
     RequestError, RowChange, StorageError, StorageFuture,
 };
+use gristmill_support::timing::slow_gossip;
 use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use rand::rngs::StdRng;
@@ -21,7 +22,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::bank::{Account as _, AccountClient, Ledger, Payment};
-use crate::timing::slow_gossip;
 
 const OPENING: i64 = 1_000;
 

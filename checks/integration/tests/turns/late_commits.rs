@@ -1,8 +1,8 @@
 //! Commits that are reported as failed and land afterwards.
 
 use gristmill::{Commit, ErrorCode, GrainContext, GrainError, RequestError, Rows, Sql, SqliteStorage, State, Turn};
+use gristmill_support::folder::Folder;
 
-use crate::folder::Folder;
 use crate::journal::{Batch, Fixture, MINUTE, becomes, poll};
 use crate::scripted::{Fault, Scripted, saves};
 

@@ -10,8 +10,6 @@ mod discards;
 mod edges;
 mod failing;
 mod faults;
-#[path = "../storage/folder.rs"]
-mod folder;
 mod hanging;
 mod identity;
 mod inbox;
@@ -27,20 +25,18 @@ mod schedule;
 mod scripted;
 mod state_size;
 mod stored;
-#[path = "../cluster/timing.rs"]
-mod timing;
 mod upkeep;
 mod waiting;
 
 use std::time::Duration;
 
 use gristmill::{ClusterConfigBuilder, ErrorCode, GrainStorage, MemoryStorage, RequestError, StorageError, Timing};
+use gristmill_support::timing::slow_gossip;
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::bank::{Account as _, AccountClient, Ledger, Payment};
 use crate::faults::{Chaos, Defect};
-use crate::timing::slow_gossip;
 
 async fn start(members: usize) -> TestCluster {
     TestCluster::builder().members(members).timing(slow_gossip()).kind(Ledger::kind(Ledger::default)).start().await

@@ -8,6 +8,7 @@ use gristmill::{
     ClusterConfigBuilder, Downing, ErrorCode, GrainContext, GrainError, GrainStorage as _, Kind, OnEviction, Order,
     State, Turn,
 };
+use gristmill_support::timing::slow_gossip;
 use gristmill_testkit::TestCluster;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -15,7 +16,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::faults::{Chaos, Defect, seeds};
-use crate::timing::slow_gossip;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Numbers {

@@ -1,7 +1,8 @@
 //! Processes that are paused or killed, and hosts that vanish.
 
-use crate::harness::deployment::{Deployment, Discovery, agree, settle};
-use crate::harness::replica::until;
+use gristmill_support::witness::deployment::{Deployment, Discovery, agree, settle};
+use gristmill_support::witness::replica::until;
+
 use crate::scenario::{on_hosts, serve, step, stops, verify};
 
 #[test]

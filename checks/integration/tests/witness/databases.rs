@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::harness::deployment::{Deployment, Discovery, agree};
-use crate::harness::grains::GRAINS;
-use crate::harness::history::Operation;
-use crate::harness::lab::skip;
-use crate::harness::program::DEADLINE;
-use crate::harness::replica::{Replica, until};
+use gristmill_support::lab::skip;
+use gristmill_support::witness::deployment::{Deployment, Discovery, agree};
+use gristmill_support::witness::grains::GRAINS;
+use gristmill_support::witness::history::Operation;
+use gristmill_support::witness::program::DEADLINE;
+use gristmill_support::witness::replica::{Replica, until};
+
 use crate::scenario::{assert_none_failed, on_hosts, serve, step, verify};
 
 /// Several times as long as a lease, and longer than a member waits for a commit.

@@ -2,11 +2,11 @@
 
 use std::{env, thread};
 
+use gristmill_support::process::Node;
+use gristmill_support::witness::database::url;
+use gristmill_support::witness::replica::until;
 use yaml_rust2::YamlLoader;
 
-use crate::harness::database::url;
-use crate::harness::process::Node;
-use crate::harness::replica::until;
 use crate::scenario::on_hosts;
 
 const MANIFEST: &str = include_str!("../../../../docs/operations/kubernetes/witness.yaml");

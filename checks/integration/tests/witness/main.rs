@@ -12,11 +12,8 @@
 mod crashes;
 mod databases;
 mod guide;
-mod harness;
 mod oracle;
 mod overload;
 mod partitions;
 mod restarts;
 mod scenario;
-
-use crate::harness::folder::Folder;

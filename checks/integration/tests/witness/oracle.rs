@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::harness::history::{Call, History, Operation, Turn};
+use gristmill_support::witness::history::{Call, History, Operation, Turn};
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Violation<'a> {

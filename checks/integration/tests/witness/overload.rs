@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use crate::harness::database::Database;
-use crate::harness::deployment::{Deployment, Discovery, agree};
-use crate::harness::grains::GRAINS;
-use crate::harness::history::Operation;
-use crate::harness::lab::{Lab, skip};
-use crate::harness::program::DEADLINE;
-use crate::harness::replica::{Replica, until};
+use gristmill_support::lab::{Lab, skip};
+use gristmill_support::witness::database::Database;
+use gristmill_support::witness::deployment::{Deployment, Discovery, agree};
+use gristmill_support::witness::grains::GRAINS;
+use gristmill_support::witness::history::Operation;
+use gristmill_support::witness::program::DEADLINE;
+use gristmill_support::witness::replica::{Replica, until};
+
 use crate::scenario::{assert_none_failed, on_hosts, serve, step, verify};
 
 fn with_two_workers<'a>(lab: &'a Lab, database: &Database) -> Deployment<'a> {

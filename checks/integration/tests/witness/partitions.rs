@@ -1,8 +1,9 @@
 //! Firewalls between members that all reach the database and the client.
 
-use crate::harness::deployment::{Deployment, Discovery};
-use crate::harness::lab::{Lab, skip};
-use crate::harness::replica::until;
+use gristmill_support::lab::{Lab, skip};
+use gristmill_support::witness::deployment::{Deployment, Discovery};
+use gristmill_support::witness::replica::until;
+
 use crate::scenario::{on_hosts, serve, step, stops, verify};
 
 /// The resets from the other side pass, as they do if a single firewall stands between the sides.

@@ -1,6 +1,7 @@
 //! Rolling restarts, which must fail no call through any member or client.
 
-use crate::harness::deployment::{Deployment, Discovery};
+use gristmill_support::witness::deployment::{Deployment, Discovery};
+
 use crate::scenario::{assert_none_failed, on_hosts, serve, step, verify};
 
 #[test]

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::harness::database::Database;
-use crate::harness::deployment::{Deployment, agree};
-use crate::harness::history::{Call, Time, now};
-use crate::harness::lab::{Lab, skip};
-use crate::harness::program::run_if_node;
-use crate::harness::replica::{Replica, until};
+use gristmill_support::lab::{Lab, skip};
+use gristmill_support::witness::database::Database;
+use gristmill_support::witness::deployment::{Deployment, agree};
+use gristmill_support::witness::history::{Call, Time, now};
+use gristmill_support::witness::program::run_if_node;
+use gristmill_support::witness::replica::{Replica, until};
+
 use crate::oracle;
 
 /// Runs a test with this many hosts for nodes, and a database on one more. Every test must begin with this call.

@@ -10,8 +10,6 @@ mod keys;
 #[cfg(unix)]
 mod nodes;
 mod paths;
-#[path = "../../../integration/tests/storage/postgres.rs"]
-mod postgres;
 mod queries;
 mod reports;
 mod stored;
@@ -21,6 +19,8 @@ mod write;
 
 use std::path::PathBuf;
 use std::time::Duration;
+
+use gristmill_support::postgres;
 
 /// Asserts the type of a value at compile time. The reference prevents deref coercion.
 macro_rules! typed {

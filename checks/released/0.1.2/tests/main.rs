@@ -1,8 +1,6 @@
 //! Programs written against version 0.1.2. They import every public path, use the public functions and fields with
 //! their exact types, and open the data that it stored.
 
-#[path = "../../../integration/tests/storage/folder.rs"]
-mod folder;
 #[path = "../stored/grains.rs"]
 mod grains;
 mod grpc;
@@ -12,14 +10,10 @@ mod macros;
 mod node;
 mod options;
 mod paths;
-#[path = "../../../integration/tests/storage/postgres.rs"]
-mod postgres;
 mod signatures;
 #[cfg(unix)]
 mod signatures_unix;
 mod stored;
-#[path = "../../../integration/tests/storage/target.rs"]
-mod target;
 #[path = "../stored/write.rs"]
 mod write;
 
@@ -30,6 +24,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::request;
+use gristmill_support::{folder, postgres, target};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 

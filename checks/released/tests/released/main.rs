@@ -13,8 +13,6 @@ mod macros;
 mod names;
 mod networks;
 mod nodes;
-#[path = "../../../integration/tests/storage/postgres.rs"]
-mod postgres;
 mod protocol;
 mod providers;
 mod settings;
@@ -27,6 +25,8 @@ mod topics;
 mod traits;
 mod untyped;
 mod values;
+
+use gristmill_support::postgres;
 
 use crate::stored::Folder;
 

@@ -5,9 +5,9 @@ mod failures;
 use std::collections::BTreeSet;
 
 use deadpool_postgres::tokio_postgres::Client;
+use gristmill_support::target::{Worker, eventually};
 
 use super::*;
-use crate::target::{Worker, eventually};
 
 async fn given() -> Option<Target> {
     Target::given_citus().await.or_else(|| {

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use gristmill::{CallError, Collection, ErrorCode, Kind, Turn};
+use gristmill_support::log::{capture_log, take_log};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::log::{capture_log, take_log};
 use crate::{builder, deploy, failure, stored};
 
 thread_local! {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const PREFIX: &str = "gristmill-";
 
 /// Hosts, numbered from 1, and the switch between them. Dropping the lab removes them.
-pub(crate) struct Lab {
+pub struct Lab {
     /// The prefix of this lab's namespace names.
     name: String,
     hosts: usize,
@@ -16,7 +16,7 @@ pub(crate) struct Lab {
 
 impl Lab {
     /// Sets up the hosts, or returns the reason why this machine cannot.
-    pub(crate) fn set_up(hosts: usize) -> Result<Self, String> {
+    pub fn set_up(hosts: usize) -> Result<Self, String> {
         static LABS: AtomicUsize = AtomicUsize::new(0);
         clean_up();
         let name = format!("{PREFIX}{}-{}-", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
@@ -46,19 +46,19 @@ impl Lab {
     }
 
     /// A command that runs a program on a host.
-    pub(crate) fn on(&self, host: usize, program: &str) -> Command {
+    pub fn on(&self, host: usize, program: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.host(host), program]);
         command
     }
 
     /// The address of the node on a host.
-    pub(crate) fn address(&self, host: usize) -> String {
+    pub fn address(&self, host: usize) -> String {
         format!("{}:7000", address(host))
     }
 
     /// Drops 20 % of all packets, or returns the reason why this machine cannot.
-    pub(crate) fn lose_a_fifth(&self) -> Result<(), String> {
+    pub fn lose_a_fifth(&self) -> Result<(), String> {
         let rules = "table bridge faults { chain losses {
             type filter hook forward priority 0
             meta protocol ip numgen random mod 5 < 1 drop
@@ -66,13 +66,24 @@ impl Lab {
         run(Command::new("ip").args(["netns", "exec", &self.switch(), "nft", rules])).map(drop)
     }
 
+    /// Applies an nftables rule to the packets that a host receives from these others.
+    pub fn filter(&self, host: usize, from: &[usize], rule: &str) -> Result<(), String> {
+        let sources = from.iter().map(|&host| address(host)).collect::<Vec<_>>().join(", ");
+        let chain = format!("type filter hook input priority 0; ip saddr {{ {sources} }} {rule};");
+        run(self.on(host, "nft").arg(format!("table ip faults {{ chain input {{ {chain} }}; }}"))).map(drop)
+    }
+
+    pub fn remove_filters(&self, host: usize) {
+        run(self.on(host, "nft").arg("delete table ip faults")).unwrap();
+    }
+
     /// Unplugs the cable of a host.
-    pub(crate) fn unplug(&self, host: usize) {
+    pub fn unplug(&self, host: usize) {
         ip(&["-n", &self.switch(), "link", "set", &port(host), "down"]).unwrap();
     }
 
     /// Reconnects the cable of a host.
-    pub(crate) fn plug(&self, host: usize) {
+    pub fn plug(&self, host: usize) {
         ip(&["-n", &self.switch(), "link", "set", &port(host), "up"]).unwrap();
     }
 
@@ -81,7 +92,7 @@ impl Lab {
     }
 
     /// The name of the namespace of a host.
-    pub(crate) fn host(&self, host: usize) -> String {
+    pub fn host(&self, host: usize) -> String {
         assert!((1..=self.hosts).contains(&host), "there is no host {host}");
         format!("{}{host}", self.name)
     }
@@ -94,14 +105,14 @@ impl Drop for Lab {
 }
 
 /// Prints why a test is skipped, bypassing the output capture of the test harness.
-pub(crate) fn skip(why: &str) {
+pub fn skip(why: &str) {
     assert!(std::env::var_os("GRISTMILL_REQUIRE_NETNS").is_none(), "must not be skipped: {why}");
     let line = format!("skipped: {}: {why}\n", std::thread::current().name().unwrap_or_default());
     std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 /// The IP address of a host.
-pub(crate) fn address(host: usize) -> String {
+pub fn address(host: usize) -> String {
     format!("10.77.0.{host}")
 }
 
@@ -131,7 +142,7 @@ fn ip(arguments: &[&str]) -> Result<String, String> {
 }
 
 /// Runs a command, and returns its output or the reason for its failure.
-pub(crate) fn run(command: &mut Command) -> Result<String, String> {
+pub fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| match error.kind() {
         // `.ci/run` recognizes a missing tool by these words.
         std::io::ErrorKind::NotFound => format!("{} is not installed", command.get_program().display()),

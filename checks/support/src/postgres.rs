@@ -1,4 +1,4 @@
-//! A PostgreSQL server and a connection pooler for tests, from the system's packages.
+//! A PostgreSQL server for tests, from the system's packages.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -10,32 +10,31 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
-use gristmill::PostgresStorage;
 use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 
-use crate::Folder;
+use crate::folder::Folder;
 
 /// Without TLS this database refuses connections.
-pub(crate) const ENCRYPTED: &str = "encrypted";
+pub const ENCRYPTED: &str = "encrypted";
 
-pub(crate) struct Server {
+pub struct Server {
     process: Child,
-    pub(crate) port: u16,
-    pub(crate) folder: Folder,
+    pub port: u16,
+    pub folder: Folder,
     /// The network namespace of the server, if it is not that of this process.
     namespace: Option<String>,
 }
 
 /// The newest version that Debian has installed.
-pub(crate) fn programs() -> Option<PathBuf> {
+pub fn programs() -> Option<PathBuf> {
     let mut versions: Vec<_> = std::fs::read_dir("/usr/lib/postgresql").ok()?.flatten().collect();
     versions.sort_by_key(std::fs::DirEntry::path);
     Some(versions.pop()?.path().join("bin")).filter(|folder| folder.join("postgres").exists())
 }
 
 /// PostgreSQL and pgbouncer refuse to run as root.
-fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Command {
+pub(crate) fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Command {
     let mut command = Command::new(program.as_ref());
     command.stdout(Stdio::null()).stderr(Stdio::null());
     #[cfg(unix)]
@@ -86,7 +85,7 @@ fn create_data_directory(programs: &Path, folder: &Path) {
 ///
 /// The kernel may give an ephemeral port to any other socket as soon as it is released, so this one is below that
 /// range. A counter keeps concurrent tests apart, and its start depends on the process.
-pub(crate) fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     const PORTS: Range<u16> = 10_000..32_000;
     static TRIED: AtomicUsize = AtomicUsize::new(0);
     let next = |_| {
@@ -102,7 +101,7 @@ pub(crate) fn free_port() -> u16 {
 }
 
 /// Shuts a server down gracefully, so that PostgreSQL also stops its backend processes.
-fn shut_down(process: &mut Child) {
+pub(crate) fn shut_down(process: &mut Child) {
     if matches!(process.try_wait(), Ok(None)) {
         drop(Command::new("kill").args(["-INT", &process.id().to_string()]).status());
     }
@@ -111,7 +110,7 @@ fn shut_down(process: &mut Child) {
 
 impl Server {
     /// The server that all running tests share. If PostgreSQL is not installed, prints that and returns `None`.
-    pub(crate) async fn shared() -> Option<Arc<Self>> {
+    pub async fn shared() -> Option<Arc<Self>> {
         static SHARED: Mutex<Weak<Server>> = Mutex::const_new(Weak::new());
         let mut shared = SHARED.lock().await;
         if let Some(server) = shared.upgrade() {
@@ -122,16 +121,16 @@ impl Server {
         Some(server)
     }
 
-    pub(crate) async fn start(name: &str) -> Option<Self> {
+    pub async fn start(name: &str) -> Option<Self> {
         Self::start_with(name, "fsync=off").await
     }
 
-    pub(crate) async fn start_with(name: &str, setting: &str) -> Option<Self> {
+    pub async fn start_with(name: &str, setting: &str) -> Option<Self> {
         Self::start_in(None, name, setting).await
     }
 
     /// In a network namespace, the server accepts connections from its whole subnet.
-    pub(crate) async fn start_in(namespace: Option<String>, name: &str, setting: &str) -> Option<Self> {
+    pub async fn start_in(namespace: Option<String>, name: &str, setting: &str) -> Option<Self> {
         let Some(programs) = programs() else {
             println!("skipped: PostgreSQL is not installed (apt-get install postgresql)");
             return None;
@@ -193,11 +192,11 @@ impl Server {
     }
 
     /// Starts a streaming standby of this server.
-    pub(crate) async fn standby(&self) -> Self {
+    pub async fn standby(&self) -> Self {
         self.standby_in(None).await
     }
 
-    pub(crate) async fn standby_in(&self, namespace: Option<String>) -> Self {
+    pub async fn standby_in(&self, namespace: Option<String>) -> Self {
         let port = free_port();
         let primary = self.url("postgres");
         let folder = Folder::new(&format!("standby-{port}"));
@@ -207,18 +206,18 @@ impl Server {
         Self::run(namespace, folder, port, "fsync=off").await
     }
 
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         shut_down(&mut self.process);
     }
 
     /// Restarts the server after [`stop`](Self::stop).
-    pub(crate) async fn restart(&mut self) {
+    pub async fn restart(&mut self) {
         self.process = Self::spawn(self.namespace.as_deref(), &self.folder, self.port, "fsync=off");
         self.wait_until_up().await;
     }
 
     /// Changes a setting of the server, and waits until every process has been signalled to reload it.
-    pub(crate) async fn configure(&self, setting: &str, value: &str) {
+    pub async fn configure(&self, setting: &str, value: &str) {
         let admin = self.session("postgres").await;
         admin.batch_execute(&format!("ALTER SYSTEM SET {setting} = '{value}'")).await.unwrap();
         admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
@@ -232,7 +231,7 @@ impl Server {
     }
 
     /// Creates a database with these settings.
-    pub(crate) async fn create(&self, name: &str, settings: &str) -> String {
+    pub async fn create(&self, name: &str, settings: &str) -> String {
         let admin = self.session("postgres").await;
         admin.batch_execute(&format!("CREATE DATABASE {name}")).await.unwrap();
         if !settings.is_empty() {
@@ -242,14 +241,14 @@ impl Server {
     }
 
     /// The URL for this process, which reaches a server in another network namespace through its Unix socket.
-    pub(crate) fn url(&self, database: &str) -> String {
+    pub fn url(&self, database: &str) -> String {
         let socket = || self.folder.0.display().to_string().replace('/', "%2F");
         let host = if self.namespace.is_some() { socket() } else { "127.0.0.1".to_owned() };
         format!("postgres://test@{host}:{}/{database}", self.port)
     }
 
     /// A session of another program, such as `psql`.
-    pub(crate) async fn session(&self, database: &str) -> Client {
+    pub async fn session(&self, database: &str) -> Client {
         let (client, connection) = connect(&self.url(database), NoTls).await.unwrap();
         tokio::spawn(connection);
         client
@@ -257,53 +256,6 @@ impl Server {
 }
 
 impl Drop for Server {
-    fn drop(&mut self) {
-        shut_down(&mut self.process);
-    }
-}
-
-/// pgbouncer, with a fixed pool size per database. The default is transaction pooling.
-pub(crate) struct Pooler {
-    process: Child,
-    pub(crate) port: u16,
-    _folder: Folder,
-}
-
-impl Pooler {
-    pub(crate) async fn start(server: &Server, database: &str, connections: usize) -> Option<Self> {
-        Self::start_in("transaction", server, database, connections).await
-    }
-
-    pub(crate) async fn start_in(mode: &str, server: &Server, database: &str, connections: usize) -> Option<Self> {
-        if !Path::new("/usr/sbin/pgbouncer").exists() {
-            println!("skipped: pgbouncer is not installed (apt-get install pgbouncer)");
-            return None;
-        }
-        let folder = Folder::new(&format!("pooler-{database}"));
-        let port = free_port();
-        let settings = format!(
-            "[databases]\n* = host=127.0.0.1 port={} user=test\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
-             listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = {mode}\n\
-             default_pool_size = {connections}\n",
-            server.port
-        );
-        std::fs::write(folder.0.join("pgbouncer.ini"), settings).unwrap();
-        let process = as_ordinary_user(&folder.0, "/usr/sbin/pgbouncer").arg("pgbouncer.ini").spawn().unwrap();
-        let pooler = Self { process, port, _folder: folder };
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while let Err(error) = PostgresStorage::connect(&pooler.url(database)).await {
-            assert!(Instant::now() < deadline, "pgbouncer does not start: {error}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        Some(pooler)
-    }
-
-    pub(crate) fn url(&self, database: &str) -> String {
-        format!("postgres://test@127.0.0.1:{}/{database}", self.port)
-    }
-}
-
-impl Drop for Pooler {
     fn drop(&mut self) {
         shut_down(&mut self.process);
     }

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
 
-pub(super) enum Expected {
+pub enum Expected {
     Equal,
     /// It loses what its author chose to lose, as with plain serde_json.
     Becomes(Case),
@@ -25,9 +25,9 @@ macro_rules! types {
 /// One enum holds all types, so that a single grain can carry them.
 macro_rules! cases {
     ($($name:ident: $type:ty = $value:expr => $expected:expr;)*) => {
-        types! { pub(super) enum Case { $($name($type),)* } }
+        types! { pub enum Case { $($name($type),)* } }
 
-        pub(super) fn all() -> Vec<(&'static str, Case, Expected)> {
+        pub fn all() -> Vec<(&'static str, Case, Expected)> {
             vec![$((stringify!($name), Case::$name($value), $expected),)*]
         }
     };
@@ -115,19 +115,19 @@ types! {
     #[serde(rename = "Person", rename_all = "camelCase", deny_unknown_fields, expecting = "a person", crate = "serde")]
     #[serde(bound = "T: Serialize + serde::de::DeserializeOwned")]
     #[schemars(crate = "schemars", bound = "T: JsonSchema")]
-    pub(super) struct Names<T> { first_name: T, #[serde(rename = "nickname", alias = "nick", bound = "")] nick: u8 }
+    pub struct Names<T> { first_name: T, #[serde(rename = "nickname", alias = "nick", bound = "")] nick: u8 }
 
     #[serde(rename_all = "kebab-case", rename_all_fields = "camelCase")]
-    pub(super) enum VariantNames {
+    pub enum VariantNames {
         OneWay { due_at: u8 },
         #[serde(rename = "b", alias = "c", rename_all = "UPPERCASE", bound = "")]
         Other { due_at: u8 },
     }
 
     #[serde(rename_all(serialize = "camelCase"))]
-    pub(super) struct OneSided { due_at: Option<u8> }
+    pub struct OneSided { due_at: Option<u8> }
 
-    pub(super) enum Variants {
+    pub enum Variants {
         #[serde(rename(serialize = "written"))] OneSided,
         #[serde(skip)] Skipped,
         #[serde(skip_serializing)] Unwritten,
@@ -138,7 +138,7 @@ types! {
     }
 
     #[serde(tag = "type")]
-    pub(super) enum Internal {
+    pub enum Internal {
         Paid { cents: u8 },
         Split { shares: BTreeMap<u32, u8> },
         List(Vec<u8>),
@@ -147,55 +147,55 @@ types! {
     }
 
     #[serde(tag = "type")]
-    pub(super) struct TaggedStruct { cents: u8 }
+    pub struct TaggedStruct { cents: u8 }
 
     #[serde(tag = "type", content = "data")]
-    pub(super) enum Adjacent { Paid(Payment) }
+    pub enum Adjacent { Paid(Payment) }
 
     #[serde(untagged)]
-    pub(super) enum Payment { Plain { cents: u8 }, Refunded { cents: u8, refunded: u8 } }
+    pub enum Payment { Plain { cents: u8 }, Refunded { cents: u8, refunded: u8 } }
 
     #[serde(untagged)]
-    pub(super) enum Scalar { Small(u8), Large(u64), Text(String), Order(OrderId) }
+    pub enum Scalar { Small(u8), Large(u64), Text(String), Order(OrderId) }
 
-    pub(super) struct OrderId(String);
+    pub struct OrderId(String);
 
     #[derive(Eq, PartialOrd, Ord)]
     #[serde(untagged)]
-    pub(super) enum Id { Number(u8), Text(String) }
+    pub enum Id { Number(u8), Text(String) }
 
     #[serde(tag = "type")]
-    pub(super) enum Tagged {
+    pub enum Tagged {
         #[serde(rename_all(serialize = "camelCase"))] Written { due_at: Option<u8> },
         #[serde(rename_all(deserialize = "camelCase"))] Read { due_at: Option<u8> },
         Wide { id: u128 },
     }
 
-    pub(super) struct Unread {
+    pub struct Unread {
         #[serde(skip_deserializing, skip_serializing_if = "is_zero")] count: u8,
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")] etag: Option<u8>,
         #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")] links: Vec<u8>,
     }
 
-    pub(super) struct InEuros(#[serde(serialize_with = "euros::serialize")] u64);
+    pub struct InEuros(#[serde(serialize_with = "euros::serialize")] u64);
 
     #[serde(from = "i64")]
-    pub(super) struct NotNegative(i64);
+    pub struct NotNegative(i64);
 
-    pub(super) enum Open { Red, #[serde(untagged)] Other(String) }
+    pub enum Open { Red, #[serde(untagged)] Other(String) }
 
-    pub(super) struct Flat<T> { id: u8, #[serde(flatten)] rest: T }
+    pub struct Flat<T> { id: u8, #[serde(flatten)] rest: T }
 
     #[derive(Default)]
     #[serde(default)]
-    pub(super) struct Defaults {
+    pub struct Defaults {
         #[serde(skip_serializing_if = "is_zero")] size: u8,
         #[serde(default = "three", skip_serializing_if = "is_zero")] retries: u8,
     }
 
-    pub(super) struct Required { #[serde(skip_serializing_if = "is_zero")] size: u8 }
+    pub struct Required { #[serde(skip_serializing_if = "is_zero")] size: u8 }
 
-    pub(super) struct Skipped {
+    pub struct Skipped {
         #[serde(skip)] cache: u8,
         #[serde(default, skip_serializing)] unwritten: u8,
         #[serde(skip_deserializing)] unread: u8,
@@ -203,7 +203,7 @@ types! {
         kept: Payment,
     }
 
-    pub(super) struct Units {
+    pub struct Units {
         #[serde(with = "euros")] #[schemars(with = "u64")] both: u64,
         #[serde(deserialize_with = "euros::deserialize")] read: u64,
         #[serde(serialize_with = "doubled")] written: u64,
@@ -211,17 +211,17 @@ types! {
 
     #[derive(Eq, Hash)]
     #[serde(from = "String")]
-    pub(super) struct Trimmed(String);
+    pub struct Trimmed(String);
 
     #[derive(Eq, Hash)]
     #[serde(untagged)]
-    pub(super) enum Label { One(Trimmed), Many(Vec<Trimmed>) }
+    pub enum Label { One(Trimmed), Many(Vec<Trimmed>) }
 
     #[serde(transparent)]
-    pub(super) struct Transparent { #[serde(with = "RemoteRange")] range: std::ops::Range<u8> }
+    pub struct Transparent { #[serde(with = "RemoteRange")] range: std::ops::Range<u8> }
 
     #[serde(try_from = "u8", into = "u8")]
-    pub(super) struct Percent(u8);
+    pub struct Percent(u8);
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

@@ -9,22 +9,22 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::grains::{self, Entries, GRAINS};
 use super::history::Operation;
-use super::lab::{self, Lab};
-use super::postgres::Server;
-use super::standby::{promote, require_standby};
 use super::stress;
+use crate::lab::{self, Lab};
+use crate::postgres::Server;
+use crate::standby::{promote, require_standby};
 
 const NAME: &str = "postgres";
 
-pub(crate) struct Database {
-    pub(crate) host: usize,
+pub struct Database {
+    pub host: usize,
     server: Server,
     runtime: Runtime,
 }
 
 impl Database {
     /// If PostgreSQL is not installed, prints that and returns `None`.
-    pub(crate) fn start(lab: &Lab, host: usize) -> Option<Self> {
+    pub fn start(lab: &Lab, host: usize) -> Option<Self> {
         let runtime = runtime();
         let server = runtime.block_on(Server::start_in(Some(lab.host(host)), "witness", "fsync=off"))?;
         runtime.block_on(async { server.session(NAME).await.batch_execute(stress::SCHEMA).await.unwrap() });
@@ -32,44 +32,44 @@ impl Database {
     }
 
     /// Starts a streaming standby. It replicates through a Unix socket, which no fault of the network affects.
-    pub(crate) fn standby(&self, lab: &Lab, host: usize) -> Self {
+    pub fn standby(&self, lab: &Lab, host: usize) -> Self {
         let server = self.runtime.block_on(self.server.standby_in(Some(lab.host(host))));
         Self { host, server, runtime: runtime() }
     }
 
     /// Makes commits wait for the standby, so that a failover loses none.
-    pub(crate) fn require_standby(&self) {
+    pub fn require_standby(&self) {
         self.runtime.block_on(require_standby(&self.server));
     }
 
     /// Turns a standby into a primary.
-    pub(crate) fn promote(&self) {
+    pub fn promote(&self) {
         self.runtime.block_on(promote(&self.server));
     }
 
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.server.stop();
     }
 
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.runtime.block_on(self.server.restart());
     }
 
     /// Runs a statement in a transaction that stays open.
-    pub(crate) fn begin(&self, statement: &str) -> Client {
+    pub fn begin(&self, statement: &str) -> Client {
         let session = self.runtime.block_on(self.server.session(NAME));
         self.runtime.block_on(session.batch_execute(&format!("BEGIN; {statement}"))).unwrap();
         session
     }
 
     /// The number of rows in a table.
-    pub(crate) fn count(&self, table: &str) -> i64 {
+    pub fn count(&self, table: &str) -> i64 {
         let session = self.runtime.block_on(self.server.session(NAME));
         self.runtime.block_on(session.query_one(&format!("SELECT count(*) FROM {table}"), &[])).unwrap().get(0)
     }
 
     /// The stored entries of each journal, read without the help of a node.
-    pub(crate) fn journals(&self) -> BTreeMap<String, Vec<u64>> {
+    pub fn journals(&self) -> BTreeMap<String, Vec<u64>> {
         self.runtime.block_on(async {
             let storage = PostgresStorage::connect(&self.server.url(NAME)).await.unwrap();
             let mut journals = BTreeMap::new();
@@ -84,7 +84,7 @@ impl Database {
 }
 
 /// The URL with which a node finds the primary among these servers.
-pub(crate) fn url(servers: &[&Database]) -> String {
+pub fn url(servers: &[&Database]) -> String {
     let servers: Vec<_> = servers.iter().map(|it| format!("{}:{}", lab::address(it.host), it.server.port)).collect();
     format!("postgres://test@{}/{NAME}", servers.join(","))
 }

@@ -1,7 +1,7 @@
 //! The program of a member or client: the running test or benchmark, executed again with other environment variables.
 //!
 //! It calls the grains continuously, prints its [history](super::history), and follows the protocol of
-//! `src/bin/node.rs` with these commands:
+//! `testkit/src/bin/node.rs` with these commands:
 //!
 //! | command | response |
 //! | --- | --- |
@@ -11,8 +11,8 @@
 //! | `pause` | empty, after the process has stopped itself with `SIGSTOP`, continued, and read all journals |
 //! | `leave MILLISECONDS` | empty, after a graceful shutdown with this grace period |
 //! | `ready` | empty, or the reason that the node is not ready |
-//! | `slow-sql`, `insert-orders`, `block SECONDS` | empty, after this [stress](super::stress) has been started |
-//! | `topology`, `settled` | as in `src/bin/node.rs` |
+//! | `slow-sql`, `insert-orders`, `block SECONDS` | empty, after this stress has been started |
+//! | `topology`, `settled` | as in `testkit/src/bin/node.rs` |
 //!
 //! When the node has stopped, the program prints `* stopped RESULT`. It exits when its stdin closes.
 
@@ -34,20 +34,20 @@ use super::history::{Operation, now};
 use super::{latency, stress};
 
 /// The URL of the database. Its presence makes the process a node.
-pub(crate) const DATABASE: &str = "GRISTMILL_NODE_DATABASE";
+pub const DATABASE: &str = "GRISTMILL_NODE_DATABASE";
 /// The address of a member. A node without one is a client.
-pub(crate) const LISTEN: &str = "GRISTMILL_NODE_LISTEN";
+pub const LISTEN: &str = "GRISTMILL_NODE_LISTEN";
 /// A node without seeds uses the witness.
-pub(crate) const SEEDS: &str = "GRISTMILL_NODE_SEEDS";
+pub const SEEDS: &str = "GRISTMILL_NODE_SEEDS";
 /// The number of worker threads.
-pub(crate) const WORKERS: &str = "GRISTMILL_NODE_WORKERS";
+pub const WORKERS: &str = "GRISTMILL_NODE_WORKERS";
 /// If set, the node has a distant database and, once it has started, slow statements and a busy runtime.
-pub(crate) const STRESS: &str = "GRISTMILL_NODE_STRESS";
+pub const STRESS: &str = "GRISTMILL_NODE_STRESS";
 
 const STRESS_ROUND_TRIP: Duration = Duration::from_millis(20);
 
 /// Long enough that no call fails only because the machine is busy.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
+pub const DEADLINE: Duration = Duration::from_secs(20);
 
 /// The time between two calls of the continuous load. A call does not wait for the previous one.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -61,7 +61,7 @@ struct Program {
 }
 
 /// Does not return in the process of a node.
-pub(crate) fn run_if_node() {
+pub fn run_if_node() {
     let Ok(url) = env::var(DATABASE) else { return };
     // The test harness may have left a line unfinished.
     println!();

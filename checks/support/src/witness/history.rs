@@ -5,35 +5,35 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 /// Nanoseconds on the machine's monotonic clock, which all its processes share.
-pub(crate) type Time = u64;
+pub type Time = u64;
 
 #[derive(Debug, Default)]
-pub(crate) struct History {
-    pub(crate) turns: Vec<Turn>,
-    pub(crate) calls: Vec<Call>,
+pub struct History {
+    pub turns: Vec<Turn>,
+    pub calls: Vec<Call>,
 }
 
 /// The beginning of a turn or of `on_activate`.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Turn {
-    pub(crate) grain: String,
-    pub(crate) activation: String,
-    pub(crate) began: Time,
+pub struct Turn {
+    pub grain: String,
+    pub activation: String,
+    pub began: Time,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Call {
-    pub(crate) operation: Operation,
-    pub(crate) grain: String,
+pub struct Call {
+    pub operation: Operation,
+    pub grain: String,
     /// Also the entry that a write appends.
-    pub(crate) began: Time,
-    pub(crate) ended: Time,
+    pub began: Time,
+    pub ended: Time,
     /// The length of the journal, which is zero for a ping, or the error.
-    pub(crate) outcome: Result<u64, String>,
+    pub outcome: Result<u64, String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Operation {
+pub enum Operation {
     /// Appends to a persistent journal.
     Write,
     /// Reads a journal from the memory of its activation.
@@ -44,7 +44,7 @@ pub(crate) enum Operation {
 
 impl History {
     /// Parses the output of processes, and ignores the lines that are not part of the history.
-    pub(crate) fn parse(lines: impl IntoIterator<Item = String>) -> Self {
+    pub fn parse(lines: impl IntoIterator<Item = String>) -> Self {
         let mut history = Self::default();
         for line in lines {
             match line.splitn(7, ' ').collect::<Vec<_>>()[..] {
@@ -68,9 +68,9 @@ impl History {
 }
 
 impl Operation {
-    pub(crate) const ALL: [Self; 3] = [Self::Write, Self::Read, Self::Ping];
+    pub const ALL: [Self; 3] = [Self::Write, Self::Read, Self::Ping];
 
-    pub(crate) fn parse(name: &str) -> Self {
+    pub fn parse(name: &str) -> Self {
         Self::ALL.into_iter().find(|operation| format!("{operation:?}") == name).unwrap()
     }
 }
@@ -91,7 +91,7 @@ impl fmt::Display for Call {
     }
 }
 
-pub(crate) fn now() -> Time {
+pub fn now() -> Time {
     // Only the `Debug` format reveals the value of an `Instant`: `Instant { tv_sec: 1, tv_nsec: 2 }`.
     static ORIGIN: LazyLock<(Instant, Duration)> = LazyLock::new(|| {
         let origin = Instant::now();

@@ -44,27 +44,27 @@ const KILL: &str = "DO $$ BEGIN
     END $$";
 
 /// An empty schema or database.
-pub(crate) struct Target {
-    pub(crate) url: String,
-    pub(crate) is_distributed: bool,
+pub struct Target {
+    pub url: String,
+    pub is_distributed: bool,
     /// `None` for a database that the user has named.
     server: Option<Arc<Server>>,
 }
 
 /// A worker of a real Citus cluster.
-pub(crate) struct Worker {
-    pub(crate) address: String,
+pub struct Worker {
+    pub address: String,
     url: String,
 }
 
-pub(crate) async fn session(url: &str) -> Result<Client, deadpool_postgres::tokio_postgres::Error> {
+pub async fn session(url: &str) -> Result<Client, deadpool_postgres::tokio_postgres::Error> {
     let (client, connection) = connect(url, NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
 }
 
 /// Repeats an attempt until it succeeds.
-pub(crate) async fn eventually<T, E: Debug>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
+pub async fn eventually<T, E: Debug>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         match attempt().await {
@@ -77,12 +77,12 @@ pub(crate) async fn eventually<T, E: Debug>(attempt: impl AsyncFn() -> Result<T,
 
 impl Target {
     /// A new schema in the database that the user has named, if any.
-    pub(crate) async fn given() -> Option<Self> {
+    pub async fn given() -> Option<Self> {
         Some(Self::at(&std::env::var("GRISTMILL_TEST_DATABASE_URL").ok()?).await)
     }
 
     /// A new schema in this database.
-    pub(crate) async fn at(url: &str) -> Self {
+    pub async fn at(url: &str) -> Self {
         let schema = format!("gristmill_test_{:08x}", rand::random::<u32>());
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}sslmode=disable&options=-csearch_path%3D{schema}");
@@ -93,7 +93,7 @@ impl Target {
     }
 
     /// A new database on a server of the tests.
-    pub(crate) async fn own(server: Arc<Server>, name: &str, is_distributed: bool) -> Self {
+    pub async fn own(server: Arc<Server>, name: &str, is_distributed: bool) -> Self {
         let target =
             Self { url: server.create(name, "").await + "?sslmode=disable", is_distributed, server: Some(server) };
         if is_distributed {
@@ -103,7 +103,7 @@ impl Target {
     }
 
     /// The user's database if it is Citus.
-    pub(crate) async fn given_citus() -> Option<Self> {
+    pub async fn given_citus() -> Option<Self> {
         let target = Self::given().await?;
         if target.is_distributed {
             return Some(target);
@@ -112,43 +112,43 @@ impl Target {
         None
     }
 
-    pub(crate) const fn is_given(&self) -> bool {
+    pub const fn is_given(&self) -> bool {
         self.server.is_none()
     }
 
-    pub(crate) async fn connect(&self) -> PostgresStorage {
+    pub async fn connect(&self) -> PostgresStorage {
         let builder = PostgresStorage::builder(&self.url);
         if self.is_distributed { builder.citus() } else { builder }.connect().await.unwrap()
     }
 
     /// A session of another program.
-    pub(crate) async fn session(&self) -> Client {
+    pub async fn session(&self) -> Client {
         session(&self.url).await.unwrap()
     }
 
     /// The `host:port` part of the URL.
-    pub(crate) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         self.url.split('/').nth(2).unwrap().rsplit('@').next().unwrap()
     }
 
-    pub(crate) fn url_at(&self, address: &str) -> String {
+    pub fn url_at(&self, address: &str) -> String {
         self.url.replacen(self.address(), address, 1)
     }
 
-    pub(crate) async fn workers(&self) -> Vec<Worker> {
+    pub async fn workers(&self) -> Vec<Worker> {
         const LIST: &str = "SELECT nodename || ':' || nodeport FROM pg_dist_node WHERE groupid > 0 ORDER BY groupid";
         let addresses = self.session().await.query(LIST, &[]).await.unwrap();
         addresses.iter().map(|row| Worker { address: row.get(0), url: self.url_at(row.get(0)) }).collect()
     }
 
-    pub(crate) fn may_crash_workers(&self) -> bool {
+    pub fn may_crash_workers(&self) -> bool {
         let may_crash = self.is_given() && std::env::var("GRISTMILL_TEST_CRASH_WORKERS").is_ok_and(|it| it == "1");
         assert!(self.is_distributed || !may_crash, "only the workers of a Citus cluster can be crashed");
         may_crash
     }
 
     /// Drops the schema from the user's database.
-    pub(crate) async fn remove(&self) {
+    pub async fn remove(&self) {
         if let Some((_, schema)) = self.url.rsplit_once("search_path%3D") {
             self.session().await.batch_execute(&format!("DROP SCHEMA {schema} CASCADE")).await.unwrap();
         }
@@ -157,7 +157,7 @@ impl Target {
 
 impl Worker {
     /// Waits until the worker accepts connections.
-    pub(crate) async fn session(&self) -> Client {
+    pub async fn session(&self) -> Client {
         let connect = async || {
             let session = session(&self.url).await?;
             session.batch_execute("SELECT").await.map(|()| session)
@@ -166,14 +166,14 @@ impl Worker {
     }
 
     /// Kills the worker as soon as it has prepared a transaction, or after 3 s. It restarts by itself.
-    pub(crate) async fn crash(&self) {
+    pub async fn crash(&self) {
         let session = self.session().await;
         session.batch_execute(INTERRUPT).await.unwrap();
         session.batch_execute(KILL).await.expect_err("the worker has survived");
     }
 
     /// The ids of its prepared transactions.
-    pub(crate) async fn prepared(&self) -> Vec<String> {
+    pub async fn prepared(&self) -> Vec<String> {
         // A session may still reach the server that is going down.
         let rows =
             eventually(async || self.session().await.query("SELECT gid FROM pg_prepared_xacts", &[]).await).await;

@@ -1,11 +1,13 @@
+//! Temporary directories.
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A temporary directory that is removed on drop. Each has its own path, even if the names are equal.
-pub(crate) struct Folder(pub(crate) PathBuf);
+pub struct Folder(pub PathBuf);
 
 impl Folder {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         static CREATED: AtomicUsize = AtomicUsize::new(0);
         let process = std::process::id();
         let number = CREATED.fetch_add(1, Ordering::Relaxed);

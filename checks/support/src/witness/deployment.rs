@@ -6,33 +6,33 @@ use std::{env, thread};
 
 use super::database::{self, Database};
 use super::history::History;
-use super::lab::Lab;
-use super::process::{self, Node};
 use super::program::{DATABASE, DEADLINE, LISTEN, SEEDS, STRESS, WORKERS};
 use super::replica::Replica;
+use crate::lab::Lab;
+use crate::process::{self, Node};
 
-pub(crate) struct Deployment<'a> {
+pub struct Deployment<'a> {
     lab: &'a Lab,
     url: String,
     /// How the nodes that start from now on find their cluster.
-    pub(crate) discovery: Discovery,
+    pub discovery: Discovery,
     /// The number of worker threads of those nodes. With one, `pause` cannot stop a turn that has been admitted but has
     /// not read the clock yet, which the oracle would take for a turn that began after the pause.
-    pub(crate) workers: usize,
+    pub workers: usize,
     is_stressed: bool,
     /// All processes, including those that have ended.
     replicas: RefCell<Vec<Arc<Replica>>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Discovery {
+pub enum Discovery {
     Witness,
     /// No witness. The seeds are the hosts from 1 to this one.
     Seeds(usize),
 }
 
 impl<'a> Deployment<'a> {
-    pub(crate) fn new(lab: &'a Lab, servers: &[&Database], discovery: Discovery) -> Self {
+    pub fn new(lab: &'a Lab, servers: &[&Database], discovery: Discovery) -> Self {
         Self {
             lab,
             url: database::url(servers),
@@ -44,57 +44,57 @@ impl<'a> Deployment<'a> {
     }
 
     /// Gives the members that start from now on a saturated pool, a busy runtime, and a database that is 20 ms away.
-    pub(crate) fn add_stress(&mut self) {
+    pub fn add_stress(&mut self) {
         self.workers = 2;
         self.is_stressed = true;
     }
 
     /// Starts members at the same time, and waits until they form one cluster.
-    pub(crate) fn members<const N: usize>(&self, hosts: [usize; N]) -> [Arc<Replica>; N] {
+    pub fn members<const N: usize>(&self, hosts: [usize; N]) -> [Arc<Replica>; N] {
         let members = hosts.map(|host| self.launch_member(host));
         agree(&members.each_ref());
         members
     }
 
     /// Starts a member, and waits until it has joined.
-    pub(crate) fn member(&self, host: usize) -> Arc<Replica> {
+    pub fn member(&self, host: usize) -> Arc<Replica> {
         joined(self.launch_member(host))
     }
 
     /// Starts a member again after each failed start, as a platform does, until it has joined.
-    pub(crate) fn member_with_retries(&self, host: usize) -> Arc<Replica> {
+    pub fn member_with_retries(&self, host: usize) -> Arc<Replica> {
         let mut attempts = (0..5).map(|_| self.launch_member(host));
         attempts.find(|member| member.has_started()).expect("the member does not start")
     }
 
     /// Starts a client, and waits until it has a topology.
-    pub(crate) fn client(&self, host: usize) -> Arc<Replica> {
+    pub fn client(&self, host: usize) -> Arc<Replica> {
         joined(self.launch_client(host))
     }
 
     /// One step of a rolling restart. On another host, the new member joins before the old one leaves.
-    pub(crate) fn replace(&self, member: &mut Arc<Replica>, host: usize) {
+    pub fn replace(&self, member: &mut Arc<Replica>, host: usize) {
         let surge = (host != member.host).then(|| self.member(host));
         member.leave(DEADLINE).unwrap();
         *member = surge.unwrap_or_else(|| self.member(host));
     }
 
-    pub(crate) fn launch_member(&self, host: usize) -> Arc<Replica> {
+    pub fn launch_member(&self, host: usize) -> Arc<Replica> {
         self.launch(host, Some(self.lab.address(host)))
     }
 
-    pub(crate) fn launch_client(&self, host: usize) -> Arc<Replica> {
+    pub fn launch_client(&self, host: usize) -> Arc<Replica> {
         self.launch(host, None)
     }
 
     /// Disconnects hosts and kills their processes, so that nothing answers or refuses a connection.
-    pub(crate) fn vanish(&self, replicas: &[&Arc<Replica>]) {
+    pub fn vanish(&self, replicas: &[&Arc<Replica>]) {
         replicas.iter().for_each(|replica| self.lab.unplug(replica.host));
         replicas.iter().for_each(|replica| replica.kill());
     }
 
     /// Waits for the calls in flight, and returns what all processes have recorded.
-    pub(crate) fn history(&self) -> History {
+    pub fn history(&self) -> History {
         let replicas = self.replicas.borrow();
         for replica in replicas.iter().filter(|replica| replica.ended().is_none() && replica.has_started()) {
             replica.ask("flush").unwrap();
@@ -113,7 +113,8 @@ impl<'a> Deployment<'a> {
             command.env(SEEDS, (1..=last).map(|seed| self.lab.address(seed)).collect::<Vec<_>>().join(","));
         }
         // The thread of a test has the name of that test. A benchmark ignores the arguments.
-        let node = Node::launch(command, &[thread::current().name().unwrap(), "--exact", "--nocapture"]);
+        let test = thread::current();
+        let node = Node::launch(command, &[test.name().unwrap(), "--exact", "--include-ignored", "--nocapture"]);
         let replica = Arc::new(Replica { host, node });
         self.replicas.borrow_mut().push(Arc::clone(&replica));
         replica
@@ -121,12 +122,12 @@ impl<'a> Deployment<'a> {
 }
 
 /// Waits until each member's topology consists of exactly these members.
-pub(crate) fn agree(members: &[&Arc<Replica>]) {
+pub fn agree(members: &[&Arc<Replica>]) {
     process::agree(&nodes(members));
 }
 
 /// Waits until the members count each other towards the majority.
-pub(crate) fn settle(members: &[&Arc<Replica>]) {
+pub fn settle(members: &[&Arc<Replica>]) {
     process::settle(&nodes(members));
 }
 

@@ -5,41 +5,41 @@ use std::time::{Duration, Instant};
 
 use super::grains::GRAINS;
 use super::history::{Operation, now};
-use super::process::{Node, WAIT_TIMEOUT};
 use super::program::DEADLINE;
+use crate::process::{Node, WAIT_TIMEOUT};
 
 /// A member or a client, on its own host.
-pub(crate) struct Replica {
-    pub(crate) host: usize,
-    pub(crate) node: Node,
+pub struct Replica {
+    pub host: usize,
+    pub node: Node,
 }
 
 impl Replica {
     /// Waits until the start has succeeded or failed.
-    pub(crate) fn has_started(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         until("a start ends", || self.printed("* started").or_else(|| self.printed("* failed")).is_some());
         self.printed("* started").is_some()
     }
 
     /// Whether the node has stopped, on its own or after a leave.
-    pub(crate) fn has_stopped(&self) -> bool {
+    pub fn has_stopped(&self) -> bool {
         self.printed("* stopped").is_some()
     }
 
     /// The lines of the log that contain this text.
-    pub(crate) fn logged(&self, text: &str) -> Vec<String> {
+    pub fn logged(&self, text: &str) -> Vec<String> {
         let lines = self.lines();
         let log = lines.iter().filter_map(|line| line.strip_prefix("stderr: "));
         log.filter(|line| line.contains(text)).map(String::from).collect()
     }
 
     /// Calls all grains at once, and returns how many answered.
-    pub(crate) fn sweep(&self, operation: Operation, deadline: Duration) -> usize {
+    pub fn sweep(&self, operation: Operation, deadline: Duration) -> usize {
         self.ask(&format!("sweep {operation:?} {}", deadline.as_millis())).unwrap().parse().unwrap()
     }
 
     /// Waits until every grain answers every operation through this node.
-    pub(crate) fn serves(&self) {
+    pub fn serves(&self) {
         for operation in [Operation::Read, Operation::Write, Operation::Ping] {
             until(&format!("all grains answer a {operation:?} through host {}", self.host), || {
                 assert_eq!(self.printed("* stopped"), None, "host {}", self.host);
@@ -49,19 +49,19 @@ impl Replica {
     }
 
     /// Stops the process with `SIGSTOP`, and returns when it has stopped.
-    pub(crate) fn pause(&self) {
+    pub fn pause(&self) {
         self.tell("pause");
         let status = format!("/proc/{}/status", self.process_id());
         until("the process is paused", || std::fs::read_to_string(&status).unwrap().contains("T (stopped)"));
     }
 
     /// Continues the process after [`pause`](Self::pause). It immediately reads all journals.
-    pub(crate) fn resume(&self) {
+    pub fn resume(&self) {
         self.signal("CONT");
     }
 
     /// Shuts the node down gracefully, and ends the process.
-    pub(crate) fn leave(&self, grace: Duration) -> Result<(), String> {
+    pub fn leave(&self, grace: Duration) -> Result<(), String> {
         let ended = self.ask(&format!("leave {}", grace.as_millis()));
         self.kill();
         ended.map(drop)
@@ -77,7 +77,7 @@ impl Deref for Replica {
 }
 
 /// Waits for a condition.
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "timed out at {} waiting until {what}", now());

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 use deadpool_postgres::tokio_postgres::Client;
 use tokio::time::sleep;
 
-use super::postgres::Server;
+use crate::postgres::Server;
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) async fn count(session: &Client, rows: &str) -> i64 {
+pub async fn count(session: &Client, rows: &str) -> i64 {
     session.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await.unwrap().get(0)
 }
 
-pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !holds().await {
         assert!(began.elapsed() < TIMEOUT, "timed out waiting until: {what}");
@@ -21,13 +21,13 @@ pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     }
 }
 
-pub(crate) async fn until_standby_is(admin: &Client, state: &str) {
+pub async fn until_standby_is(admin: &Client, state: &str) {
     let standbys = format!("pg_stat_replication WHERE state = 'streaming' AND sync_state = '{state}'");
     until(state, async || count(admin, &standbys).await == 1).await;
 }
 
 /// Makes commits wait for the standby.
-pub(crate) async fn require_standby(primary: &Server) {
+pub async fn require_standby(primary: &Server) {
     primary.configure("synchronous_standby_names", "*").await;
     let admin = primary.session("postgres").await;
     // Commits wait only once the checkpointer has reloaded the setting, which it does before its next checkpoint.
@@ -35,7 +35,7 @@ pub(crate) async fn require_standby(primary: &Server) {
     until_standby_is(&admin, "sync").await;
 }
 
-pub(crate) async fn promote(standby: &Server) {
+pub async fn promote(standby: &Server) {
     // The snapshot of a statement that waits for the promotion could conflict with the remaining recovery.
     let admin = standby.session("postgres").await;
     admin.batch_execute("SELECT pg_promote(wait => false)").await.unwrap();

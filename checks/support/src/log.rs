@@ -1,3 +1,5 @@
+//! Captures the log of each test.
+
 use std::cell::RefCell;
 use std::io;
 
@@ -18,17 +20,17 @@ impl io::Write for LogCapture {
     }
 }
 
-pub(crate) fn capture_log() {
+pub fn capture_log() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| LogCapture).init());
 }
 
 /// Returns what this thread has logged since the last call.
-pub(crate) fn take_log() -> String {
+pub fn take_log() -> String {
     String::from_utf8(LOGGED.take()).unwrap()
 }
 
 /// The number of lines that this thread has logged with this text.
-pub(crate) fn count_logged(text: &str) -> usize {
+pub fn count_logged(text: &str) -> usize {
     LOGGED.with_borrow(|logged| String::from_utf8_lossy(logged).lines().filter(|line| line.contains(text)).count())
 }

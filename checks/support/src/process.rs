@@ -7,10 +7,10 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Only a failing test waits this long.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node process. Dropping it kills the process, and prints its output if the test is failing.
-pub(crate) struct Node {
+pub struct Node {
     child: Mutex<Child>,
     stdin: Mutex<ChildStdin>,
     output: Arc<Output>,
@@ -25,7 +25,7 @@ struct Output {
 
 impl Node {
     /// Runs a command, and does not wait for its node to join.
-    pub(crate) fn launch(mut command: Command, flags: &[&str]) -> Self {
+    pub fn launch(mut command: Command, flags: &[&str]) -> Self {
         command.args(flags).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the node's program starts");
         let output = Arc::<Output>::default();
@@ -45,24 +45,24 @@ impl Node {
     }
 
     /// Waits until the node has joined, and returns its address.
-    pub(crate) fn address(&self) -> String {
+    pub fn address(&self) -> String {
         self.started().0
     }
 
     /// Waits until the node has joined, and returns its first member id.
-    pub(crate) fn id(&self) -> String {
+    pub fn id(&self) -> String {
         self.started().1
     }
 
     /// Sends a command, and returns its tag.
-    pub(crate) fn tell(&self, command: &str) -> u64 {
+    pub fn tell(&self, command: &str) -> u64 {
         let tag = self.last_tag.fetch_add(1, Ordering::Relaxed);
         writeln!(self.stdin.lock().unwrap(), "{tag} {command}").expect("stdin is open");
         tag
     }
 
     /// Sends a command and waits for the response.
-    pub(crate) fn ask(&self, command: &str) -> Result<String, String> {
+    pub fn ask(&self, command: &str) -> Result<String, String> {
         let tag = self.tell(command);
         let ok = format!("{tag} ok ");
         let error = format!("{tag} err ");
@@ -73,7 +73,7 @@ impl Node {
     }
 
     /// Repeats a command until the response meets the condition.
-    pub(crate) fn eventually(&self, command: &str, condition: impl Fn(&str) -> bool) {
+    pub fn eventually(&self, command: &str, condition: impl Fn(&str) -> bool) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let answer = self.ask(command);
@@ -86,18 +86,18 @@ impl Node {
     }
 
     /// Waits until the node has printed an event with this prefix.
-    pub(crate) fn event(&self, beginning: &str) {
+    pub fn event(&self, beginning: &str) {
         let beginning = format!("* event {beginning}");
         self.line(&beginning, |line| line.starts_with(&beginning).then_some(()));
     }
 
     /// Waits until the node has printed this line.
-    pub(crate) fn expect_line(&self, line: &str) {
+    pub fn expect_line(&self, line: &str) {
         self.line(line, |said| (said == line).then_some(()));
     }
 
     /// Waits until this line is the latest one that starts with its first word.
-    pub(crate) fn expect_last_line(&self, line: &str) {
+    pub fn expect_last_line(&self, line: &str) {
         let word = line.split(' ').next().unwrap();
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while self.lines().iter().rfind(|said| said.starts_with(word)).is_none_or(|last| last != line) {
@@ -107,18 +107,18 @@ impl Node {
     }
 
     /// The exit code if the process has exited, or -1 if a signal ended it.
-    pub(crate) fn ended(&self) -> Option<i32> {
+    pub fn ended(&self) -> Option<i32> {
         let status = self.child.lock().unwrap().try_wait().expect("its status is known");
         status.map(|status| status.code().unwrap_or(-1))
     }
 
     /// The output so far.
-    pub(crate) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         self.output.lines.lock().unwrap().clone()
     }
 
     /// The first line so far that has this prefix.
-    pub(crate) fn printed(&self, prefix: &str) -> Option<String> {
+    pub fn printed(&self, prefix: &str) -> Option<String> {
         self.output.lines.lock().unwrap().iter().find(|line| line.starts_with(prefix)).cloned()
     }
 
@@ -142,18 +142,18 @@ impl Node {
     }
 
     /// Kills the process with `SIGKILL`.
-    pub(crate) fn kill(&self) {
+    pub fn kill(&self) {
         let mut child = self.child.lock().unwrap();
         child.kill().expect("it runs");
         child.wait().expect("it ends");
     }
 
-    pub(crate) fn process_id(&self) -> u32 {
+    pub fn process_id(&self) -> u32 {
         self.child.lock().unwrap().id()
     }
 
     /// Sends the named signal to the process.
-    pub(crate) fn signal(&self, signal: &str) {
+    pub fn signal(&self, signal: &str) {
         let id = self.process_id().to_string();
         assert!(Command::new("kill").args([&format!("-{signal}"), &id]).status().unwrap().success());
     }
@@ -185,7 +185,7 @@ fn collect(from: impl Read + Send + 'static, output: Arc<Output>, prefix: &'stat
 }
 
 /// Waits until each node's topology consists of exactly these nodes.
-pub(crate) fn agree(nodes: &[&Node]) {
+pub fn agree(nodes: &[&Node]) {
     let mut members: Vec<String> = nodes.iter().map(|node| format!("{}={}", node.address(), node.id())).collect();
     members.sort_unstable();
     let members = members.join(" ");
@@ -193,13 +193,13 @@ pub(crate) fn agree(nodes: &[&Node]) {
 }
 
 /// Waits until the members count each other as settled, which the guarantees for partitions require.
-pub(crate) fn settle(nodes: &[&Node]) {
+pub fn settle(nodes: &[&Node]) {
     let all = nodes.len().to_string();
     nodes.iter().for_each(|node| node.eventually("settled", |settled| settled == all));
 }
 
 /// Identities that `owner` owns, according to `asked`.
-pub(crate) fn grains_of(owner: &Node, asked: &Node, count: usize) -> Vec<String> {
+pub fn grains_of(owner: &Node, asked: &Node, count: usize) -> Vec<String> {
     let address = owner.address();
     let owned = |grain: &String| asked.ask(&format!("where {grain}")).unwrap() == address;
     let grains: Vec<_> = (0..10_000).map(|number| format!("grain-{number}")).filter(owned).take(count).collect();
@@ -208,7 +208,7 @@ pub(crate) fn grains_of(owner: &Node, asked: &Node, count: usize) -> Vec<String>
 }
 
 /// Asserts that none of these nodes saw another as dead, fenced itself, or wrote to stderr.
-pub(crate) fn assert_none_died(nodes: &[&Node]) {
+pub fn assert_none_died(nodes: &[&Node]) {
     let addresses: Vec<String> = nodes.iter().map(|node| format!(" {} ", node.address())).collect();
     let dies = |line: &String| line.ends_with(" dead") && addresses.iter().any(|address| line.contains(address));
     let death = |node: &&Node| {

@@ -7,7 +7,7 @@ use gristmill::{ClusterContext, GrainContext, GrainError, Kind, RequestError, St
 use super::history::{self, Call, Operation, now};
 
 /// The number of grains of each kind. Each of five members hosts some, except in one of 250 clusters.
-pub(crate) const GRAINS: usize = 32;
+pub const GRAINS: usize = 32;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Entries {
