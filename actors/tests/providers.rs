@@ -9,7 +9,10 @@ use gristmill::{
     Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, ClusterProvider, Discovery,
     MemoryNetwork, MemoryProvider, ProviderError, ProviderFuture, Shutdown, StartError, Timing,
 };
+use gristmill_support::wait::Wait;
 use tokio::time::Instant;
+
+const WAIT: Wait = Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(2));
 
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -25,11 +28,8 @@ async fn start(builder: ClusterConfigBuilder) -> (Cluster, ClusterContext) {
 }
 
 async fn await_members(contexts: &[&ClusterContext], members: usize) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !contexts.iter().all(|context| context.topology().members().len() == members) {
-        assert!(Instant::now() < deadline, "{:?}", contexts.iter().map(|c| c.topology()).collect::<Vec<_>>());
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    let topologies = async || contexts.iter().map(|context| context.topology()).collect::<Vec<_>>();
+    WAIT.value(topologies, |all| all.iter().all(|topology| topology.members().len() == members)).await;
 }
 
 // proves CX-3.2

@@ -11,9 +11,12 @@ use gristmill::{
     DeactivationReason, ErrorCode, GrainContext, GrainError, HostedCall, Kind, MemoryNetwork, NotRunning, Reply,
     RequestError, Shutdown, ShutdownError, StartError, Timing,
 };
+use gristmill_support::wait::Wait;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+
+const WAIT: Wait = Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(2));
 
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -131,14 +134,6 @@ async fn count(context: &ClusterContext, by: u64) -> Result<u64, RequestError> {
     context.grain(("hosted", "a")).deadline(Duration::from_secs(30)).request(Count { by }).await.map(|c: Count| c.by)
 }
 
-async fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-}
-
 #[tokio::test]
 async fn ractor_actors_behave_like_grains() {
     let shared = Arc::new(Shared::default());
@@ -162,7 +157,7 @@ async fn ractor_actors_behave_like_grains() {
 
     // A stopping actor handles its queued messages, and the next message starts a new activation.
     assert_eq!(count(&context, 3_000).await, Ok(3_004));
-    eventually("it has stopped", || shared.stopped.load(Ordering::SeqCst) == 1).await;
+    WAIT.until("it has stopped", async || shared.stopped.load(Ordering::SeqCst) == 1).await;
     assert_eq!(count(&context, 5).await, Ok(5));
 
     // A panic or an error fails the call, and ends only the activation.
@@ -180,7 +175,7 @@ async fn ractor_actors_behave_like_grains() {
             tokio::spawn(async move { count(&context, 1_000).await })
         })
         .collect();
-    eventually("the mailbox is full", || context.metrics().unwrap().retries > before + 2).await;
+    WAIT.until("the mailbox is full", async || context.metrics().unwrap().retries > before + 2).await;
     gate.add_permits(4);
     let mut sums = Vec::new();
     for waiting in waiting {
@@ -194,7 +189,7 @@ async fn ractor_actors_behave_like_grains() {
         let context = context.clone();
         async move { count(&context, 1_000).await }
     });
-    eventually("it takes the message", || shared.waiting.load(Ordering::SeqCst) == 5).await;
+    WAIT.until("it takes the message", async || shared.waiting.load(Ordering::SeqCst) == 5).await;
     let shutdown = cluster.shutdown(Shutdown::graceful(Duration::from_millis(200))).await;
     let answer = tokio::time::timeout(Duration::from_secs(10), stuck).await.expect("its caller still waits").unwrap();
     assert!(shutdown.is_err() && answer.is_err(), "{shutdown:?} {answer:?}");
@@ -309,7 +304,7 @@ async fn ended_returns_the_result_of_the_shutdown() {
     let kind = Kind::actor("hosted", move || hosted.clone());
     let (cluster, context) = ClusterActor::start_member(config(Some(kind))).await.unwrap();
     let call = tokio::spawn(async move { count(&context, 1_000).await });
-    eventually("it runs", || shared.waiting.load(Ordering::SeqCst) == 1).await;
+    WAIT.until("it runs", async || shared.waiting.load(Ordering::SeqCst) == 1).await;
     let how = Shutdown::graceful(Duration::from_millis(50));
     let (ended, down) = tokio::join!(cluster.ended(), async {
         ractor::call!(cluster.actor(), |reply| ClusterMessage::Shutdown(how, reply)).unwrap()

@@ -19,12 +19,13 @@ use std::time::{Duration, Instant};
 
 use gristmill_benches::{repetitions, wanted};
 use gristmill_support::lab::Lab;
+use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::database::Database;
 use gristmill_support::witness::deployment::{Deployment, Discovery, agree, settle};
 use gristmill_support::witness::grains::GRAINS;
 use gristmill_support::witness::history::{Operation, Time, now};
 use gristmill_support::witness::program::{DEADLINE, run_if_node};
-use gristmill_support::witness::replica::{Replica, until};
+use gristmill_support::witness::replica::Replica;
 
 /// The pause between two probes for gaps, and thus the smallest gap.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
@@ -158,7 +159,7 @@ fn round(size: usize, fault: &Fault, setup: Setup) -> Option<Times> {
 
 /// A probe that was sent to a failed member fails with its eviction, and is repeated.
 fn recovery(fault: Time, survivor: &Replica) -> Option<Times> {
-    until("the cluster recovers or stops", || {
+    eventually_blocking("the cluster recovers or stops", || {
         survivor.has_stopped() || survivor.sweep(Operation::Read, DEADLINE) == GRAINS
     });
     let since_fault = |time: Time| Duration::from_nanos(time - fault);
@@ -178,7 +179,9 @@ fn longest_gap(caller: &Replica, operation: Operation, fault: impl FnOnce()) -> 
             let mut longest = Duration::ZERO;
             loop {
                 let is_last = ended.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Disconnected);
-                until("all grains answer", || caller.has_stopped() || caller.sweep(operation, DEADLINE) == GRAINS);
+                eventually_blocking("all grains answer", || {
+                    caller.has_stopped() || caller.sweep(operation, DEADLINE) == GRAINS
+                });
                 (last, longest) = (Instant::now(), longest.max(last.elapsed()));
                 if is_last {
                     return (!caller.has_stopped()).then_some(Times { answer: longest, eviction: None });

@@ -20,9 +20,10 @@ use gristmill::storage::PostgresStorage;
 use gristmill::{ClusterActor, ClusterConfig, Kind, Turn};
 use gristmill_benches::{compare_calls, run};
 use gristmill_support::postgres::Server;
+use gristmill_support::wait::Wait;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 const GRAINS: usize = 1_000;
 const STEPS: u64 = 10;
@@ -101,12 +102,7 @@ fn callers<F: 'static>(
 async fn check(server: &Server, workers: &[WorkerClient]) {
     let session = server.session("bench").await;
     let rows = "SELECT FROM gristmill_rows WHERE key >= 'J' AND key < 'K'";
-    let removal = async {
-        while !session.query(rows, &[]).await.unwrap().is_empty() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(PATIENCE, removal).await.unwrap();
+    Wait::up_to(PATIENCE).becomes(async || session.query(rows, &[]).await.unwrap().len(), 0).await;
     let mut changes = 0;
     for worker in workers {
         changes += worker.changes().await.unwrap();

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use gristmill::{ClusterContext, Kind, MemberId};
 use gristmill_benches::{NumberGrain, OtherProcess, argument, repetitions, report, run, say, start_member, wanted};
+use gristmill_support::wait::{TIMEOUT, Wait};
 
 async fn start(seeds: &[&str]) -> ClusterContext {
     start_member(Kind::new("number", NumberGrain::default), "127.0.0.1:0", seeds).await.1
@@ -19,9 +20,8 @@ async fn victim(seed: String) {
 /// Waits until all `members` consider `owner` an owner of grains, or until none does.
 async fn until(members: &[ClusterContext], owner: MemberId, owns: bool) {
     let knows = |context: &ClusterContext| context.topology().member(owner).is_some();
-    while members.iter().any(|context| knows(context) != owns) {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    let all_agree = || async { members.iter().all(|context| knows(context) == owns) };
+    Wait::up_to(TIMEOUT).every(Duration::from_millis(1)).becomes(all_agree, true).await;
 }
 
 async fn kill(size: usize) {

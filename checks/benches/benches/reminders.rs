@@ -9,6 +9,7 @@ use gristmill::{
     SqliteStorage,
 };
 use gristmill_benches::{report, resident, run, setting};
+use gristmill_support::folder::Folder;
 
 /// The delay of each call after its due time, in milliseconds.
 static LATE: Mutex<Vec<u64>> = Mutex::new(Vec::new());
@@ -58,9 +59,8 @@ async fn wait_for_next_year(storage: &SqliteStorage) {
 
 fn main() {
     run(async {
-        let folder = std::env::temp_dir().join(format!("gristmill-bench-{}", std::process::id()));
-        std::fs::create_dir(&folder).unwrap();
-        let storage = SqliteStorage::open(folder.join("state")).unwrap();
+        let folder = Folder::new("reminders");
+        let storage = SqliteStorage::open(folder.0.join("state")).unwrap();
         let reminders = setting("REMINDERS", 100_000);
         let config =
             ClusterConfig::builder("bench").storage(storage.clone()).kind(Clock::kind(|| Clock)).build().unwrap();
@@ -92,7 +92,6 @@ fn main() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         cluster.shutdown(Shutdown::immediate()).await.unwrap();
-        std::fs::remove_dir_all(&folder).unwrap();
         let mut late = std::mem::take(&mut *LATE.lock().unwrap());
         late.sort_unstable();
         for (name, share) in [("delay p50", 0.5), ("delay p99", 0.99), ("delay max", 1.0)] {

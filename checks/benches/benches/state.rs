@@ -9,6 +9,7 @@ use gristmill::{
     StorageError,
 };
 use gristmill_benches::{Number, repetitions, report, run, setting};
+use gristmill_support::folder::Folder;
 
 #[gristmill::grain]
 trait Counter {
@@ -56,20 +57,18 @@ async fn once(storage: &(impl GrainStorage + Clone), callers: u64, grains: u64, 
 
 /// With few callers the disk limits the throughput, because each save waits for it.
 async fn measure<S: GrainStorage + Clone>(name: &str, open: impl Fn(PathBuf) -> Result<S, StorageError>) {
-    let folder = std::env::temp_dir().join(format!("gristmill-bench-{name}-{}", std::process::id()));
-    std::fs::create_dir(&folder).unwrap();
+    let folder = Folder::new(name);
     for (callers, grains) in [(1, 1_000), (100, 20_000), (1_000, setting("GRAINS", 50_000))] {
         let mut first = Vec::new();
         let mut again = Vec::new();
         for repetition in 0..repetitions() {
-            let storage = open(folder.join(format!("{callers}-{repetition}"))).unwrap();
+            let storage = open(folder.0.join(format!("{callers}-{repetition}"))).unwrap();
             first.push(once(&storage, callers, grains, 1).await);
             again.push(once(&storage, callers, grains, 2).await);
         }
         report(format!("{name} x{callers}"), "activate, load nothing, save", "grains/s", first);
         report(format!("{name} x{callers}"), "activate, load, save", "grains/s", again);
     }
-    std::fs::remove_dir_all(&folder).unwrap();
 }
 
 fn main() {

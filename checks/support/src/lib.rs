@@ -21,5 +21,6 @@ pub mod standby;
 pub mod target;
 #[cfg(feature = "cluster")]
 pub mod timing;
+pub mod wait;
 #[cfg(feature = "cluster")]
 pub mod witness;

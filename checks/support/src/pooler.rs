@@ -2,12 +2,12 @@
 
 use std::path::Path;
 use std::process::Child;
-use std::time::{Duration, Instant};
 
 use gristmill::PostgresStorage;
 
 use crate::folder::Folder;
 use crate::postgres::{Server, as_ordinary_user, free_port, shut_down};
+use crate::wait::eventually_ok;
 
 /// pgbouncer, with a fixed pool size per database. The default is transaction pooling.
 pub struct Pooler {
@@ -37,11 +37,7 @@ impl Pooler {
         std::fs::write(folder.0.join("pgbouncer.ini"), settings).unwrap();
         let process = as_ordinary_user(&folder.0, "/usr/sbin/pgbouncer").arg("pgbouncer.ini").spawn().unwrap();
         let pooler = Self { process, port, _folder: folder };
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while let Err(error) = PostgresStorage::connect(&pooler.url(database)).await {
-            assert!(Instant::now() < deadline, "pgbouncer does not start: {error}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually_ok("pgbouncer has started", async || PostgresStorage::connect(&pooler.url(database)).await).await;
         Some(pooler)
     }
 

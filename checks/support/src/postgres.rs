@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
 
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
 use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 
 use crate::folder::Folder;
+use crate::wait::{TIMEOUT, Wait};
 
 /// Without TLS this database refuses connections.
 pub const ENCRYPTED: &str = "encrypted";
@@ -184,11 +184,9 @@ impl Server {
     }
 
     async fn wait_until_up(&self) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while let Err(error) = connect(&self.url("postgres"), NoTls).await {
-            assert!(Instant::now() < deadline, "PostgreSQL does not start: {error}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let url = self.url("postgres");
+        let error = async || connect(&url, NoTls).await.err().map(|error| error.to_string());
+        Wait::up_to(TIMEOUT).becomes(error, None).await;
     }
 
     /// Starts a streaming standby of this server.
@@ -222,12 +220,11 @@ impl Server {
         admin.batch_execute(&format!("ALTER SYSTEM SET {setting} = '{value}'")).await.unwrap();
         admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
         // The postmaster reloads, and signals its children, before it accepts the next connection.
-        let deadline = Instant::now() + Duration::from_secs(60);
-        let is_set = "SELECT WHERE current_setting($1) = $2";
-        while self.session("postgres").await.query(is_set, &[&setting, &value]).await.unwrap().is_empty() {
-            assert!(Instant::now() < deadline, "the server does not reload {setting}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let current = async || -> String {
+            let session = self.session("postgres").await;
+            session.query_one("SELECT current_setting($1)", &[&setting]).await.unwrap().get(0)
+        };
+        Wait::up_to(TIMEOUT).becomes(current, value.to_owned()).await;
     }
 
     /// Creates a database with these settings.

@@ -6,8 +6,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::wait::Wait;
+
 /// Only a failing test waits this long.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+const WAIT: Wait = Wait::up_to(WAIT_TIMEOUT).every(Duration::from_millis(25));
+
+/// A child process that does not outlive its test.
+pub struct KilledOnDrop(pub Child);
+
+impl KilledOnDrop {
+    pub fn kill(&mut self) {
+        // The process may already have exited.
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+impl Drop for KilledOnDrop {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
 
 /// A node process. Dropping it kills the process, and prints its output if the test is failing.
 pub struct Node {
@@ -74,15 +94,9 @@ impl Node {
 
     /// Repeats a command until the response meets the condition.
     pub fn eventually(&self, command: &str, condition: impl Fn(&str) -> bool) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let answer = self.ask(command);
-            if answer.as_ref().is_ok_and(|answer| condition(answer)) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{command} still returns {answer:?}");
-            std::thread::sleep(Duration::from_millis(25));
-        }
+        drop(
+            WAIT.value_blocking(|| (command, self.ask(command)), |(_, answer)| answer.as_deref().is_ok_and(&condition)),
+        );
     }
 
     /// Waits until the node has printed an event with this prefix.
@@ -99,11 +113,8 @@ impl Node {
     /// Waits until this line is the latest one that starts with its first word.
     pub fn expect_last_line(&self, line: &str) {
         let word = line.split(' ').next().unwrap();
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while self.lines().iter().rfind(|said| said.starts_with(word)).is_none_or(|last| last != line) {
-            assert!(Instant::now() < deadline, "timed out waiting for the line {line}");
-            std::thread::sleep(Duration::from_millis(25));
-        }
+        let is_last = || self.lines().iter().rfind(|said| said.starts_with(word)).is_some_and(|last| last == line);
+        WAIT.until_blocking(&format!("the last line is {line}"), is_last);
     }
 
     /// The exit code if the process has exited, or -1 if a signal ended it.

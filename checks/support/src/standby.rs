@@ -1,29 +1,17 @@
 //! Waits for conditions in a database, and controls its replication.
 
-use std::time::{Duration, Instant};
-
 use deadpool_postgres::tokio_postgres::Client;
-use tokio::time::sleep;
 
 use crate::postgres::Server;
-
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::wait::eventually;
 
 pub async fn count(session: &Client, rows: &str) -> i64 {
     session.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await.unwrap().get(0)
 }
 
-pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let began = Instant::now();
-    while !holds().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
-}
-
 pub async fn until_standby_is(admin: &Client, state: &str) {
     let standbys = format!("pg_stat_replication WHERE state = 'streaming' AND sync_state = '{state}'");
-    until(state, async || count(admin, &standbys).await == 1).await;
+    eventually(state, async || count(admin, &standbys).await == 1).await;
 }
 
 /// Makes commits wait for the standby.
@@ -39,5 +27,5 @@ pub async fn promote(standby: &Server) {
     // The snapshot of a statement that waits for the promotion could conflict with the remaining recovery.
     let admin = standby.session("postgres").await;
     admin.batch_execute("SELECT pg_promote(wait => false)").await.unwrap();
-    until("the promotion", async || count(&admin, "pg_is_in_recovery() AS it WHERE it").await == 0).await;
+    eventually("the promotion", async || count(&admin, "pg_is_in_recovery() AS it WHERE it").await == 0).await;
 }

@@ -5,15 +5,17 @@
 //! | `GRISTMILL_TEST_DATABASE_URL` | `postgres://user@host:port/database`, without TLS. Each test creates a schema there, and drops it if it passes |
 //! | `GRISTMILL_TEST_CRASH_WORKERS` | `1` lets tests crash the workers of that Citus cluster. They need a superuser, and must reach the workers |
 
-use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
 use gristmill::PostgresStorage;
-use tokio::time::sleep;
 
 use crate::postgres::Server;
+use crate::wait::Wait;
+
+/// How long a crashed worker may take to recover.
+pub const RECOVERY: Wait = Wait::up_to(Duration::from_secs(120)).every(Duration::from_millis(5));
 
 /// What the backend reads of Citus's catalog, for a cluster in which this server is the only worker. The tables stay
 /// ordinary ones, so this runs the distributed statements and locks, but no commit with two phases.
@@ -61,18 +63,6 @@ pub async fn session(url: &str) -> Result<Client, deadpool_postgres::tokio_postg
     let (client, connection) = connect(url, NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
-}
-
-/// Repeats an attempt until it succeeds.
-pub async fn eventually<T, E: Debug>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "{error:?}"),
-        }
-        sleep(Duration::from_millis(5)).await;
-    }
 }
 
 impl Target {
@@ -162,7 +152,7 @@ impl Worker {
             let session = session(&self.url).await?;
             session.batch_execute("SELECT").await.map(|()| session)
         };
-        eventually(connect).await
+        RECOVERY.until_ok("the worker accepts connections", connect).await
     }
 
     /// Kills the worker as soon as it has prepared a transaction, or after 3 s. It restarts by itself.
@@ -175,8 +165,8 @@ impl Worker {
     /// The ids of its prepared transactions.
     pub async fn prepared(&self) -> Vec<String> {
         // A session may still reach the server that is going down.
-        let rows =
-            eventually(async || self.session().await.query("SELECT gid FROM pg_prepared_xacts", &[]).await).await;
+        let list = async || self.session().await.query("SELECT gid FROM pg_prepared_xacts", &[]).await;
+        let rows = RECOVERY.until_ok("the worker answers", list).await;
         rows.iter().map(|row| row.get(0)).collect()
     }
 }

@@ -3,7 +3,7 @@
 use axum::Router;
 use gristmill_admin::{Admin, AdminError, Role, User};
 
-use crate::node::{Node, PASSWORD, member, until};
+use crate::node::{Node, PASSWORD, WAIT, member};
 use crate::server::{TestServer, basic};
 
 const READ_PATHS: [&str; 7] =
@@ -16,7 +16,7 @@ async fn only_health_checks_need_no_login() {
     let node = Node::start(member()).await;
     let server = node.server_with_users().await;
     for path in ["/livez", "/readyz"] {
-        until(|| server.get(path), |it| it.code == 200);
+        WAIT.value_blocking(|| server.get(path), |it| it.code == 200);
     }
     for path in READ_PATHS {
         server.get(path).assert_text(401, "invalid credentials");
@@ -90,5 +90,5 @@ async fn nested_router_uses_the_login_function() {
     server
         .run(&["end", "account/alice", "--yes", "--header", "Cookie: session=1", "--header", "X-User: carol"])
         .assert_text(0, "Requested deactivation");
-    until(|| server.request("GET", "/api/events", &login), |it| it.text.contains("carol"));
+    WAIT.value_blocking(|| server.request("GET", "/api/events", &login), |it| it.text.contains("carol"));
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::node::{DEADLINE, Node, block_on, until};
+use crate::node::{DEADLINE, Node, WAIT, block_on};
 use crate::server::TestServer;
 
 /// Part of every message, state and row, and of no error.
@@ -196,7 +196,10 @@ impl Bank {
         let first = Node::start(member(0)).await;
         let second = Node::start(member(1).seeds([&*first.address])).await;
         let client = Node::start_client(node().seeds([&*first.address])).await;
-        until(|| [&first, &second, &client].map(|it| it.context.topology().members().len()), |sizes| *sizes == [2; 3]);
+        WAIT.value_blocking(
+            || [&first, &second, &client].map(|it| it.context.topology().members().len()),
+            |sizes| *sizes == [2; 3],
+        );
         Self { members: [first, second], client, storage, provider }
     }
 
@@ -222,13 +225,13 @@ impl Bank {
     pub(crate) fn calls(&self, filter: &[&str]) -> Vec<Value> {
         let list = || self.client.server.run(&[&["calls", "--json", "--limit", "10000"], filter].concat());
         // On a loaded machine, the client's request to a member may time out.
-        let reply = until(list, |it| it.code != 3);
+        let reply = WAIT.value_blocking(list, |it| it.code != 3);
         reply.assert_text(0, r#""next":null"#).json()["calls"].as_array().unwrap().clone()
     }
 
     #[track_caller]
     pub(crate) fn await_calls(&self, status: &str, count: usize) -> Vec<Value> {
-        until(|| self.calls(&["--status", status]), |calls| calls.len() == count)
+        WAIT.value_blocking(|| self.calls(&["--status", status]), |calls| calls.len() == count)
     }
 
     /// Returns the values of a series on both members; zero where it is missing.
@@ -243,6 +246,6 @@ impl Bank {
     /// Waits until the sum of a series over both members satisfies the condition.
     #[track_caller]
     pub(crate) fn await_metric(&self, series: &str, holds: impl Fn(f64) -> bool) {
-        until(|| (series, self.metric(series)), |(_, values)| holds(values.iter().sum()));
+        WAIT.value_blocking(|| (series, self.metric(series)), |(_, values)| holds(values.iter().sum()));
     }
 }

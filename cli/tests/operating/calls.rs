@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::bank::Order::{Charge, Credit, Later, Park, Payout, Refund, Remind, Settle};
 use crate::bank::{Bank, SECRET};
-use crate::node::until;
+use crate::node::WAIT;
 use crate::server::{TestServer, items};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,12 +50,12 @@ async fn filters_select_exactly_what_they_say() {
             methods.sort_unstable();
             (filter, methods.join(" "))
         };
-        until(methods, |(_, methods)| methods == expected);
+        WAIT.value_blocking(methods, |(_, methods)| methods == expected);
     }
-    for call in until(|| bank.calls(&[]), |calls| calls.len() == 11) {
+    for call in WAIT.value_blocking(|| bank.calls(&[]), |calls| calls.len() == 11) {
         let [id, kind, name] = ["id", "kind", "name"].map(|field| call[field].as_str().unwrap());
         for filter in [&["--id", id][..], &["--id", id, "--kind", kind, "--name", name]] {
-            until(|| (&call, bank.calls(filter)), |(_, found)| ids(found) == [id]);
+            WAIT.value_blocking(|| (&call, bank.calls(filter)), |(_, found)| ids(found) == [id]);
         }
         assert!(bank.calls(&["--id", id, "wallet/nobody"]).is_empty(), "{call}");
         assert!(call["message"]["text"].as_str().unwrap().contains(SECRET), "{call}");
@@ -67,10 +67,13 @@ async fn filters_select_exactly_what_they_say() {
         );
     }
     for server in bank.servers() {
-        until(|| server.run(&["calls", "--method", "settle"]), |it| it.text.contains("failing job settle"))
-            .assert_text(0, "failing job settle of wallet/dave\n")
-            .assert_text(0, "the provider is down")
-            .assert_text(0, "  steps    1\n");
+        WAIT.value_blocking(
+            || server.run(&["calls", "--method", "settle"]),
+            |it| it.text.contains("failing job settle"),
+        )
+        .assert_text(0, "failing job settle of wallet/dave\n")
+        .assert_text(0, "the provider is down")
+        .assert_text(0, "  steps    1\n");
         server.run(&["calls", "wallet/carol"]).assert_text(0, "  sender   wallet/alice\n").assert_text(0, SECRET);
         server.run(&["calls", "--kind", "vault", "--json"]).assert_text(0, &u128::MAX.to_string());
         let grain = server.run(&["grain", "wallet/carol"]);
@@ -78,7 +81,7 @@ async fn filters_select_exactly_what_they_say() {
     }
 
     // Each command removes its matches, and nothing else.
-    let mut left = BTreeSet::from_iter(ids(&until(|| bank.calls(&[]), |calls| calls.len() == 11)));
+    let mut left = BTreeSet::from_iter(ids(&WAIT.value_blocking(|| bank.calls(&[]), |calls| calls.len() == 11)));
     let one = ids(&bank.calls(&["wallet/carol"])).remove(0);
     for (number, filter) in [
         "--status refused wallet/bob --method credit --error frozen",
@@ -95,12 +98,12 @@ async fn filters_select_exactly_what_they_say() {
     {
         let filter = filter.split(' ').collect::<Vec<_>>();
         let server = bank.servers()[number % 2];
-        let matches = ids(&until(|| bank.calls(&filter), |calls| calls.len() == 1));
+        let matches = ids(&WAIT.value_blocking(|| bank.calls(&filter), |calls| calls.len() == 1));
         // The command skips a failing call that changes under it.
         let discard = || server.run(&[&["discard", "--yes", "--json"], &*filter].concat());
-        until(discard, |it| it.assert_text(0, "count").json()["count"] == 1);
+        WAIT.value_blocking(discard, |it| it.assert_text(0, "count").json()["count"] == 1);
         assert!(left.remove(&matches[0]));
-        until(|| (&filter, BTreeSet::from_iter(ids(&bank.calls(&[])))), |(_, ids)| *ids == left);
+        WAIT.value_blocking(|| (&filter, BTreeSet::from_iter(ids(&bank.calls(&[])))), |(_, ids)| *ids == left);
     }
     assert_eq!(bank.cents("alice"), 0, "a discarded call sent its fallback");
 }
@@ -139,13 +142,13 @@ async fn retried_calls_and_jobs_take_effect_exactly_once() {
     racing.into_iter().for_each(|child| assert!(child.unwrap().wait_with_output().unwrap().status.success()));
     client.run(&["retry", "--status", "failing", "--yes"]).assert_text(0, "");
     client.run(&["retry", "--status", "scheduled", "--yes", "--json"]).assert_text(0, r#""count":1,"#);
-    until(|| bank.calls(&[]), Vec::is_empty);
+    WAIT.value_blocking(|| bank.calls(&[]), Vec::is_empty);
     (0..7).for_each(|it| assert_eq!(bank.cents(&format!("customer {it}")), 20));
     assert_eq!(["dave", "erin", "fred"].map(|name| bank.cents(name)), [2, 1, 1]);
     assert_eq!(bank.provider.reservations.load(SeqCst), 1, "a recorded step ran again");
     for server in [member, client] {
         let is_audit = |line: &str| line.contains("fixed in 2.1") && line.contains("localhost");
-        until(|| server.run(&["events"]), |it| it.text.lines().any(is_audit));
+        WAIT.value_blocking(|| server.run(&["events"]), |it| it.text.lines().any(is_audit));
     }
 }
 
@@ -168,7 +171,9 @@ async fn command_spares_calls_that_arrive_after_its_dry_run() {
     let server = &bank.client.server;
     let plan = server.run(&["discard", "--status", "refused", "--dry-run", "--json"]).json();
     let time = plan["until"].as_str().unwrap();
-    until(jiff::Timestamp::now, |now| now.as_millisecond() > time.parse::<jiff::Timestamp>().unwrap().as_millisecond());
+    WAIT.value_blocking(jiff::Timestamp::now, |now| {
+        now.as_millisecond() > time.parse::<jiff::Timestamp>().unwrap().as_millisecond()
+    });
     bank.send("zoe", [Credit("bob".into(), 1), Park("bob".into()), Later("bob".into())]);
     bank.await_calls("refused", 2);
     for status in ["refused", "waiting", "scheduled"] {
@@ -176,7 +181,7 @@ async fn command_spares_calls_that_arrive_after_its_dry_run() {
         assert_eq!(server.run(&discard).json()["count"], 1, "{status}");
         assert_eq!(bank.await_calls(status, 1)[0]["sender"]["name"], "zoe");
     }
-    until(|| server.run(&["events"]), |it| it.text.matches("test orders").count() == 3);
+    WAIT.value_blocking(|| server.run(&["events"]), |it| it.text.matches("test orders").count() == 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

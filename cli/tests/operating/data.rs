@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::bank::Order::{Credit, Later, Park, Remind, Settle};
 use crate::bank::{Bank, SECRET};
-use crate::node::{Node, PASSWORD, member, until};
+use crate::node::{Node, PASSWORD, WAIT, member};
 use crate::server::{TestServer, basic, items};
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -136,7 +136,7 @@ async fn erase_removes_what_its_dry_run_lists() {
         assert_eq!(bank.cents(name), 0);
         assert!(["state", "collections"].iter().all(|field| stored(neighbour)[field] == untouched[field]));
         let is_audit = |line: &str| [grain, "localhost", "request of"].iter().all(|part| line.contains(part));
-        until(|| server.run(&["events"]), |it| it.text.lines().any(is_audit));
+        WAIT.value_blocking(|| server.run(&["events"]), |it| it.text.lines().any(is_audit));
 
         for kind in ["gristmill/topic", "gristmill/watcher", "topic"] {
             server.run(&["erase", "--kind", kind, "--name", "0", "--yes"]).assert_error(5, "");
@@ -149,7 +149,7 @@ async fn erase_removes_what_its_dry_run_lists() {
     bank.await_calls("running", 1);
     bank.client.server.run(&["discard", "--status", "running", "--yes"]).assert_text(0, "");
     bank.client.server.run(&["erase", "vault/carol", "--yes"]).assert_text(0, "vault/carol");
-    until(|| bank.calls(&[]), Vec::is_empty);
+    WAIT.value_blocking(|| bank.calls(&[]), Vec::is_empty);
     // The exemption from interceptors is the operator's alone.
     bank.wallet("bob2").as_ref().delete().await.unwrap_err();
 }
@@ -257,6 +257,7 @@ async fn erasing_a_misspelled_grain_is_not_reported_as_done() {
     let server = &bank.client.server;
     server.run(&["erase", "walet/alice", "--yes"]).assert_error(5, "no member hosts its kind");
     server.run(&["erase", "wallet/alcie", "--yes"]).assert_text(0, "wallet/alcie had no stored data");
-    let events = until(|| server.run(&["events"]), |it| it.text.contains("has found no data of wallet/alcie"));
+    let events =
+        WAIT.value_blocking(|| server.run(&["events"]), |it| it.text.contains("has found no data of wallet/alcie"));
     assert!(!events.text.contains("has erased"), "{}", events.text);
 }

@@ -3,14 +3,14 @@
 use std::collections::HashSet;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
-use std::process::Child;
 use std::sync::mpsc;
 
 use gristmill_admin::{Admin, Role, User};
+use gristmill_support::process::KilledOnDrop;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use crate::node::{DEADLINE, Node, member, until};
+use crate::node::{DEADLINE, Node, WAIT, member};
 use crate::server::TestServer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,20 +38,12 @@ async fn each_event_is_printed_once_across_a_server_restart() {
             assert!(ids.insert(event["id"].to_string()), "printed twice: {event}");
             event
         };
-        until(next, |event| event["why"] == why);
+        WAIT.value_blocking(next, |event| event["why"] == why);
         stop.send(()).unwrap();
         task.await.unwrap().unwrap();
         if restarts {
             // Drop one request without responding.
-            drop(until(|| port.accept(), Result::is_ok));
+            drop(WAIT.value_blocking(|| port.accept(), Result::is_ok));
         }
-    }
-}
-
-struct KilledOnDrop(Child);
-
-impl Drop for KilledOnDrop {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
     }
 }

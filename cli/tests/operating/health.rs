@@ -6,7 +6,7 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use crate::node::{DEADLINE, PASSWORD, member, until};
+use crate::node::{DEADLINE, PASSWORD, WAIT, member};
 use crate::server::TestServer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -18,11 +18,11 @@ async fn health_checks_respond_before_start_and_after_shutdown() {
 
     let (cluster, _context) = ClusterActor::start_member(config).await.unwrap();
     server.get("/livez").assert_text(200, r#""ok":true"#);
-    until(|| server.get("/readyz"), |it| it.code == 200);
-    until(|| server.get("/metrics"), |it| it.text.contains("\ngristmill_ready 1"));
+    WAIT.value_blocking(|| server.get("/readyz"), |it| it.code == 200);
+    WAIT.value_blocking(|| server.get("/metrics"), |it| it.text.contains("\ngristmill_ready 1"));
 
     cluster.shutdown(Shutdown::graceful(DEADLINE)).await.unwrap();
-    until(|| server.get("/livez"), |it| it.code == 503).assert_text(503, r#""reason":"#);
+    WAIT.value_blocking(|| server.get("/livez"), |it| it.code == 503).assert_text(503, r#""reason":"#);
     assert_not_ready(&server);
 }
 
@@ -33,7 +33,7 @@ async fn alive_and_ready_are_aliases_that_need_no_login() {
     let assert_aliases = |liveness, readiness| {
         for (path, alias, status) in [("/livez", "/alive", liveness), ("/readyz", "/ready", readiness)] {
             // Read the path on both sides of its alias: the reason in the body changes while the node shuts down.
-            let [expected, actual, _] = until(
+            let [expected, actual, _] = WAIT.value_blocking(
                 || [path, alias, path].map(|path| server.get(path)),
                 |[before, _, after]| before.code == status && before.text == after.text,
             );
@@ -68,7 +68,10 @@ async fn isolation_is_reported_with_its_start_time() {
     let _client = ClusterActor::start_client(config).await.unwrap();
     seed.shutdown(Shutdown::graceful(DEADLINE)).await.unwrap();
     let is_isolation = |problem: &Value| problem["text"] == "is isolated" && problem["since"].is_string();
-    until(|| server.get("/api/cluster").json(), |it| it["problems"].as_array().unwrap().iter().any(is_isolation));
+    WAIT.value_blocking(
+        || server.get("/api/cluster").json(),
+        |it| it["problems"].as_array().unwrap().iter().any(is_isolation),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,7 +10,7 @@ use tokio::time::{interval, sleep};
 
 use crate::bank::Bank;
 use crate::bank::Order::{Add, Charge, Credit, Import, Later, Settle};
-use crate::node::until;
+use crate::node::WAIT;
 use crate::server::{TestServer, items};
 
 /// Whether this version of the program has a bug.
@@ -42,11 +42,11 @@ async fn dead_letters_backlog_and_failures_are_named() {
     bank.send("fred", [Import]);
     bank.send("alice", (0..3).map(|_| Credit("o'brien".into(), 1)));
     let [member, client] = bank.servers();
-    until(|| client.run(&["grain", "wallet/-busy one"]), |it| it.text.contains("is active and busy"));
+    WAIT.value_blocking(|| client.run(&["grain", "wallet/-busy one"]), |it| it.text.contains("is active and busy"));
     (0..2).for_each(|_| bank.send("alice", vec![Add("-busy one".into()); 600]));
 
     for server in [member, client] {
-        let counts = until(
+        let counts = WAIT.value_blocking(
             || server.get("/api/cluster").json()["durable_calls"].clone(),
             |it| it["waiting"] == 1_200 && it["refused"] == 3 && it["failing"] == 2 && it["scheduled"] == 1,
         );
@@ -74,7 +74,7 @@ async fn dead_letters_backlog_and_failures_are_named() {
         let running = |top: &Value| items(&top["running"]).iter().map(|it| json!([it["method"], it["step"]])).collect();
         let is_complete =
             |it: &Vec<Value>| it.contains(&json!(["hold", null])) && it.contains(&json!(["import", "download"]));
-        until(|| running(&server.run(&["top", "--json"]).json()), is_complete);
+        WAIT.value_blocking(|| running(&server.run(&["top", "--json"]).json()), is_complete);
         server.run(&["top"]).assert_text(0, "STILL RUNNING").assert_text(0, "download");
     }
     bank.await_metric("durable_calls_largest_backlog", |it| it >= 1_200.0);
@@ -91,8 +91,11 @@ async fn dead_letters_backlog_and_failures_are_named() {
     }
     let is_resolved =
         |it: &Value| !["dead_letters", "backlog", "failing_calls"].iter().any(|name| it["condition"] == *name);
-    until(|| client.get("/api/cluster").json()["problems"].clone(), |it| items(it).iter().all(is_resolved));
-    until(|| [bank.cents("-busy one"), bank.cents("o'brien")], |cents| *cents == [1_200, 3]);
+    WAIT.value_blocking(
+        || client.get("/api/cluster").json()["problems"].clone(),
+        |it| items(it).iter().all(is_resolved),
+    );
+    WAIT.value_blocking(|| [bank.cents("-busy one"), bank.cents("o'brien")], |cents| *cents == [1_200, 3]);
     bank.await_metric("longest_running_call_seconds", |it| it == 0.0);
 }
 
@@ -107,7 +110,7 @@ async fn storage_is_named_when_idle_and_down_or_slow() {
         server.run(&["storage"]).assert_text(0, "connection refused").assert_text(0, &bank.members[1].address);
     }
     let list = || bank.client.server.run(&["calls", "--status", "refused"]);
-    until(list, |it| it.code == 3 && it.stderr.contains("connection refused"));
+    WAIT.value_blocking(list, |it| it.code == 3 && it.stderr.contains("connection refused"));
     bank.await_metric(r#"storage_outage_seconds{type="read"}"#, |it| it > 0.0);
     bank.await_metric(r#"storage_operations_total{type="read",outcome="failed"}"#, |it| it > 0.0);
 }
@@ -126,7 +129,8 @@ async fn slow_writes_are_named() {
     }
     for server in bank.servers() {
         problem(server, "storage_slow");
-        let storage = until(|| server.run(&["storage", "--json"]).json(), |it| it["storage"]["state"] == "slow");
+        let storage =
+            WAIT.value_blocking(|| server.run(&["storage", "--json"]).json(), |it| it["storage"]["state"] == "slow");
         assert!(storage["storage"]["writes"]["p50"].as_f64() > Some(250.0), "{storage}");
     }
     bank.await_metric(r#"storage_operation_duration_seconds_sum{type="write"}"#, |it| it >= 0.4);
@@ -153,7 +157,7 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
         QuoteClient::new(&bank.client.context, "slow").search().await.unwrap();
         let is_slow = |it: &Value| it["name"] == "slow" && it["method"] == "search";
         let names_both = |it: &Value| it["hottest"][0]["name"] == old && items(&it["slowest"]).iter().any(is_slow);
-        let top = until(|| server.run(&["top", "--json"]).json(), names_both);
+        let top = WAIT.value_blocking(|| server.run(&["top", "--json"]).json(), names_both);
         let price = &top["methods"][0];
         assert!(price["kind"] == "quote" && price["name"] == "price" && price["errors"].as_f64() > Some(0.0), "{top}");
         server.run(&["top"]).assert_text(0, &format!("\nquote/{old} ")).assert_text(0, "\nquote/slow ");
@@ -165,13 +169,13 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
             node.get("served").unwrap_or(node)["errors"].as_f64()
         };
         let is_attributed = |it: &Value| errors(it, "1.0.0") == Some(0.0) && errors(it, "2.0.0") > Some(0.5);
-        until(
+        WAIT.value_blocking(
             || server.run(&["members", "--json"]).json(),
             |it| is_attributed(&it["members"]) && is_attributed(&it["versions"]),
         );
         server.run(&["members"]).assert_text(0, "\nVERSION  MEMBERS  SERVED/S  ERRORS\n");
         let is_error = |line: &str| line.contains("no price") && line.contains("  2.0.0  ");
-        until(|| server.run(&["errors"]), |it| it.text.lines().any(is_error));
+        WAIT.value_blocking(|| server.run(&["errors"]), |it| it.text.lines().any(is_error));
     }
     bank.await_metric(r#"hottest_grain_calls_per_second{kind="quote"}"#, |it| it >= 100.0);
     bank.await_metric(r#"served_call_duration_seconds_sum{kind="quote",method="search"}"#, |it| it >= 0.3);
@@ -183,7 +187,10 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
     drop(second.cluster.shutdown(Shutdown::immediate()).await);
     let is_lost =
         |it: &Value| it["who"] == second.address && (it["condition"] == "not_responding" || it["condition"] == "dead");
-    until(|| first.server.run(&["status", "--json"]).json()["problems"].clone(), |it| items(it).iter().any(is_lost));
+    WAIT.value_blocking(
+        || first.server.run(&["status", "--json"]).json()["problems"].clone(),
+        |it| items(it).iter().any(is_lost),
+    );
 }
 
 /// Waits for a problem with this condition.
@@ -191,7 +198,7 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
 fn problem(server: &TestServer, condition: &str) -> Value {
     let find = |problems: &Value| items(problems).iter().find(|it| it["condition"] == condition).cloned();
     let poll = || (condition, server.get("/api/cluster").json()["problems"].clone());
-    find(&until(poll, |(_, problems)| find(problems).is_some()).1).unwrap()
+    find(&WAIT.value_blocking(poll, |(_, problems)| find(problems).is_some()).1).unwrap()
 }
 
 fn name_on(context: &ClusterContext, member: &str) -> String {

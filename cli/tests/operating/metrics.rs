@@ -11,7 +11,7 @@ use gristmill::{
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::node::{AccountClient, Node, block_on, member, until};
+use crate::node::{AccountClient, Node, WAIT, block_on, member};
 use crate::server::TestServer;
 
 #[gristmill::grain("a\"b\\c\nd")]
@@ -57,12 +57,16 @@ async fn member_counts_each_client_call_once() {
         calls += 1.0;
         node.server.get("/api/cluster").json()
     };
-    until(call_and_poll, |it| [&it["clients"][0], &it["all"]].iter().all(|it| it["calls"].as_f64() > Some(0.0)));
+    WAIT.value_blocking(call_and_poll, |it| {
+        [&it["clients"][0], &it["all"]].iter().all(|it| it["calls"].as_f64() > Some(0.0))
+    });
 
     let mut last = Value::Null;
     for _ in 0..3 {
-        let seen =
-            until(|| history(&node.server), |it| it.as_ref().is_some_and(|(at, sum)| *at != last && *sum >= calls));
+        let seen = WAIT.value_blocking(
+            || history(&node.server),
+            |it| it.as_ref().is_some_and(|(at, sum)| *at != last && *sum >= calls),
+        );
         let (at, sum) = seen.unwrap();
         assert_eq!(sum, calls);
         last = at;

@@ -1,14 +1,16 @@
 //! Test nodes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, GrainError, StartError};
 use gristmill_admin::{Admin, Role};
+use gristmill_support::wait::Wait;
 
 use crate::server::TestServer;
 
 /// Exceeds the time for which a pause on a loaded machine is reported as a problem.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
+pub(crate) const WAIT: Wait = Wait::up_to(DEADLINE).every(Duration::from_millis(50));
 
 pub(crate) const PASSWORD: &str = "correct:horse";
 
@@ -80,18 +82,4 @@ impl Node {
 /// Awaits a call where the test cannot, as in a closure.
 pub(crate) fn block_on<T>(call: impl IntoFuture<Output = T>) -> T {
     tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(call.into_future()))
-}
-
-/// Polls until the condition holds, and returns the last value.
-#[track_caller]
-pub(crate) fn until<T: std::fmt::Debug>(mut poll: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let seen = poll();
-        if holds(&seen) {
-            return seen;
-        }
-        assert!(Instant::now() < deadline, "timed out; last value: {seen:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }

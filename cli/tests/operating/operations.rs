@@ -1,6 +1,6 @@
 //! `drain`, `host` and `end`.
 
-use crate::node::{Node, member, until};
+use crate::node::{Node, WAIT, member};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_is_drained_and_resumes_hosting() {
@@ -8,11 +8,17 @@ async fn member_is_drained_and_resumes_hosting() {
     let second = Node::start(member().seeds([&*first.address])).await;
     let server = &first.server;
     let address = &*second.address;
-    until(|| [&first, &second].map(|node| node.context.topology().members().len()), |sizes| *sizes == [2, 2]);
+    WAIT.value_blocking(
+        || [&first, &second].map(|node| node.context.topology().members().len()),
+        |sizes| *sizes == [2, 2],
+    );
 
     let drained = server.run(&["drain", address, "--yes", "--grace", "17", "--why", "a new disk"]);
     drained.assert_text(0, &format!("after 17 s are aborted.\n{address} is drained.\n"));
-    until(|| server.run(&["members"]), |it| it.text.contains("  drained  ") && it.text.contains("a new disk"));
+    WAIT.value_blocking(
+        || server.run(&["members"]),
+        |it| it.text.contains("  drained  ") && it.text.contains("a new disk"),
+    );
     server.run(&["drain", &first.address, "--yes"]).assert_error(5, "Nothing has changed");
 
     let hosts = server.run(&["host", address, "--yes", "--json"]);
@@ -30,7 +36,7 @@ async fn grain_is_deactivated_only_after_confirmation() {
     assert_eq!(node.account("a/b").deposit(1).await.unwrap(), 2);
 
     node.server.run(&["end", "account/a/b", "--yes"]).assert_text(0, "Requested deactivation");
-    until(|| node.server.run(&["grain", "account/a/b"]), |it| it.text.contains("is not active"));
+    WAIT.value_blocking(|| node.server.run(&["grain", "account/a/b"]), |it| it.text.contains("is not active"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,7 +50,7 @@ async fn events_name_the_user_and_are_listed_oldest_first() {
             .assert_text(0, "Requested deactivation");
     }
     for command in [&["events"][..], &["events", "--json"]] {
-        let events = until(|| node.server.run(command), |it| it.text.contains("second reason"));
+        let events = WAIT.value_blocking(|| node.server.run(command), |it| it.text.contains("second reason"));
         let text = &events.assert_text(0, "oncall").text;
         assert!(text.find("first reason").unwrap() < text.find("second reason").unwrap(), "{text}");
     }

@@ -5,16 +5,16 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::json;
 
-use crate::node::{Node, member, until};
+use crate::node::{Node, WAIT, member};
 use crate::server::{TestServer, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_reports_cluster_health() {
     let node = Node::start(member()).await;
-    let healthy = until(|| node.server.run(&["status"]), |it| it.code == 0);
+    let healthy = WAIT.value_blocking(|| node.server.run(&["status"]), |it| it.code == 0);
     healthy.assert_text(0, "The cluster is healthy.\nshop: 1 of 1 members up").assert_text(0, "\naccount ");
     node.account("al's").fail("no paper".into()).await.unwrap_err();
-    let bad = until(|| node.server.run(&["status"]), |it| it.text.contains("no paper"));
+    let bad = WAIT.value_blocking(|| node.server.run(&["status"]), |it| it.text.contains("no paper"));
     bad.assert_text(1, r"gristmill grain 'account/al'\''s'");
     assert!(!(healthy.text + &bad.text).contains('\x1b'), "colours in a pipe");
     assert_eq!(node.server.run(&["status", "--json"]).assert_text(1, "no paper").json()["cluster"], "shop");
@@ -23,7 +23,7 @@ async fn status_reports_cluster_health() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_columns_align_with_their_headings() {
     let node = Node::start(member()).await;
-    let table = until(|| node.server.run(&["members"]), |it| it.text.contains("2.14.1"));
+    let table = WAIT.value_blocking(|| node.server.run(&["members"]), |it| it.text.contains("2.14.1"));
     let (headings, row) = table.assert_text(0, &node.address).text.split_once('\n').unwrap();
     assert_eq!((headings.find("STATE"), headings.find("VERSION")), (row.find("up"), row.find("2.14.1")));
     assert_eq!(node.server.run(&["--json", "members"]).json()["members"][0]["name"], node.address);
@@ -78,7 +78,7 @@ async fn text_cannot_control_the_terminal() {
     node.account("alice").fail(text.into()).await.unwrap_err();
     let escaped = r"a\u001b[2J\u009b\u202e\nb";
     for command in [&["status"][..], &["errors"], &["grain", "account/alice"], &["status", "--json"]] {
-        let reply = until(|| node.server.run(command), |it| it.text.contains(escaped));
+        let reply = WAIT.value_blocking(|| node.server.run(command), |it| it.text.contains(escaped));
         assert!(!reply.text.contains(['\x1b', '\u{9b}', '\u{202e}']), "{reply:?}");
     }
     let grain = node.server.run(&["grain", "account/alice", "--json"]).json();
@@ -94,7 +94,7 @@ async fn closed_pipe_keeps_the_exit_code() {
     for (command, code) in [(&["status"][..], 1), (&["events", "--follow"], 0)] {
         // A process spawned by another test may briefly inherit the read end.
         let mut pipe = std::io::pipe().unwrap().1;
-        until(|| std::io::Write::write(&mut pipe, b" "), Result::is_err).unwrap_err();
+        WAIT.value_blocking(|| std::io::Write::write(&mut pipe, b" "), Result::is_err).unwrap_err();
         let reply = run(server.command(command).stdout(pipe));
         assert_eq!((reply.code, &*reply.stderr), (code, ""));
     }

@@ -10,6 +10,7 @@ use gristmill::{
     Cluster, ClusterActor, ClusterConfig, ClusterContext, ErrorCode, GrainError, MemoryNetwork, ProtoService, Shutdown,
 };
 use gristmill_grpc::Gateway;
+use gristmill_support::wait::Wait;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::body::Body;
 use tonic::client::{Grpc, GrpcService};
@@ -111,12 +112,9 @@ impl Setup {
 
     /// Waits until the grain has dropped its streams, which has to happen before they would expire.
     async fn closed(&self) {
-        let closed = async {
-            while Arc::strong_count(&self.blocks) > 1 {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(Duration::from_secs(20), closed).await.unwrap();
+        Wait::up_to(Duration::from_secs(20))
+            .until("the stream is closed", async || Arc::strong_count(&self.blocks) == 1)
+            .await;
     }
 }
 

@@ -3,15 +3,16 @@
 
 mod propagation;
 
+use std::env;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
-use std::{env, fs};
 
 use gristmill::{
     Cluster, ClusterActor, ClusterConfig, ClusterContext, GrainContext, GrainError, Kind, Shutdown, SqliteStorage, Turn,
 };
 use gristmill_opentelemetry::OpenTelemetry;
+use gristmill_support::folder::Folder;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
 use tokio::time::{Instant, sleep};
@@ -123,9 +124,8 @@ async fn each_turn_is_a_child_of_its_call() {
         let _member = start(Store::kind(|| Store), &seed, &file).await;
         return drop(std::io::read_to_string(std::io::stdin()));
     }
-    let folder = env::temp_dir().join(format!("gristmill-traces-{}", std::process::id()));
-    fs::create_dir_all(&folder).unwrap();
-    let file = folder.join("state").display().to_string();
+    let folder = Folder::new("traces");
+    let file = folder.0.join("state").display().to_string();
     let (cluster, context) = start(Desk::kind(|| Desk), "", &file).await;
     let mut other = Command::new(env::current_exe().unwrap());
     other.arg("each_turn_is_a_child_of_its_call");
@@ -166,5 +166,4 @@ async fn each_turn_is_a_child_of_its_call() {
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
     // This closes its stdin.
     other.wait().unwrap();
-    fs::remove_dir_all(folder).unwrap();
 }

@@ -10,6 +10,7 @@ use gristmill::{
     GrainClient as _, GrainContext, GrainError, Kind, MemoryNetwork, MemoryStorage, Propagator, Reply, Turn,
 };
 use gristmill_opentelemetry::OpenTelemetry;
+use gristmill_support::wait::Wait;
 use opentelemetry::trace::{SpanId, SpanKind};
 use opentelemetry_sdk::trace::SpanData;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -146,15 +147,11 @@ async fn runs(name: &str, count: usize) -> Vec<SpanData> {
             && ["job/run", "job/tick"].contains(&&*span.name)
             && matches!(span.span_kind, SpanKind::Server | SpanKind::Consumer)
     };
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let runs: Vec<_> = EXPORTED.get_finished_spans().unwrap().into_iter().filter(is_run).take(count).collect();
-        if runs.len() == count {
-            return runs;
-        }
-        assert!(Instant::now() < deadline, "{name} has run {} times", runs.len());
-        sleep(SECOND).await;
-    }
+    let read =
+        async || EXPORTED.get_finished_spans().unwrap().into_iter().filter(is_run).take(count).collect::<Vec<_>>();
+    let runs = Wait::up_to(TIMEOUT).every(SECOND).poll(read, |runs| runs.len() == count).await;
+    assert_eq!(runs.len(), count, "the runs of {name}");
+    runs
 }
 
 #[tokio::test(start_paused = true)]

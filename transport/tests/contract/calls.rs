@@ -137,7 +137,8 @@ pub(crate) async fn dropped_calls_release_their_window_slots(net: Net) {
         kept.extend([bob.watch.held().await, bob.watch.held().await]);
         assert_eq!((to_bob.pending_calls(), to_alice.open_requests()), (2, 2));
         calls.iter().for_each(JoinHandle::abort);
-        eventually("the peer sees the cancellation", || kept.iter().all(|held| held.responder.is_cancelled())).await;
+        WAIT.until("the peer sees the cancellation", async || kept.iter().all(|held| held.responder.is_cancelled()))
+            .await;
         assert_eq!((to_bob.pending_calls(), to_alice.open_requests()), (0, 0));
     }
     assert_echoes(&to_bob).await;
@@ -152,7 +153,7 @@ pub(crate) async fn an_expired_call_is_cancelled(net: Net) {
     let error = in_time(to_bob.call(request("hold", ""), within(30))).await.unwrap_err();
     assert_eq!((error, to_bob.pending_calls()), (CallError::Expired { sent: true }, 0));
     let held = bob.watch.held().await;
-    eventually("the peer sees the cancellation", || held.responder.is_cancelled()).await;
+    WAIT.until("the peer sees the cancellation", async || held.responder.is_cancelled()).await;
 }
 
 pub(crate) async fn a_passed_deadline_sends_nothing(net: Net) {
@@ -278,7 +279,7 @@ pub(crate) async fn nested_calls_complete_with_a_full_window(net: Net) {
     let address = acceptor.address().to_string();
     let dialed = dial(&*net.host("alice"), &address, Lane::Data, None, &local(ALICE, &config), alice.clone()).await;
     let to_bob = dialed.unwrap();
-    eventually("both are connected", || alice.back.initialized() && bob.back.initialized()).await;
+    WAIT.until("both are connected", async || alice.back.initialized() && bob.back.initialized()).await;
     let calls: Vec<_> = (0..CALLS).map(|n| call(&to_bob, request("branch", vec![n as u8; 2000]), soon())).collect();
     for (n, call) in calls.into_iter().enumerate() {
         let outcome = in_time(call).await.unwrap().unwrap();

@@ -8,6 +8,7 @@ use gristmill_core::Outbox;
 use gristmill_core::session::{Effect, Event, Handshake, Input, LocalPeer, Nonce, Secret};
 use gristmill_messages::remote::{Lane, Response, SystemActor, frame::MessageType, response};
 use gristmill_messages::{ClusterIdentity, MemberId};
+use gristmill_support::wait::Wait;
 use gristmill_transport::frame::{Decoder, Frame, encode};
 use gristmill_transport::*;
 use prost::Message as _;
@@ -21,6 +22,7 @@ pub(crate) const BOB: MemberId = MemberId::new(0xb);
 
 /// A generous timeout that only a failing test reaches.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const WAIT: Wait = Wait::up_to(TIMEOUT).every(Duration::from_millis(1));
 
 #[derive(Clone)]
 pub(crate) enum Net {
@@ -52,15 +54,6 @@ pub(crate) fn within(milliseconds: u64) -> Instant {
 
 pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
     timeout(TIMEOUT, future).await.expect("timed out")
-}
-
-pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    assert!(timeout(TIMEOUT, waiting).await.is_ok(), "timed out waiting until: {what}");
 }
 
 pub(crate) fn request(message: &str, data: impl Into<Bytes>) -> Request {

@@ -25,7 +25,7 @@ pub(crate) async fn small_messages_overtake_large_ones(net: Net) {
     let _waiting = call(&to_alice, request("hold", large()), soon());
     raw.part_of_a_frame().await;
     let _short = call(&to_alice, request("hold", "short"), soon());
-    eventually("both are sent", || to_alice.pending_calls() == 2).await;
+    WAIT.until("both are sent", async || to_alice.pending_calls() == 2).await;
     for expected in [b"short".to_vec(), large()] {
         let Some(Frame::Request { request, .. }) = raw.frame().await else { panic!("no request") };
         assert!(*request.data == *expected);
@@ -68,9 +68,9 @@ pub(crate) async fn large_calls_can_be_dropped_while_being_sent(net: Net) {
         let dropped =
             [call(&to_alice, request("hold", large()), soon()), call(&to_alice, request("hold", large()), soon())];
         raw.part_of_a_frame().await;
-        eventually("both are sent", || to_alice.pending_calls() > 0).await;
+        WAIT.until("both are sent", async || to_alice.pending_calls() > 0).await;
         dropped.iter().for_each(tokio::task::JoinHandle::abort);
-        eventually("both are dropped", || to_alice.pending_calls() == 0).await;
+        WAIT.until("both are dropped", async || to_alice.pending_calls() == 0).await;
         let next = call(&to_alice, request("hold", "next"), soon());
         let Some(Frame::Request { id, request, .. }) = raw.frame().await else { panic!("no request") };
         assert_eq!(*request.data, *b"next");
@@ -118,7 +118,7 @@ pub(crate) async fn large_replies_are_flushed_on_close(net: Net) {
     raw.send(Frame::Request { id: 1, milliseconds: 0, request: request("hold", "") }).await;
     bob.watch.held().await.responder.respond(answer(large()));
     let called = call(&to_alice, request("hold", large()), soon());
-    eventually("the call is pending", || to_alice.pending_calls() == 1).await;
+    WAIT.until("the call is pending", async || to_alice.pending_calls() == 1).await;
     to_alice.close("done");
     assert!(matches!(called.await.unwrap(), Err(CallError::NotSent { .. })), "a retry is safe");
     let Some(Frame::Reply { data, .. }) = raw.frame().await else { panic!("no answer") };

@@ -1,12 +1,13 @@
 //! Encryption, certificates and hostile peers. Each refusal is logged with its reason, and harms no other connection.
 
-use std::cell::RefCell;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_core::Outbox;
 use gristmill_core::session::{Channel, Effect, Input, Nonce, Opening, Policy};
+use gristmill_support::folder::Folder;
+use gristmill_support::log::{capture_log, count_logged, take_log};
 use gristmill_transport::frame::{Frame, encode};
 use gristmill_transport::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -21,26 +22,9 @@ use crate::harness::*;
 
 const CONFIG: TransportConfig = TransportConfig { handshake_timeout: TIMEOUT, ..TransportConfig::test() };
 
-thread_local! {
-    /// Each of these tests has one thread.
-    static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
-
-struct Log;
-
-impl io::Write for Log {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        LOG.with_borrow_mut(|log| io::Write::write(log, line))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 async fn is_logged(words: &str) {
-    eventually(words, || LOG.with_borrow(|log| String::from_utf8_lossy(log).contains(words))).await;
-    LOG.take();
+    WAIT.until(words, async || count_logged(words) > 0).await;
+    take_log();
 }
 
 fn file(name: &str) -> String {
@@ -59,7 +43,7 @@ fn certified(member: gristmill_messages::MemberId, certificates: Certificates) -
 }
 
 async fn start(local: Local) -> Bob {
-    drop(tracing_subscriber::fmt().with_writer(|| Log).try_init());
+    capture_log();
     let net = Net::Memory(MemoryNetwork::new());
     Bob::with(&net, local, net.listen("bob").await)
 }
@@ -263,7 +247,8 @@ fn files_that_peers_would_refuse_are_named() {
 
 #[tokio::test]
 async fn certificates_reload_without_closing_connections() {
-    let own = std::env::temp_dir().join(format!("gristmill-renewed-{}.crt", std::process::id()));
+    let folder = Folder::new("renewed");
+    let own = folder.0.join("own.crt");
     std::fs::copy(file("foreign.crt"), &own).unwrap();
     let both = shop().authority(file("both.crt"));
     let renewed = certified(BOB, both.clone().certificate(&own)).unwrap();
@@ -292,7 +277,6 @@ async fn certificates_reload_without_closing_connections() {
     .await;
     assert_eq!(renewed.certificate_problem(), None);
     assert_echoes(&connection).await;
-    std::fs::remove_file(own).unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use gristmill::{
 };
 use gristmill_messages::cluster::{ClusterTopology, TopologyRequest};
 use gristmill_messages::{TopologyVersion, full_name};
+use gristmill_support::wait::Wait;
 use gristmill_testkit::TestCluster;
 use gristmill_transport::{Acceptor, Handler, IncomingRequest, Local, LocalPeer, Outcome, Peer};
 use prost::Message as _;
@@ -65,18 +66,13 @@ async fn a_client_follows_one_member() {
     let mut events = config.events();
     let (client, context) = ClusterActor::start_client(config).await.unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
-    let until = async |what: &str, holds: &dyn Fn() -> bool| {
-        while !holds() {
-            assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    until("the client has polled ten times", &|| early.asked.load(Ordering::SeqCst) >= 10).await;
+    let wait = || Wait::up_to(deadline - tokio::time::Instant::now()).every(Duration::from_millis(2));
+    wait().until("the client has polled ten times", async || early.asked.load(Ordering::SeqCst) >= 10).await;
     assert_eq!(late.asked.load(Ordering::SeqCst), 0, "the client keeps polling the member that responds");
     assert_eq!((context.topology().members().len(), context.topology().blocked()), (2, &[x.id][..]));
     // The same members, and an empty block list.
     *early.topology.lock().unwrap() = topology(&[&a, &b], &[]).into_inner().unwrap();
-    until("the block expires", &|| context.topology().blocked().is_empty()).await;
+    wait().until("the block expires", async || context.topology().blocked().is_empty()).await;
     client.shutdown(Shutdown::immediate()).await.unwrap();
     let mut applied = 0;
     loop {

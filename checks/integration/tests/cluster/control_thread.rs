@@ -4,10 +4,11 @@ use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gristmill::storage::MemoryStorage;
 use gristmill::{ClusterActor, ClusterConfig, ClusterConfigBuilder, Timing};
+use gristmill_support::wait::Wait;
 use gristmill_testkit::storage::FaultyStorage;
 use gristmill_testkit::{Probe, Said, Say};
 use tokio::runtime::{Builder, Runtime};
@@ -32,15 +33,8 @@ fn check(address: &str, path: &str) -> Option<String> {
 
 /// Waits until a health check gets this response, or none.
 fn until_check_gets(address: &str, path: &str, expected: Option<&str>) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        let response = check(address, path);
-        if response.as_deref() == expected {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{path}: {response:?}");
-        thread::sleep(Duration::from_millis(25));
-    }
+    let wait = Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(25));
+    wait.value_blocking(|| (path, check(address, path)), |(_, response)| response.as_deref() == expected);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 use gristmill::{
     ClusterEvent, ConsensusError, GossipError, GossipUpdate, GossipUpdates, MemberId, MetricsError, SetRefusal, Timing,
 };
+use gristmill_support::wait::Wait;
 use gristmill_testkit::{Probe, Said, Say, TestCluster, TestNode, Total};
 use tokio::time::{Instant, timeout};
 
@@ -20,14 +21,9 @@ async fn all_read(cluster: &TestCluster, key: &str, expected: &[(MemberId, &str)
     let expected: BTreeMap<_, _> = expected.iter().map(|(member, text)| (*member, (*text).to_owned())).collect();
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for node in cluster.running() {
-        loop {
-            let read = texts(node, key).await;
-            if read == expected {
-                break;
-            }
-            assert!(Instant::now() < deadline, "{read:?} instead of {expected:?}\n{}", cluster.describe());
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        let wait = Wait::up_to(deadline - Instant::now()).every(Duration::from_millis(2));
+        let read = wait.poll(async || texts(node, key).await, |read| *read == expected).await;
+        assert_eq!(read, expected, "{}", cluster.describe());
     }
 }
 

@@ -7,9 +7,12 @@ use gristmill::{
     MemoryNetwork, MemoryStorage, Network, NotRunning, ProviderError, ProviderFuture, RequestError, Shutdown,
     ShutdownError, StartError, StaticList, Timing,
 };
+use gristmill_support::wait;
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_testkit::{Probe, Said, Say, TestCluster, Wait};
 use tokio::time::{Instant, sleep, timeout};
+
+const WAIT: wait::Wait = wait::Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(2));
 
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -26,14 +29,6 @@ async fn start(builder: ClusterConfigBuilder) -> (Cluster, ClusterContext) {
 
 fn tasks() -> usize {
     tokio::runtime::Handle::current().metrics().num_alive_tasks()
-}
-
-async fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        sleep(Duration::from_millis(2)).await;
-    }
 }
 
 // proves MG-1.1
@@ -63,7 +58,7 @@ async fn a_stopped_node_leaves_nothing_behind() {
             cluster.shutdown(how).await.expect("the second time does nothing");
         }
         drop((context, other, outside, room));
-        eventually("all tasks have ended", || tasks() <= idle).await;
+        WAIT.until("all tasks have ended", async || tasks() <= idle).await;
         assert_eq!(held.strong_count(), 0, "the node is still in memory");
         for number in 0..20 {
             assert_eq!(probe.alive(("test", format!("{number}"))), 0);
@@ -97,7 +92,7 @@ async fn an_immediate_shutdown_activates_no_grain() {
         let activated = activated.clone();
         async move { (grain.request::<_, Said>(Wait {}).await, activated()) }
     });
-    eventually("it hangs", || probe.waiting(("test", "hangs")) == 1).await;
+    WAIT.until("it hangs", async || probe.waiting(("test", "hangs")) == 1).await;
     let calls = tokio::spawn(async move {
         for number in 0..GRAINS {
             if let Err(error) = context.request::<_, Said>(("test", number.to_string()), Say::new("")).await {
@@ -106,7 +101,7 @@ async fn an_immediate_shutdown_activates_no_grain() {
         }
         panic!("the node is still running");
     });
-    eventually("grains are activated", || activated() > 10).await;
+    WAIT.until("grains are activated", async || activated() > 10).await;
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
     let (outcome, activated_by_then) = hangs.await.unwrap();
     assert!(matches!(outcome, Err(RequestError::UnknownOutcome { .. })), "{outcome:?}");
@@ -142,7 +137,7 @@ async fn a_graceful_shutdown_waits_for_running_calls() {
         tokio::spawn(async move { grain.request::<_, Said>(Wait {}).await })
     };
     let runs = call("a");
-    eventually("it runs", || probe.waiting(("test", "a")) == 1).await;
+    WAIT.until("it runs", async || probe.waiting(("test", "a")) == 1).await;
     let shutdown = tokio::spawn(async move { cluster.shutdown(Shutdown::graceful(GRACE_PERIOD)).await });
     probe.release(1);
     runs.await.unwrap().unwrap();
@@ -152,7 +147,7 @@ async fn a_graceful_shutdown_waits_for_running_calls() {
     let (cluster, context) = start(config(&MemoryNetwork::new(), "a").kind(probe.kind("test"))).await;
     let grain = context.grain(("test", "b")).deadline(Duration::from_secs(60));
     let stuck = tokio::spawn(async move { grain.request::<_, Said>(Wait {}).await });
-    eventually("it runs", || probe.waiting(("test", "b")) == 1).await;
+    WAIT.until("it runs", async || probe.waiting(("test", "b")) == 1).await;
     let shutdown = cluster.shutdown(Shutdown::graceful(Duration::from_millis(200))).await;
     assert_eq!(shutdown, Err(ShutdownError::CutOff { grains: 1 }));
     assert!(matches!(stuck.await.unwrap().unwrap_err(), RequestError::UnknownOutcome { .. }));
@@ -165,11 +160,11 @@ async fn immediate_shutdown_interrupts_a_graceful_one() {
     let (cluster, context) = start(config(&MemoryNetwork::new(), "a").kind(probe.kind("test"))).await;
     let grain = context.grain(("test", "a")).deadline(Duration::MAX);
     let stuck = tokio::spawn(async move { grain.request::<_, Said>(Wait {}).await });
-    eventually("it runs", || probe.waiting(("test", "a")) == 1).await;
+    WAIT.until("it runs", async || probe.waiting(("test", "a")) == 1).await;
     let _: Said = context.request(("test", "b"), Say::new("")).await.unwrap();
     let begun = Instant::now();
     let (graceful, immediate) = tokio::join!(cluster.shutdown(Shutdown::graceful(GRACE_PERIOD)), async {
-        eventually("it drains", || probe.deactivations(("test", "b")).len() == 1).await;
+        WAIT.until("it drains", async || probe.deactivations(("test", "b")).len() == 1).await;
         cluster.shutdown(Shutdown::immediate()).await
     });
     assert!(begun.elapsed() < GRACE_PERIOD / 2, "{:?}", begun.elapsed());
@@ -188,7 +183,7 @@ async fn moving_grain_gets_the_full_grace_period() {
     let identity = ("test", (0..).map(|number: u32| number.to_string()).find(owned).unwrap());
     let grain = leaver.grain(identity.clone()).deadline(Duration::from_secs(60));
     let runs = tokio::spawn(async move { grain.request::<_, Said>(Wait {}).await });
-    eventually("it runs", || probe.waiting(identity.clone()) == 1).await;
+    WAIT.until("it runs", async || probe.waiting(identity.clone()) == 1).await;
     let shutdown = tokio::spawn(async move { second.shutdown(Shutdown::graceful(Duration::from_secs(30))).await });
     sleep(Duration::from_secs(25)).await;
     probe.release(1);
@@ -275,7 +270,7 @@ async fn a_failed_start_leaves_nothing_behind() {
         let failed = ClusterEvent::StartupFailed { reason: error.to_string() };
         assert_eq!(seen.iter().filter(|event| **event == failed).count(), 1, "{seen:?}");
         assert_eq!(seen.last(), Some(&failed), "it is the last event");
-        eventually("its tasks have ended", || tasks() <= idle).await;
+        WAIT.until("its tasks have ended", async || tasks() <= idle).await;
         if host != "taken" {
             network.host(host).listen(&format!("{host}:7")).await.expect("its port is free");
         }
@@ -311,7 +306,7 @@ async fn an_abandoned_start_leaves_nothing_behind() {
     for round in 0..20 {
         let start = ClusterActor::start_member(config(&network, "a").seeds(["nowhere:1"]).build().unwrap());
         timeout(Duration::from_millis(round * 2), start).await.expect_err("no seed");
-        eventually("its tasks have ended", || tasks() <= idle).await;
+        WAIT.until("its tasks have ended", async || tasks() <= idle).await;
         network.host("a").listen("a:7").await.expect("its port is free");
     }
 }
@@ -404,11 +399,11 @@ async fn a_node_stopped_during_a_drain_leaves_nothing_behind() {
         }
         assert!(network.host("b").listen("b:7").await.is_ok(), "{case}: the port is in use");
         drop(context);
-        eventually(&format!("the backend is dropped: {case}"), || held.strong_count() == 0).await;
+        WAIT.until(&format!("the backend is dropped: {case}"), async || held.strong_count() == 0).await;
         drain.abort();
         drop(first.shutdown(Shutdown::immediate()).await);
         drop(other);
-        eventually(&format!("all tasks have ended: {case}"), || tasks() <= idle).await;
+        WAIT.until(&format!("all tasks have ended: {case}"), async || tasks() <= idle).await;
     }
 }
 
@@ -427,7 +422,7 @@ async fn a_start_abandoned_in_storage_leaves_nothing_behind() {
         started = start(config(&network, "a").storage(storage)) => panic!("{started:?}"),
         () = waiting.notified() => {}
     }
-    eventually("its tasks have ended", || tasks() <= idle).await;
+    WAIT.until("its tasks have ended", async || tasks() <= idle).await;
     assert_eq!(held.strong_count(), 0, "the backend is still in memory");
     network.host("a").listen("a:7").await.expect("its port is free");
 }
@@ -477,7 +472,7 @@ async fn a_blocking_backend_does_not_fail_a_shutdown() {
         }
         async { Ok(()) }
     });
-    eventually("the sweeper is blocked", || blocked.load(Ordering::SeqCst) > 0).await;
+    WAIT.until("the sweeper is blocked", async || blocked.load(Ordering::SeqCst) > 0).await;
     let stopped = cluster.shutdown(Shutdown::immediate()).await;
     is_released.store(true, Ordering::SeqCst);
     assert_eq!(stopped, Ok(()));

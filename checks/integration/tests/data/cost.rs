@@ -8,10 +8,11 @@ use gristmill::{Commit, GrainContext, GrainError, GrainStorage, PostgresStorage,
 use gristmill_core::transaction::keys::Table;
 use gristmill_core::transaction::{IndexScan, StoredCall};
 use gristmill_support::postgres::Server;
+use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 use prost::Message as _;
 
-use crate::{Database, Storage, eventually};
+use crate::{Database, Storage};
 
 #[gristmill::grain]
 trait Worker {

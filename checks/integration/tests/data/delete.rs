@@ -12,11 +12,12 @@ use gristmill::{
 };
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_support::folder::Folder;
+use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 use rusqlite::types::ValueRef;
 use tokio::sync::Notify;
 
-use crate::{Database, eventually, rejection};
+use crate::{Database, rejection};
 
 const NAME: &str = "marguerite";
 

@@ -5,9 +5,10 @@ use gristmill::{
     ClusterConfig, ClusterContext, Commit, Find, FindError, GrainClient as _, GrainContext, GrainError,
     GrainStorage as _, Index, Kind, MemoryStorage, NewState, Rows, Sql, State, StateChange, Turn,
 };
+use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 
-use crate::{Database, eventually};
+use crate::Database;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Lot {

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use gristmill::{ErrorCode, GrainContext, GrainError, Sql, State, StorageError, Turn};
+use gristmill_support::wait::eventually;
 use gristmill_testkit::storage::StorageOperation;
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep};
 
-use crate::{eventually, rejection};
+use crate::rejection;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

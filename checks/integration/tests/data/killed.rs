@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{Read as _, stdin};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,8 +13,10 @@ use gristmill::{
     PostgresStorage, RequestError, Rows, Sql, SqliteStorage, State, Timing, Turn,
 };
 use gristmill_support::postgres::free_port;
+use gristmill_support::process::KilledOnDrop;
+use gristmill_support::wait::{TIMEOUT, eventually};
 
-use crate::{Database, TIMEOUT, eventually};
+use crate::Database;
 
 const BUYERS: u64 = 6;
 
@@ -90,35 +92,21 @@ async fn member() {
     drop(ClusterActor::start_member(config).await.unwrap().0.ended().await);
 }
 
-struct Process(Child);
-
-impl Process {
-    fn start(database: &Database, listen: &str, seeds: &[String]) -> Self {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["killed::member", "--exact", "--nocapture"]).stdin(Stdio::piped()).stdout(Stdio::null());
-        command.env("TICKETS", &database.address).env("LISTEN", listen).env("SEEDS", seeds.join(","));
-        Self(command.spawn().unwrap())
-    }
-
-    fn kill(&mut self) {
-        drop((self.0.kill(), self.0.wait()));
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
-    }
+fn start_member(database: &Database, listen: &str, seeds: &[String]) -> KilledOnDrop {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["killed::member", "--exact", "--nocapture"]).stdin(Stdio::piped()).stdout(Stdio::null());
+    command.env("TICKETS", &database.address).env("LISTEN", listen).env("SEEDS", seeds.join(","));
+    KilledOnDrop(command.spawn().unwrap())
 }
 
 /// Waits until all members run and count each other for the majority. An earlier fault could stop the other two.
-async fn await_settled(database: &Database, context: &ClusterContext, seeds: &[String], members: &mut [Process]) {
+async fn await_settled(database: &Database, context: &ClusterContext, seeds: &[String], members: &mut [KilledOnDrop]) {
     eventually("all members have settled", async || {
         for (member, listen) in members.iter_mut().zip(seeds) {
             // A busy machine can cause an eviction, after which the process exits normally.
             if let Some(status) = member.0.try_wait().unwrap() {
                 assert!(status.success(), "the member at {listen} has crashed: {status}");
-                *member = Process::start(database, listen, seeds);
+                *member = start_member(database, listen, seeds);
             }
         }
         for listen in seeds {
@@ -149,7 +137,7 @@ on_each_database!(data_is_consistent_after_kills_and_schema_changes);
 async fn data_is_consistent_after_kills_and_schema_changes(database: &Database) {
     database.run("CREATE TABLE tickets (ticket BIGINT UNIQUE, buyer TEXT, bills INT DEFAULT 0)").await;
     let seeds = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let mut members = seeds.each_ref().map(|listen| Process::start(database, listen, &seeds));
+    let mut members = seeds.each_ref().map(|listen| start_member(database, listen, &seeds));
     let config = ClusterConfig::builder("tickets").timing(Timing::fast_lan()).seeds(seeds.clone());
     let (_client, context) =
         ClusterActor::start_client(config.request_timeout(TIMEOUT).build().unwrap()).await.unwrap();
@@ -178,7 +166,7 @@ async fn data_is_consistent_after_kills_and_schema_changes(database: &Database) 
             await_progress().await;
             let before = context.topology();
             members[node].kill();
-            members[node] = Process::start(database, &seeds[node], &seeds);
+            members[node] = start_member(database, &seeds[node], &seeds);
             eventually("the client notices the kill", async || context.topology().hash() != before.hash()).await;
             await_settled(database, &context, &seeds, &mut members).await;
         }

@@ -35,7 +35,6 @@ mod topics;
 mod values;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use gristmill::{
     ClusterConfigBuilder, GrainError, GrainStorage, Kind, PostgresStorage, RequestError, Sql, SqliteStorage, Timing,
@@ -43,11 +42,8 @@ use gristmill::{
 use gristmill_support::folder::Folder;
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
+use gristmill_support::wait::TIMEOUT;
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
-use tokio::time::{Instant, sleep};
-
-/// Only a failing test waits this long.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Database {
     storage: Storage,
@@ -120,14 +116,6 @@ impl Database {
 
     async fn member(&self, kind: Kind) -> TestCluster {
         self.cluster().kind(kind).start().await
-    }
-}
-
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let begin = Instant::now();
-    while !holds().await {
-        assert!(begin.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        sleep(Duration::from_millis(10)).await;
     }
 }
 

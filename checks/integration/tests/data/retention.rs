@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use gristmill::{GrainContext, GrainError, State};
+use gristmill_support::wait::eventually;
 
-use crate::{Database, eventually};
+use crate::Database;
 
 #[gristmill::grain]
 trait Counter {

@@ -2,9 +2,10 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use gristmill::{Commit, Downing, ErrorCode, GrainContext, GrainError, Sql, State, StorageError, Turn};
+use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 
-use crate::{Database, eventually, rejection};
+use crate::{Database, rejection};
 
 const SEATS: &str = "CREATE TABLE seats (seat INT CONSTRAINT one_guest UNIQUE, guest TEXT NOT NULL,
     CONSTRAINT in_hall CHECK (seat < 1000))";

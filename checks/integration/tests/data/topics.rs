@@ -5,10 +5,11 @@ use std::cell::Cell;
 use futures_util::future::join_all;
 use gristmill::pubsub::Topic;
 use gristmill::{Kind, Sql, Turn};
+use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 use serde::{Deserialize, Serialize};
 
-use crate::{Database, eventually};
+use crate::Database;
 
 const SALES: Topic<(usize, u32)> = Topic::durable("sales");
 const SHOPS: usize = 3;

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use gristmill::{ClusterContext, MemberId};
+use gristmill_support::wait::Wait;
 use gristmill_testkit::ProcessCluster;
 use rand::seq::SliceRandom as _;
 use rand::{Rng, RngExt as _};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::history::Time;
 use crate::proxy::Proxy;
@@ -159,14 +160,7 @@ impl Drop for Nemesis {
 
 /// Returns `None` if the condition yields nothing within the limit.
 async fn poll<T>(limit: Duration, condition: impl Fn() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        let result = condition();
-        if result.is_some() || Instant::now() > deadline {
-            return result;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
+    Wait::up_to(limit).every(POLL_INTERVAL).poll(async || condition(), Option::is_some).await
 }
 
 /// Records every departure, including the evictions that a busy machine causes.

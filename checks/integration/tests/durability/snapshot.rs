@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use gristmill::{ClusterContext, ClusterIdentity, GrainStorage as _, Sql};
+use gristmill_support::wait::Wait;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
@@ -32,6 +33,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(40);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const WAIT: Wait = Wait::up_to(DRAIN_TIMEOUT).every(POLL_INTERVAL);
 
 #[derive(Default)]
 pub(crate) struct Snapshot {
@@ -70,13 +72,15 @@ impl Snapshot {
         let mut grains = BTreeMap::new();
         let mut deposit_rows = BTreeMap::new();
         for name in names.all() {
-            let (grain, rows) = retry(async || read_grain(database, client, name).await).await;
+            let (grain, rows) =
+                WAIT.until_ok("the grain is read", async || read_grain(database, client, name).await).await;
             grains.insert(name.clone(), grain);
             if Names::is_wallet(name) {
                 deposit_rows.insert(name.clone(), rows.iter().map(|entry| entry.operation).collect());
             }
         }
-        let dead_letters = retry(async || inspector(client).dead_letters().await).await.letters;
+        let dead_letters =
+            WAIT.until_ok("the dead letters are listed", async || inspector(client).dead_letters().await).await.letters;
         Self { grains, dead_letters, deposit_rows, executions: service::executions(), pending }
     }
 
@@ -94,14 +98,18 @@ impl StoredGrain {
 
 /// Keeps the number of dead letters below the limit of `refused_calls`.
 pub(crate) async fn remove_dead_letters(client: &ClusterContext) {
-    retry(async || inspector(client).remove_dead_letters().await).await;
+    WAIT.until_ok("the dead letters are removed", async || inspector(client).remove_dead_letters().await).await;
 }
 
 /// Counts the transactions that have stored the statements of several counters.
 pub(crate) async fn count_shared_transactions(database: &Database, names: &Names) -> usize {
     const SHARED: &str = "SELECT 1 FROM counter_journal WHERE name = ANY(string_to_array($1, ' '))
         GROUP BY xmin::text HAVING count(DISTINCT name) > 1";
-    retry(async || database.storage.select(&Sql::new(SHARED).bind(names.counters.join(" "))).await).await.len()
+    WAIT.until_ok("the query succeeds", async || {
+        database.storage.select(&Sql::new(SHARED).bind(names.counters.join(" "))).await
+    })
+    .await
+    .len()
 }
 
 async fn drain(database: &Database, query: &'static str) -> Vec<String> {
@@ -111,7 +119,7 @@ async fn drain(database: &Database, query: &'static str) -> Vec<String> {
     // Shards are not read in one snapshot, so a single result may miss a call that moves between them.
     let quiet_time = if database.target.is_distributed { 5 * POLL_INTERVAL } else { Duration::ZERO };
     loop {
-        let rows = retry(async || database.storage.select(&Sql::new(query)).await).await;
+        let rows = WAIT.until_ok("the query succeeds", async || database.storage.select(&Sql::new(query)).await).await;
         let keys = rows.iter().map(|row| row.get::<Vec<u8>>("key").unwrap().escape_ascii().to_string());
         let pending: Vec<_> = keys.collect();
         if pending != before {
@@ -169,15 +177,4 @@ async fn read_totals(database: &Database, name: &str) -> Result<Totals, gristmil
 
 fn inspector(client: &ClusterContext) -> InspectorClient {
     InspectorClient::new(client, "inspector")
-}
-
-async fn retry<T, E: Debug>(request: impl AsyncFn() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + DRAIN_TIMEOUT;
-    loop {
-        match request().await {
-            Ok(answer) => return answer,
-            Err(error) => assert!(Instant::now() < deadline, "cannot read the stored data: {error:?}"),
-        }
-        sleep(POLL_INTERVAL).await;
-    }
 }

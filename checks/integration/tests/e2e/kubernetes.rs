@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use gristmill_support::lab::{self, Lab, skip};
 use gristmill_support::process::{Node, WAIT_TIMEOUT};
+use gristmill_support::wait::Wait;
 use yaml_rust2::{Yaml, YamlLoader};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_shop");
@@ -152,11 +153,8 @@ impl<'a> Platform<'a> {
         let pod = self.pods.remove(at);
         pod.process.signal("TERM");
         self.publish();
-        let deadline = Instant::now() + self.manifest.grace();
-        while pod.process.ended().is_none() {
-            assert!(Instant::now() < deadline, "{} would be killed", pod.name);
-            std::thread::sleep(Duration::from_millis(25));
-        }
+        let grace = Wait::up_to(self.manifest.grace()).every(Duration::from_millis(25));
+        grace.until_blocking(&format!("{} has exited", pod.name), || pod.process.ended().is_some());
         assert_eq!(pod.process.ended(), Some(0));
         pod.name
     }

@@ -12,8 +12,9 @@ use gristmill_core::transaction::keys::{self, Table};
 use gristmill_storage::internal::Caller;
 use gristmill_support::folder::Folder;
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::{count, until};
-use gristmill_support::target::{Target, eventually};
+use gristmill_support::standby::count;
+use gristmill_support::target::Target;
+use gristmill_support::wait::{eventually, eventually_ok};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -103,7 +104,7 @@ async fn other_work_stays_fast(name: &str, connections: usize, migration: &str, 
     }
     let admin = server.session(name).await;
     let waiting = "pg_stat_activity WHERE wait_event IN ('PgSleep', 'relation')";
-    until("the slow SQL runs", async || count(&admin, waiting).await > 0).await;
+    eventually("the slow SQL runs", async || count(&admin, waiting).await > 0).await;
 
     for work in FAST {
         let latency = async |storage, number| {
@@ -158,13 +159,14 @@ async fn connections_are_exhausted_only_while_sql_waits_for_one() {
         tokio::spawn(async move { storage.select(&Sql::new("SELECT pg_sleep(60)")).await })
     };
     let _running = [(); 5].map(|()| query());
-    until("the queries run", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 5).await;
+    eventually("the queries run", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 5)
+        .await;
     assert_eq!(storage.connection_usage(), Some((5, 10)));
 
     let waiting = query();
-    until("no connection is left", async || storage.connection_usage() == Some((10, 10))).await;
+    eventually("no connection is left", async || storage.connection_usage() == Some((10, 10))).await;
     waiting.abort();
-    until("no query waits", async || storage.connection_usage() == Some((5, 10))).await;
+    eventually("no query waits", async || storage.connection_usage() == Some((5, 10))).await;
 }
 
 #[tokio::test]
@@ -174,7 +176,7 @@ async fn long_script_blocks_no_turn_in_a_small_pool() {
     let admin = server.session("postgres").await;
     perform(&storage, Work::Commit, Caller::default()).await.unwrap();
     let turn = async {
-        until("it runs", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 1).await;
+        eventually("it runs", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 1).await;
         perform(&storage, Work::Turn("SELECT 1"), Caller::default()).await.unwrap();
     };
     tokio::select! {
@@ -195,7 +197,7 @@ async fn fast_turns_share_no_transaction_with_slow_ones() {
     let run = async |text| perform(&storage, Work::Turn(text), Caller::default()).await.unwrap();
     join_all(turns.repeat(4).into_iter().map(run)).await;
     assert_eq!(count(&admin, "one JOIN slow ON one.xmin = slow.xmin").await, 0);
-    until("fast statements share a transaction", async || {
+    eventually("fast statements share a transaction", async || {
         join_all(turns.repeat(4).into_iter().map(run)).await;
         count(&admin, "one JOIN two ON one.xmin = two.xmin").await > 0
     })
@@ -272,7 +274,7 @@ async fn hung_worker_of_a_stand_in_stalls_no_other() {
     let outcome = other_workers_stay_available(&storage, PARTS.map(|part| part % 3 == 0)).await;
     admin.batch_execute("DELETE FROM hung").await.unwrap();
     assert_eq!(outcome, Ok(()));
-    until("all connections are free", async || storage.connection_usage().unwrap().0 == 0).await;
+    eventually("all connections are free", async || storage.connection_usage().unwrap().0 == 0).await;
 }
 
 #[tokio::test]
@@ -295,7 +297,7 @@ async fn hung_worker_of_citus_stalls_no_other() {
         join_all((0..100).map(async |_| storage.commit(&create(new_grain())).await.unwrap())).await;
         target.workers().await[0].session().await.batch_execute(PAUSE).await.unwrap();
         assert_eq!(other_workers_stay_available(&storage, is_hung.try_into().unwrap()).await, Ok(()));
-        eventually(async || storage.grains(None, 1).await).await;
+        eventually_ok("grains can be listed", async || storage.grains(None, 1).await).await;
     }
     target.remove().await;
 }

@@ -8,8 +8,9 @@ use futures_util::future::{join_all, try_join_all};
 use gristmill::{ClusterIdentity, GrainStorage, PostgresStorage, StorageError};
 use gristmill_storage::internal::Caller;
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::{count, until};
-use gristmill_support::target::{Target, eventually};
+use gristmill_support::standby::count;
+use gristmill_support::target::Target;
+use gristmill_support::wait::{eventually, eventually_ok};
 use tokio::time::{Instant, timeout};
 
 use crate::record;
@@ -94,14 +95,14 @@ async fn grains_get_the_last_connection_of_a_given_pool() {
 
     let held = try_join_all([(); 3].map(|()| pool.get())).await.unwrap();
     tokio::select! {
-        () = until("a grain can load", async || storage.load(&roster()).await.is_ok()) => {}
-        () = until("the load has ended", async || version(&storage).await.is_err()) => panic!("a read has failed"),
+        () = eventually("a grain can load", async || storage.load(&roster()).await.is_ok()) => {}
+        () = eventually("the load has ended", async || version(&storage).await.is_err()) => panic!("a read has failed"),
     }
     let last = pool.get().await.unwrap();
     assert_eq!(increment(&storage).await, Ok(2));
 
     drop((held, last));
-    until("the pool counts the reserved connection again", async || {
+    eventually("the pool counts the reserved connection again", async || {
         version(&storage).await.unwrap();
         pool.status().size - pool.status().available == 1
     })
@@ -130,7 +131,7 @@ async fn reserved_connection_counts_against_the_limit() {
         assert_eq!(storage.has_control_connection(), limit > 2);
         increment(&storage).await.unwrap();
         let sessions = format!("pg_stat_activity WHERE application_name = 'limit{limit}'");
-        until("as many connections are open as the limit allows", async || {
+        eventually("as many connections are open as the limit allows", async || {
             version(&storage).await.unwrap();
             join_all((0..50).map(async |_| storage.reminders(&roster()).await.unwrap())).await;
             usize::try_from(count(&admin, &sessions).await) == Ok(limit)
@@ -159,7 +160,7 @@ async fn only_connection_of_a_full_server_serves_all_work() {
     let key = roster();
     tokio::select! {
         loaded = storage.load(&key) => assert!(loaded.unwrap().is_some()),
-        () = until("the load has ended", async || version(&storage).await.is_err()) => panic!("a read has failed"),
+        () = eventually("the load has ended", async || version(&storage).await.is_err()) => panic!("a read has failed"),
     }
 }
 
@@ -171,9 +172,9 @@ async fn hung_write_blocks_no_read_and_is_not_repeated() {
     increment(&storage).await.unwrap();
     server.configure("synchronous_standby_names", "absent").await;
     let waiting = async || count(&admin, "pg_stat_activity WHERE wait_event = 'SyncRep'").await;
-    let mut write = std::pin::pin!(until("a write has failed", async || increment(&storage).await.is_err()));
+    let mut write = std::pin::pin!(eventually("a write has failed", async || increment(&storage).await.is_err()));
     let read = async {
-        until("the write hangs", async || waiting().await == 1).await;
+        eventually("the write hangs", async || waiting().await == 1).await;
         version(&storage).await.unwrap()
     };
     let before = tokio::select! {
@@ -190,7 +191,7 @@ async fn hung_write_blocks_no_read_and_is_not_repeated() {
     assert!(matches!(refused, Err(StorageError::Unavailable(_))), "{refused:?}");
     assert_eq!(waiting().await, 1);
     server.configure("synchronous_standby_names", "").await;
-    eventually(async || increment(&storage).await).await;
+    eventually_ok("a write succeeds", async || increment(&storage).await).await;
 }
 
 #[cfg(unix)]

@@ -7,12 +7,12 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
 
 use gristmill::{GrainStorage as _, PostgresStorage, Sql};
 use gristmill_support::folder::Folder;
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
+use gristmill_support::wait::eventually;
 use tokio::net::TcpSocket;
 
 /// Every password contains this, so no message may.
@@ -227,12 +227,10 @@ async fn serve(server: &Server, folder: &Path, certificate: &str) {
     install(server, "ssl_cert_file", folder, &format!("{certificate}.crt")).await;
     execute(server, "SELECT pg_reload_conf()").await;
     // The server loads its rules and certificate with the settings, before it accepts the next connection.
-    let deadline = Instant::now() + Duration::from_secs(60);
     let shown = "SELECT current_setting('ssl_cert_file') = 'case-' || $1 || '.crt'";
-    while !server.session("postgres").await.query_one(shown, &[&certificate]).await.unwrap().get::<_, bool>(0) {
-        assert!(Instant::now() < deadline, "the server does not reload");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let is_loaded =
+        async || server.session("postgres").await.query_one(shown, &[&certificate]).await.unwrap().get::<_, bool>(0);
+    eventually("the server has reloaded", is_loaded).await;
 }
 
 /// Gives the server a copy of a file, which it uses from the next reload on.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use gristmill::{Commit, GrainStorage, Order, PostgresStorage, RowChange, Sql};
 use gristmill_core::transaction::{IndexScan, StoredAnswer};
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::{count, until};
+use gristmill_support::standby::count;
+use gristmill_support::wait::eventually;
 use prost::Message as _;
 
 use crate::databases::save;
@@ -118,9 +119,9 @@ async fn horizon_stays_behind_an_uncommitted_row() {
         storage.commit_and_locate(&commit).await.unwrap().pop().unwrap().number
     };
     backup.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT").await.unwrap();
-    until("the snapshot is old", async || append(50).await > 0 && storage.append_horizon().is_some()).await;
+    eventually("the snapshot is old", async || append(50).await > 0 && storage.append_horizon().is_some()).await;
     let before = append(1).await;
-    until("the horizon follows", async || storage.append_horizon() == Some(before)).await;
+    eventually("the horizon follows", async || storage.append_horizon() == Some(before)).await;
 
     let slow = server.session("postgres").await;
     slow.batch_execute("BEGIN; SELECT nextval('gristmill_appended')").await.unwrap();
@@ -133,10 +134,10 @@ async fn horizon_stays_behind_an_uncommitted_row() {
             assert_eq!(storage.append_horizon(), Some(before));
             count(&admin, &format!("{sampled} '{now}'")).await > 0
         };
-        until("the locks were read again", has_sampled).await;
+        eventually("the locks were read again", has_sampled).await;
     }
     slow.batch_execute("COMMIT").await.unwrap();
-    until("the horizon follows again", async || storage.append_horizon() == Some(after)).await;
+    eventually("the horizon follows again", async || storage.append_horizon() == Some(after)).await;
     backup.batch_execute("COMMIT").await.unwrap();
-    until("the snapshot is gone", async || storage.append_horizon().is_none()).await;
+    eventually("the snapshot is gone", async || storage.append_horizon().is_none()).await;
 }

@@ -11,7 +11,8 @@ use gristmill::{
 };
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::{TIMEOUT, count, promote, require_standby, until, until_standby_is};
+use gristmill_support::standby::{count, promote, require_standby, until_standby_is};
+use gristmill_support::wait::{TIMEOUT, eventually};
 
 use crate::databases::{retry_until_saved, save};
 use crate::record;
@@ -45,7 +46,7 @@ async fn settings_that_lose_commits_in_a_crash_are_reported() {
         server.configure(setting, "off").await;
     }
     admin.batch_execute("ALTER TABLE gristmill_rows SET UNLOGGED").await.unwrap();
-    until("a running member notices", async || health.warnings().len() == 4).await;
+    eventually("a running member notices", async || health.warnings().len() == 4).await;
     let all = health.warnings().concat();
     for cause in ["synchronous_commit is off", "fsync is off", "full_page_writes is off", "(gristmill_rows)"] {
         assert!(all.contains(cause), "{all}");
@@ -98,7 +99,7 @@ async fn a_synchronous_standby_keeps_every_answered_call() {
     primary.stop();
     standby.restart().await;
     promote(&standby).await;
-    until("the repeated call runs once", async || alice.once("second").deposit(10).await == Ok(110)).await;
+    eventually("the repeated call runs once", async || alice.once("second").deposit(10).await == Ok(110)).await;
     assert_eq!((alice.once("first").deposit(100).await, alice.balance().await), (Ok(100), Ok(110)));
 }
 
@@ -114,7 +115,7 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
         let mut commit = Commit::new(None, vec![("key".into(), RowChange::Append("x".into()))]);
         commit.sql = sql;
         let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-        let operator = until("a commit waits", async || !admin.query(cancel, &[]).await.unwrap().is_empty());
+        let operator = eventually("a commit waits", async || !admin.query(cancel, &[]).await.unwrap().is_empty());
         let (outcome, ()) = tokio::join!(storage.commit(&commit), operator);
         assert!(matches!(&outcome, Err(StorageError::Failed(text)) if text.contains("cancelled")), "{outcome:?}");
     }
@@ -179,7 +180,7 @@ async fn connection_limit_holds_while_the_standby_is_down() {
         storages.iter().flat_map(|(_, storage)| (0..20).map(|writer| write_expecting_failure(storage, writer)));
     // A commit is abandoned after 3 s, so the oldest have been replaced twice if they ever are.
     let oldest = "pg_stat_activity WHERE wait_event = 'SyncRep' AND now() - query_start > '8 s'";
-    let observed = until("commits have waited for long", async || {
+    let observed = eventually("commits have waited for long", async || {
         for (database, storage) in &storages {
             let sessions = count(
                 &admin,

@@ -7,8 +7,9 @@ use gristmill_core::transaction::keys::Table;
 use gristmill_support::folder::Folder;
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::{Server, programs};
-use gristmill_support::standby::{count, until};
+use gristmill_support::standby::count;
 use gristmill_support::target::Target;
+use gristmill_support::wait::eventually;
 
 use crate::patiently;
 
@@ -65,7 +66,7 @@ async fn order_survives_logical_replication() {
     send_first(&running, 5_000_000_000).await;
     for database in ["postgres", "restarted"] {
         let admin = new.session(database).await;
-        until("the calls are replicated", async || count(&admin, "gristmill_rows").await == 3).await;
+        eventually("the calls are replicated", async || count(&admin, "gristmill_rows").await == 3).await;
     }
     old.stop();
 
@@ -132,7 +133,8 @@ async fn restricted_user_repairs_or_gets_the_remedy() {
         if needs_owner {
             let error = PostgresStorage::connect(&url).await.unwrap_err();
             assert!(running.commit(&call("alice", 0)).await.is_err());
-            until("it reports the remedy", async || running.check_configuration().await == Err(error.clone())).await;
+            eventually("it reports the remedy", async || running.check_configuration().await == Err(error.clone()))
+                .await;
             admin.batch_execute(error.to_string().split_once("run: ").unwrap().1).await.unwrap();
         }
         assert_later_calls_follow(&connect(&url).await).await;

@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 use gristmill::{Commit, GrainStorage, PostgresStorage, RowChange, Sql, StorageError};
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::{count, until};
+use gristmill_support::standby::count;
+use gristmill_support::wait::eventually;
 
 use crate::patiently;
 
@@ -194,7 +195,7 @@ async fn batch_notices_the_migration_that_it_waited_for() {
         migrator.batch_execute(&format!("BEGIN; {TRIGGER}")).await.unwrap();
         let finish = async {
             let waiting = "pg_locks WHERE relation = 't'::regclass AND NOT granted";
-            until("the batch waits", async || count(&migrator, waiting).await > 0).await;
+            eventually("the batch waits", async || count(&migrator, waiting).await > 0).await;
             migrator.batch_execute("COMMIT").await.unwrap();
         };
         let (is_shared, ()) = tokio::join!(database.shares(&storage, INSERT, 3), finish);

@@ -10,8 +10,9 @@ use futures_util::future::{join_all, try_join_all};
 use gristmill::{ClusterIdentity, Commit, GrainStorage as _, NewState, PostgresStorage, Record, Sql, StateChange};
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::{count, until};
+use gristmill_support::standby::count;
 use gristmill_support::target::Target;
+use gristmill_support::wait::eventually;
 use tokio::time::timeout;
 
 use self::link::Link;
@@ -40,7 +41,7 @@ async fn create(storage: &PostgresStorage, name: &str) {
 
 async fn until_changed(storage: &PostgresStorage, name: &str) {
     let commit = change(name, &[]);
-    let changed = until(name, async || storage.commit(&commit).await.is_ok());
+    let changed = eventually(name, async || storage.commit(&commit).await.is_ok());
     assert!(timeout(TIMEOUT, changed).await.is_ok(), "{name} stays locked");
 }
 
@@ -128,8 +129,8 @@ async fn cut_load_on_citus_releases_its_grain() {
     tokio::spawn(async move { storage.load(&account("alice")).await });
     let admin = target.session().await;
     let locks = "pg_locks JOIN pg_database ON oid = database WHERE datname = 'cut_load' AND locktype = 'advisory'";
-    until("the grain is locked", async || count(&admin, locks).await == 1).await;
-    let loads = until("the grain loads", async || survivor.load(&account("alice")).await.is_ok());
+    eventually("the grain is locked", async || count(&admin, locks).await == 1).await;
+    let loads = eventually("the grain loads", async || survivor.load(&account("alice")).await.is_ok());
     timeout(TIMEOUT, loads).await.unwrap();
 }
 
@@ -144,8 +145,8 @@ async fn server_ends_an_idle_transaction_without_any_member() {
     link.quota.send_modify(|quota| quota.halves = 2);
     tokio::spawn(async move { storage.commit(&change("alice", &[1])).await });
     let open = "pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'";
-    until("the transaction begins", async || count(&admin, open).await == 1).await;
-    until("the transaction ends", async || count(&admin, open).await == 0).await;
+    eventually("the transaction begins", async || count(&admin, open).await == 1).await;
+    eventually("the transaction ends", async || count(&admin, open).await == 0).await;
 }
 
 #[tokio::test]
@@ -175,7 +176,7 @@ async fn script_may_wait_for_longer_than_a_commit() {
     tokio::spawn(async move { storage.execute_batch(&format!("{NOTES}; COPY notes FROM STDIN")).await });
     let waiting = "pg_stat_activity WHERE datname = current_database() AND backend_xid IS NOT NULL
         AND wait_event = 'ClientRead' AND state_change < now() - interval '3 s'";
-    until("the script has waited", async || count(&admin, waiting).await == 1).await;
+    eventually("the script has waited", async || count(&admin, waiting).await == 1).await;
     // A backend terminates silent sessions when it connects.
     connect(&url).await;
     assert_eq!(count(&admin, waiting).await, 1);
@@ -230,13 +231,13 @@ async fn unread_query_ends_after_its_deadline() {
     let admin = server.session("unread_query").await;
     let writing = "pg_stat_activity WHERE datname = current_database() AND wait_event = 'ClientWrite'";
     link.until_silent().await;
-    until("the query stalls", async || count(&admin, writing).await == 1).await;
+    eventually("the query stalls", async || count(&admin, writing).await == 1).await;
     let has_ended = async || {
         survivor.check_configuration().await.unwrap();
         tokio::time::sleep(Duration::from_millis(500)).await;
         count(&admin, writing).await == 0
     };
-    timeout(TIMEOUT, until("the query ends", has_ended)).await.unwrap();
+    timeout(TIMEOUT, eventually("the query ends", has_ended)).await.unwrap();
 }
 
 #[tokio::test]

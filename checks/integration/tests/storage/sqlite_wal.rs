@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt as _, stream};
 use gristmill::{ClusterIdentity, GrainStorage as _, Record, Sql, SqliteStorage};
 use gristmill_support::folder::Folder;
-use gristmill_support::standby::until;
+use gristmill_support::wait::eventually;
 use rusqlite::Connection;
 use tokio::sync::Notify;
 
@@ -128,9 +128,9 @@ async fn wal_is_emptied_when_idle_after_a_long_read() {
     save(&storage, "last", 1).await;
     // The log is too small for an automatic checkpoint. That of the idle writer copies what the oldest reader can see.
     for (reader, size) in readers.into_iter().zip([MIB, 2 * MIB]) {
-        until("the idle writer runs a checkpoint", async || file_size(&folder, "state") > size).await;
+        eventually("the idle writer runs a checkpoint", async || file_size(&folder, "state") > size).await;
         assert!(wal_size(&folder) > 0);
         drop(reader);
     }
-    until("the log is emptied", async || wal_size(&folder) == 0).await;
+    eventually("the log is emptied", async || wal_size(&folder) == 0).await;
 }

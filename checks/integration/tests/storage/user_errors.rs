@@ -9,8 +9,9 @@ use gristmill::pubsub::Topic;
 use gristmill::{Commit, GrainError, GrainStorage, Kind, PostgresStorage, Sql, SqliteStorage, StorageError, Turn};
 use gristmill_support::folder::Folder;
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::{count, until};
+use gristmill_support::standby::count;
 use gristmill_support::target::Target;
+use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 use serde::{Deserialize, Serialize};
 
@@ -104,7 +105,7 @@ async fn lock_and_shutdown_do_not_count_against_a_statement() {
 
     let slow = vec![Sql::new("SELECT pg_sleep(1)"); 30];
     let (result, ()) = tokio::join!(execute(&storage, &slow), async {
-        until("it runs", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 1).await;
+        eventually("it runs", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 1).await;
         server.stop();
     });
     assert!(matches!(result, Err(StorageError::Unavailable(_) | StorageError::Failed(_))), "{result:?}");
@@ -141,7 +142,7 @@ async fn durable_call_with_an_internal_error_is_failing() {
         ClerkClient::new(context, "alice").delegate(text.into()).await.unwrap();
     }
     let admin = server.session("failing_call").await;
-    until("the next call has run", async || count(&admin, "notes").await == 1).await;
+    eventually("the next call has run", async || count(&admin, "notes").await == 1).await;
     let failing = context.durable_calls(DurableCallStatus::Failing).page(10).await.unwrap().calls;
     assert!(matches!(&*failing, [call] if call.last_error().unwrap().contains("weight")), "{failing:?}");
 }
@@ -202,18 +203,19 @@ async fn background_work_is_retried_after_an_internal_error() {
     NOTICES.publish(context, &"published".to_owned()).await.unwrap();
 
     let failing = async || context.durable_calls(DurableCallStatus::Failing).page(10).await.unwrap().calls;
-    until("the job and the scheduled call are listed with their error", async || {
+    eventually("the job and the scheduled call are listed with their error", async || {
         let calls = failing().await;
         calls.iter().filter(|call| call.last_error().is_some_and(|error| error.contains("weight"))).count() == 2
     })
     .await;
-    until("the handler is retried", async || NOTICE_ATTEMPTS.load(Ordering::Relaxed) > 1).await;
+    eventually("the handler is retried", async || NOTICE_ATTEMPTS.load(Ordering::Relaxed) > 1).await;
     // The subscriber still accepts other changes.
     EditorClient::new(context, "carol").follow().await.unwrap();
 
     admin.batch_execute("UPDATE weights SET weight = 'A'").await.unwrap();
-    until("all three have run", async || count(&admin, "(SELECT DISTINCT text FROM notes) AS it").await == 3).await;
-    until("none is failing", async || failing().await.is_empty()).await;
+    eventually("all three have run", async || count(&admin, "(SELECT DISTINCT text FROM notes) AS it").await == 3)
+        .await;
+    eventually("none is failing", async || failing().await.is_empty()).await;
     assert_eq!(count(&admin, "notes").await, 3);
 }
 

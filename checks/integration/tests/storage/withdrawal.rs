@@ -4,7 +4,7 @@ use deadpool_postgres::tokio_postgres::NoTls;
 use deadpool_postgres::{Manager, Pool};
 use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterContext, PostgresStorage, Unhealthy};
 use gristmill_support::postgres::Server;
-use gristmill_support::standby::until;
+use gristmill_support::wait::eventually;
 
 async fn member(url: &str) -> (Cluster, ClusterContext) {
     let pool = Pool::builder(Manager::new(url.parse().unwrap(), NoTls)).max_size(4).build().unwrap();
@@ -28,11 +28,11 @@ async fn member_with_a_read_only_pool_withdraws_and_rejoins() {
     };
 
     set_read_only(true).await;
-    until("the member has left", async || healthy.topology().members().len() == 1).await;
+    eventually("the member has left", async || healthy.topology().members().len() == 1).await;
     let health = demoted.health();
     assert!(matches!(&health, Err(Unhealthy::Withdrawn(reason)) if reason.contains("read-only")), "{health:?}");
 
     set_read_only(false).await;
-    until("it has rejoined", async || demoted.health().is_ok()).await;
+    eventually("it has rejoined", async || demoted.health().is_ok()).await;
     assert_eq!(demoted.topology().members().len(), 2);
 }

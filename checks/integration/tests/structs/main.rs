@@ -33,8 +33,8 @@ use std::time::Duration;
 
 use gristmill::storage::{GrainStorage as _, Order, Record};
 use gristmill::{CallError, ErrorCode, GrainError, Kind, RequestError, Timing};
+use gristmill_support::wait::Wait;
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
-use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -60,15 +60,7 @@ async fn deploy_all<const N: usize>(cluster: &mut TestCluster, kinds: [Kind; N])
 
 /// Waits until `read` returns this value.
 async fn becomes<T: PartialEq + Debug, F: Future<Output = T>>(read: impl Fn() -> F, expected: T) {
-    let begin = Instant::now();
-    loop {
-        let found = read().await;
-        if found == expected {
-            return;
-        }
-        assert!(begin.elapsed() < 120 * SECOND, "{found:?} instead of {expected:?}");
-        sleep(Duration::from_millis(20)).await;
-    }
+    Wait::up_to(120 * SECOND).every(Duration::from_millis(20)).becomes(read, expected).await;
 }
 
 /// Returns the error with which the grain has answered.

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use gristmill::{ClusterIdentity, RowChange};
 use gristmill_core::transaction::keys::{self, Table};
+use gristmill_support::wait::poll;
 use tokio::time::sleep;
 
-use crate::journal::{Batch, Fixture, MINUTE, SECOND, poll};
+use crate::journal::{Batch, Fixture, MINUTE, SECOND};
 
 const LATENCY: Duration = Duration::from_millis(5);
 

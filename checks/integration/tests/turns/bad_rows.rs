@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use gristmill::RowChange;
+use gristmill_support::wait::poll;
 use tokio::time::sleep;
 
-use crate::journal::{Batch, Fixture, HOUR, MINUTE, SECOND, becomes, poll};
+use crate::journal::{Batch, Fixture, HOUR, MINUTE, SECOND, becomes};
 use crate::stored::{self, Call, GARBAGE, SLOTS, orphan_marker};
 
 /// An orphan marker at the start of each slot.

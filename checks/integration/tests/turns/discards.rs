@@ -10,12 +10,13 @@ use gristmill::{
     Timing, Turn,
 };
 use gristmill_core::ownership::{Owners, record};
+use gristmill_support::wait::Wait;
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_testkit::{Add, TestCluster, Total};
 use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// The turn with this number waits for the gate.
 const SLOW: u64 = 0;
@@ -209,14 +210,8 @@ impl Fixture {
     }
 
     async fn await_stored(&self, name: &str, count: usize) -> Vec<u64> {
-        let begin = Instant::now();
-        loop {
-            let stored = self.list(0, name).read().await.unwrap().numbers;
-            if stored.len() >= count || begin.elapsed() > Duration::from_secs(60) {
-                return stored;
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
+        let stored = async || self.list(0, name).read().await.unwrap().numbers;
+        Wait::up_to(Duration::from_secs(60)).poll(stored, |stored| stored.len() >= count).await
     }
 }
 

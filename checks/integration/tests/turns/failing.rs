@@ -1,8 +1,9 @@
 //! Calls that cannot be handled count as waiting, and are given up after a day if they have a fallback.
 
+use gristmill_support::wait::poll;
 use tokio::time::sleep;
 
-use crate::journal::{Batch, DAY, Failure, Fixture, HOUR, MINUTE, SECOND, poll};
+use crate::journal::{Batch, DAY, Failure, Fixture, HOUR, MINUTE, SECOND};
 
 /// The fallback gets the number after a day, and not before. The longest backoff is ten minutes.
 async fn falls_back_after_a_day(fixture: &Fixture) {

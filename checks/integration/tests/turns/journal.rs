@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use gristmill::{ClusterContext, ErrorCode, GrainContext, GrainError, State, Turn};
+use gristmill_support::wait::poll;
 use gristmill_testkit::TestCluster;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::order::Numbers;
 use crate::scripted::Scripted;
@@ -208,18 +209,6 @@ impl Fixture {
 
 pub(crate) fn time_of_day(cluster: &TestCluster) -> SystemTime {
     cluster.member(0).grain_context(("clock", "clock")).time_of_day()
-}
-
-/// Reads a value until it is accepted or the timeout has passed, and returns the last one for the caller to assert on.
-pub(crate) async fn poll<T>(timeout: Duration, mut read: impl AsyncFnMut() -> T, accept: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + timeout;
-    loop {
-        let value = read().await;
-        if accept(&value) || Instant::now() >= deadline {
-            return value;
-        }
-        sleep(timeout / 600).await;
-    }
 }
 
 /// Waits until a value equals the expected one.

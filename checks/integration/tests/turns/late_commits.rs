@@ -2,8 +2,9 @@
 
 use gristmill::{Commit, ErrorCode, GrainContext, GrainError, RequestError, Rows, Sql, SqliteStorage, State, Turn};
 use gristmill_support::folder::Folder;
+use gristmill_support::wait::poll;
 
-use crate::journal::{Batch, Fixture, MINUTE, becomes, poll};
+use crate::journal::{Batch, Fixture, MINUTE, becomes};
 use crate::scripted::{Fault, Scripted, saves};
 
 #[gristmill::grain]

@@ -2,9 +2,10 @@
 
 use gristmill::DurableCallStatus::{self, Failing, Refused, Scheduled, Waiting};
 use gristmill::{DurableCall, StorageError};
+use gristmill_support::wait::poll;
 use prost::Message as _;
 
-use crate::journal::{Batch, DAY, Failure, Fixture, HOUR, MINUTE, SECOND, becomes, poll};
+use crate::journal::{Batch, DAY, Failure, Fixture, HOUR, MINUTE, SECOND, becomes};
 
 async fn list(fixture: &Fixture, status: DurableCallStatus) -> Vec<DurableCall> {
     fixture.context().durable_calls(status).page(usize::MAX).await.unwrap().calls

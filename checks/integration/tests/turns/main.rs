@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use gristmill::{ClusterConfigBuilder, ErrorCode, GrainStorage, MemoryStorage, RequestError, StorageError, Timing};
 use gristmill_support::timing::slow_gossip;
+use gristmill_support::wait::Wait;
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
@@ -56,13 +57,7 @@ fn accounts<const N: usize>(cluster: &TestCluster, names: [&str; N]) -> [Account
 
 /// Waits until an account has this balance.
 async fn has(account: &AccountClient, cents: i64) {
-    let begin = Instant::now();
-    let mut balance = account.balance().await;
-    while balance != Ok(cents) {
-        assert!(begin.elapsed() < Duration::from_secs(60), "{balance:?} instead of {cents}");
-        sleep(Duration::from_millis(10)).await;
-        balance = account.balance().await;
-    }
+    Wait::up_to(Duration::from_secs(60)).becomes(async || account.balance().await, Ok(cents)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,11 +9,12 @@ use gristmill::{
     State, Turn,
 };
 use gristmill_support::timing::slow_gossip;
+use gristmill_support::wait::Wait;
 use gristmill_testkit::TestCluster;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::faults::{Chaos, Defect, seeds};
 
@@ -176,17 +177,12 @@ async fn start(members: usize, storage: &Chaos, is_flaky: &Arc<AtomicBool>) -> T
 
 /// Waits until no durable call is pending.
 async fn empty(storage: &Chaos) {
-    let begin = Instant::now();
-    loop {
+    let first_left = async || {
         // In one scan, since a call moves between the schedule and an inbox.
-        let mut left = storage.storage.scan(&b"D"[..]..&b"T"[..], Order::Ascending, usize::MAX).await.unwrap();
-        left.retain(|(key, _)| b"DQS".contains(&key[0]));
-        if left.is_empty() {
-            return;
-        }
-        assert!(begin.elapsed() < Duration::from_secs(10_000), "{:?}", left[0]);
-        sleep(Duration::from_secs(1)).await;
-    }
+        let rows = storage.storage.scan(&b"D"[..]..&b"T"[..], Order::Ascending, usize::MAX).await.unwrap();
+        rows.into_iter().find(|(key, _)| b"DQS".contains(&key[0]))
+    };
+    Wait::up_to(Duration::from_secs(10_000)).every(Duration::from_secs(1)).value(first_left, Option::is_none).await;
 }
 
 /// Reads the backend directly, because an activation that has outlived a partition may be stale until its next write.

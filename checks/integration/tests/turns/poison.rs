@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use gristmill::DurableCallStatus;
+use gristmill_support::wait::poll;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::journal::{Batch, Failure, Fixture, MINUTE, SECOND, becomes, poll};
+use crate::journal::{Batch, Failure, Fixture, MINUTE, SECOND, becomes};
 use crate::scripted::{Fault, saves};
 use crate::stored::Call;
 

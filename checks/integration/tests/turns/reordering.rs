@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use gristmill_support::wait::poll;
 use tokio::time::sleep;
 
-use crate::journal::{Batch, Failure, Fixture, MINUTE, SECOND, poll};
+use crate::journal::{Batch, Failure, Fixture, MINUTE, SECOND};
 use crate::scripted::{Fault, saves};
 
 #[tokio::test(start_paused = true)]

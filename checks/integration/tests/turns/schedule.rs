@@ -5,10 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use gristmill::{GrainError, Turn};
+use gristmill_support::wait::poll;
 use gristmill_testkit::TestCluster;
 use tokio::time::sleep;
 
-use crate::journal::{Batch, Fixture, MINUTE, SECOND, becomes, poll, time_of_day};
+use crate::journal::{Batch, Fixture, MINUTE, SECOND, becomes, time_of_day};
 use crate::stored::Call;
 
 #[tokio::test(start_paused = true)]

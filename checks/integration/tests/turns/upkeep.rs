@@ -10,13 +10,14 @@ use gristmill::{
     ClusterEvent, ClusterIdentity, Downing, FindError, GrainContext, GrainError, GrainStorage as _, Index, Record,
     State,
 };
+use gristmill_support::wait::poll;
 use gristmill_testkit::TestCluster;
 use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message as _};
 use tokio::time::sleep;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::journal::{Batch, DAY, Fixture, HOUR, MINUTE, becomes, poll};
+use crate::journal::{Batch, DAY, Fixture, HOUR, MINUTE, becomes};
 use crate::scripted::{Fault, Scripted};
 use crate::stored::GARBAGE;
 

@@ -1,7 +1,7 @@
 //! Processes that are paused or killed, and hosts that vanish.
 
+use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::deployment::{Deployment, Discovery, agree, settle};
-use gristmill_support::witness::replica::until;
 
 use crate::scenario::{on_hosts, serve, step, stops, verify};
 
@@ -97,7 +97,7 @@ fn without_a_witness_a_pause_causes_no_stale_read() {
         step("the older member continues");
         older.resume();
         let has_merged = || older.ask("topology") == restarted.ask("topology");
-        until("one cluster is left", || older.has_stopped() || restarted.has_stopped() || has_merged());
+        eventually_blocking("one cluster is left", || older.has_stopped() || restarted.has_stopped() || has_merged());
         let survivor = if restarted.has_stopped() { &older } else { &restarted };
         survivor.serves();
         verify(&deployment, database);

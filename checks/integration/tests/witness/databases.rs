@@ -5,11 +5,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use gristmill_support::lab::skip;
+use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::deployment::{Deployment, Discovery, agree};
 use gristmill_support::witness::grains::GRAINS;
 use gristmill_support::witness::history::Operation;
 use gristmill_support::witness::program::DEADLINE;
-use gristmill_support::witness::replica::{Replica, until};
+use gristmill_support::witness::replica::Replica;
 
 use crate::scenario::{assert_none_failed, on_hosts, serve, step, verify};
 
@@ -77,7 +78,7 @@ fn a_crash_during_an_outage_pauses_all_until_it_ends() {
         database.stop();
         first.kill();
         for node in [&second, &third, &client] {
-            until("no grain answers", || node.sweep(Operation::Ping, Duration::from_secs(1)) == 0);
+            eventually_blocking("no grain answers", || node.sweep(Operation::Ping, Duration::from_secs(1)) == 0);
         }
         step("the database restarts");
         database.restart();
@@ -113,7 +114,7 @@ fn a_member_without_the_database_hands_over_and_returns() {
 
         step("it receives them again");
         lab.remove_filters(database.host);
-        until("the member is ready", || first.ask("ready").is_ok());
+        eventually_blocking("the member is ready", || first.ask("ready").is_ok());
         second.eventually("topology", |members| members.contains(&first.address()));
         first.serves();
         assert_none_failed(&deployment, |call| call.operation == Operation::Ping);

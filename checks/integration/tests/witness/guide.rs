@@ -3,8 +3,8 @@
 use std::{env, thread};
 
 use gristmill_support::process::Node;
+use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::database::url;
-use gristmill_support::witness::replica::until;
 use yaml_rust2::YamlLoader;
 
 use crate::scenario::on_hosts;
@@ -46,7 +46,8 @@ fn the_program_of_the_guide_needs_no_seeds() {
             command.env("DATABASE_URL", url(&[database])).env(IS_REPLICA, "1");
             Node::launch(command, &[thread::current().name().unwrap(), "--exact", "--nocapture"])
         };
-        let logs = |node: &Node, text: &str| until(text, || node.lines().iter().any(|line| line.contains(text)));
+        let logs =
+            |node: &Node, text: &str| eventually_blocking(text, || node.lines().iter().any(|line| line.contains(text)));
 
         let older = start(1);
         logs(&older, "formed a new cluster");
@@ -56,9 +57,9 @@ fn the_program_of_the_guide_needs_no_seeds() {
         lab.unplug(1);
         logs(&younger, "a member was declared dead");
         younger.signal("TERM");
-        until("the younger has exited", || younger.ended().is_some());
+        eventually_blocking("the younger has exited", || younger.ended().is_some());
         lab.plug(1);
-        until("the older has exited", || older.ended().is_some());
+        eventually_blocking("the older has exited", || older.ended().is_some());
         assert_eq!((older.ended(), younger.ended()), (Some(1), Some(0)));
     });
 }

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use gristmill_support::lab::{Lab, skip};
+use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::database::Database;
 use gristmill_support::witness::deployment::{Deployment, Discovery, agree};
 use gristmill_support::witness::grains::GRAINS;
 use gristmill_support::witness::history::Operation;
 use gristmill_support::witness::program::DEADLINE;
-use gristmill_support::witness::replica::{Replica, until};
+use gristmill_support::witness::replica::Replica;
 
 use crate::scenario::{assert_none_failed, on_hosts, serve, step, verify};
 
@@ -42,7 +43,7 @@ fn slow_sql_does_not_let_a_new_node_evict_the_members() {
         for member in [&first, &second] {
             member.ask("slow-sql").unwrap();
         }
-        until("the statements queue up", || database.count("reports") >= 30);
+        eventually_blocking("the statements queue up", || database.count("reports") >= 30);
 
         step("a node starts that reaches the database, but no member");
         assert!(!deployment.launch_member(3).has_started());
@@ -61,7 +62,7 @@ fn a_migration_does_not_delay_an_eviction() {
             first.serves();
             let began = Instant::now();
             victim.kill();
-            until("all grains answer", || first.sweep(Operation::Write, DEADLINE) == GRAINS);
+            eventually_blocking("all grains answer", || first.sweep(Operation::Write, DEADLINE) == GRAINS);
             began.elapsed()
         };
         let calm = time_to_replace(&third);
@@ -71,7 +72,7 @@ fn a_migration_does_not_delay_an_eviction() {
         for member in [&first, &second] {
             member.ask("insert-orders").unwrap();
         }
-        until("inserts time out", || first.printed("* an insert failed").is_some());
+        eventually_blocking("inserts time out", || first.printed("* an insert failed").is_some());
         let blocked = time_to_replace(&second);
         println!("replaced after {blocked:?}, and after {calm:?} without the migration");
         assert!(blocked < calm * 3);
@@ -111,7 +112,7 @@ fn blocking_steps_evict_no_member_but_a_hang_does() {
         step("steps block all threads of one member for 8 s, and those of another for good");
         blocked.tell("block 8");
         hung.tell("block 3600");
-        until("the steps end", || blocked.printed("* rendered").is_some() || blocked.has_stopped());
+        eventually_blocking("the steps end", || blocked.printed("* rendered").is_some() || blocked.has_stopped());
         assert_undisturbed(&[&healthy, &blocked]);
         serve(&[&healthy, &blocked], &healthy);
         for member in [&blocked, &hung] {

@@ -1,8 +1,8 @@
 //! Firewalls between members that all reach the database and the client.
 
 use gristmill_support::lab::{Lab, skip};
+use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::deployment::{Deployment, Discovery};
-use gristmill_support::witness::replica::until;
 
 use crate::scenario::{on_hosts, serve, step, stops, verify};
 
@@ -63,7 +63,7 @@ fn one_side_survives_a_firewall_that_refuses() {
         step("the firewall separates the remaining two");
         refuse(2, &[3]);
         refuse(3, &[2]);
-        until("one of them stops", || second.has_stopped() || third.has_stopped());
+        eventually_blocking("one of them stops", || second.has_stopped() || third.has_stopped());
         serve(&[if second.has_stopped() { &third } else { &second }], &client);
     });
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use gristmill_support::lab::{Lab, skip};
+use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::database::Database;
 use gristmill_support::witness::deployment::{Deployment, agree};
 use gristmill_support::witness::history::{Call, Time, now};
 use gristmill_support::witness::program::run_if_node;
-use gristmill_support::witness::replica::{Replica, until};
+use gristmill_support::witness::replica::Replica;
 
 use crate::oracle;
 
@@ -38,7 +39,7 @@ pub(crate) fn serve(members: &[&Arc<Replica>], client: &Replica) {
 }
 
 pub(crate) fn stops(member: &Replica) {
-    until(&format!("the member on host {} stops", member.host), || member.has_stopped());
+    eventually_blocking(&format!("the member on host {} stops", member.host), || member.has_stopped());
 }
 
 /// Asserts that the oracle finds no violation.

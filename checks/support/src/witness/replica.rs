@@ -1,12 +1,13 @@
 //! Controls one process that runs the [program](super::program).
 
 use std::ops::Deref;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::grains::GRAINS;
-use super::history::{Operation, now};
+use super::history::Operation;
 use super::program::DEADLINE;
-use crate::process::{Node, WAIT_TIMEOUT};
+use crate::process::Node;
+use crate::wait::eventually_blocking;
 
 /// A member or a client, on its own host.
 pub struct Replica {
@@ -17,7 +18,9 @@ pub struct Replica {
 impl Replica {
     /// Waits until the start has succeeded or failed.
     pub fn has_started(&self) -> bool {
-        until("a start ends", || self.printed("* started").or_else(|| self.printed("* failed")).is_some());
+        eventually_blocking("a start ends", || {
+            self.printed("* started").or_else(|| self.printed("* failed")).is_some()
+        });
         self.printed("* started").is_some()
     }
 
@@ -41,7 +44,7 @@ impl Replica {
     /// Waits until every grain answers every operation through this node.
     pub fn serves(&self) {
         for operation in [Operation::Read, Operation::Write, Operation::Ping] {
-            until(&format!("all grains answer a {operation:?} through host {}", self.host), || {
+            eventually_blocking(&format!("all grains answer a {operation:?} through host {}", self.host), || {
                 assert_eq!(self.printed("* stopped"), None, "host {}", self.host);
                 self.sweep(operation, DEADLINE) == GRAINS
             });
@@ -52,7 +55,9 @@ impl Replica {
     pub fn pause(&self) {
         self.tell("pause");
         let status = format!("/proc/{}/status", self.process_id());
-        until("the process is paused", || std::fs::read_to_string(&status).unwrap().contains("T (stopped)"));
+        eventually_blocking("the process is paused", || {
+            std::fs::read_to_string(&status).unwrap().contains("T (stopped)")
+        });
     }
 
     /// Continues the process after [`pause`](Self::pause). It immediately reads all journals.
@@ -73,14 +78,5 @@ impl Deref for Replica {
 
     fn deref(&self) -> &Node {
         &self.node
-    }
-}
-
-/// Waits for a condition.
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out at {} waiting until {what}", now());
-        std::thread::sleep(Duration::from_millis(25));
     }
 }

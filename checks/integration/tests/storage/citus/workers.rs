@@ -5,7 +5,7 @@ mod failures;
 use std::collections::BTreeSet;
 
 use deadpool_postgres::tokio_postgres::Client;
-use gristmill_support::target::{Worker, eventually};
+use gristmill_support::target::{RECOVERY, Worker};
 
 use super::*;
 
@@ -165,7 +165,7 @@ async fn commit_that_a_crash_hides_is_never_missed() {
     let commit = with_sql(Commit::new(create(sender), vec![send(receiver, "first")]), [far]);
     commit_and_crash(&target, &storage, commit, &victim).await;
     // The coordinator's connections to the worker have broken.
-    eventually(async || storage.load(bystander).await).await;
+    RECOVERY.until_ok("the bystander loads", async || storage.load(bystander).await).await;
     assert_eq!(storage.commit(&Commit::new(None, vec![send(receiver, "second")])).await, Ok(()));
     let reads = async || {
         tokio::join!(storage.load(sender), values(&storage, Table::Inbox.of_grain(receiver)), count(&storage, "far"))
