@@ -41,7 +41,8 @@ struct House {
 
 impl Auction for House {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.lot, self.bids) = (State::load(context).await?, Rows::open(context, "bids").await?);
+        self.lot = State::load(context).await?;
+        self.bids = Rows::open(context, "bids").await?;
         Ok(())
     }
 
@@ -50,7 +51,10 @@ impl Auction for House {
         let mut lot = Lot { turns: self.lot.turns + 1, ..Lot::default() };
         match case {
             "two unchanged index keys" => lot.seller = Some(number.into()),
-            "two changed index keys" => (lot.seller, lot.price) = (Some(number.into()), lot.turns),
+            "two changed index keys" => {
+                lot.seller = Some(number.into());
+                lot.price = lot.turns;
+            }
             "a statement" => turn.execute(Sql::new("INSERT INTO bids VALUES ($1, $2)").bind(number).bind(lot.turns)),
             "one of the first rows" | "a row after 100000" => return self.add_rows(1, turn).await,
             _ => {}

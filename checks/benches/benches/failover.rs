@@ -182,7 +182,8 @@ fn longest_gap(caller: &Replica, operation: Operation, fault: impl FnOnce()) -> 
                 eventually_blocking("all grains answer", || {
                     caller.has_stopped() || caller.sweep(operation, DEADLINE) == GRAINS
                 });
-                (last, longest) = (Instant::now(), longest.max(last.elapsed()));
+                longest = longest.max(last.elapsed());
+                last = Instant::now();
                 if is_last {
                     return (!caller.has_stopped()).then_some(Times { answer: longest, eviction: None });
                 }

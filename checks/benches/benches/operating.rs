@@ -154,7 +154,8 @@ async fn call(context: ClusterContext, first: usize) -> (f64, f64) {
         let begun = Instant::now();
         let name = ((first + calls) % 10_000).to_string();
         let _: Number = context.request(("number", name), Number { value: 1 }).await.unwrap();
-        (calls, slowest) = (calls + 1, slowest.max(begun.elapsed()));
+        calls += 1;
+        slowest = slowest.max(begun.elapsed());
     }
     (calls as f64, slowest.as_secs_f64() * 1e3)
 }

@@ -101,7 +101,8 @@ async fn measure(context: &ClusterContext, expected: u64, publish: impl Future<O
     while received < expected && arrived.elapsed() < Duration::from_secs(1) {
         let now: Number = context.request(("subscriber", "bench"), Number { value: 0 }).await.unwrap();
         if now.value > received {
-            (received, arrived) = (now.value, Instant::now());
+            received = now.value;
+            arrived = Instant::now();
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

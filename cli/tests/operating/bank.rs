@@ -95,7 +95,8 @@ impl Wallet {
     pub(crate) fn fill(&mut self, turn: &Turn<Self>, note: String, rows: u64) {
         (0..rows).for_each(|row| Self::ENTRIES.insert(turn, &row, &(SECRET.into(), u128::MAX)));
         Self::TAGS.insert(turn, &"vip".into(), &true);
-        (self.points, self.note) = (u128::MAX, note);
+        self.points = u128::MAX;
+        self.note = note;
     }
 
     pub(crate) fn send(&mut self, turn: &Turn<Self>, orders: Vec<Order>) {

@@ -31,7 +31,8 @@ struct Resident {
 
 impl Customer for Resident {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.address, self.history) = (State::load(context).await?, Rows::open(context, "history").await?);
+        self.address = State::load(context).await?;
+        self.history = Rows::open(context, "history").await?;
         Ok(())
     }
 

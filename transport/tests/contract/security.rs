@@ -206,7 +206,8 @@ async fn an_expired_certificate_is_refused() {
     let mut out = Outbox::new();
     let mut eve = bob.connect_raw().await;
     let sent = |out: &mut Outbox<_, _>| {
-        let (Some(Effect::Send(frame)), mut bytes) = (out.drain_effects().next(), Vec::new()) else { panic!() };
+        let Some(Effect::Send(frame)) = out.drain_effects().next() else { panic!() };
+        let mut bytes = Vec::new();
         encode(&frame.into(), 4_096, &mut bytes).unwrap();
         bytes
     };

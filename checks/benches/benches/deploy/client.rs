@@ -138,7 +138,8 @@ async fn call(grains: Vec<(usize, GrainRef)>, pause: Duration, stopped: Arc<Atom
                     let least = *known + 1;
                     let most = *known + 1 + *unknown;
                     report.miscounted += counted.calls.abs_diff(counted.calls.clamp(least, most));
-                    (*known, *unknown) = (counted.calls, 0);
+                    *known = counted.calls;
+                    *unknown = 0;
                     let drained = match counted.drained[..] {
                         [from, until] => until.min(at).saturating_sub(from.max(began)),
                         _ => 0,

@@ -227,7 +227,8 @@ impl Payer for Sender {
         loop {
             let page = self.references.ascending(next.., 1_000).await?;
             let Some((last, _)) = page.last() else { return Ok(count) };
-            (count, next) = (count + page.len() as u64, last + 1);
+            count += page.len() as u64;
+            next = last + 1;
         }
     }
 

@@ -45,7 +45,8 @@ struct Ledger {
 
 impl Account for Ledger {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.balance, self.history) = (State::load(context).await?, Rows::open(context, HISTORY).await?);
+        self.balance = State::load(context).await?;
+        self.history = Rows::open(context, HISTORY).await?;
         Ok(())
     }
 

@@ -40,7 +40,9 @@ impl Grain for Account {
         let row = accounts.entry(context.identity().identity.clone()).or_default();
         self.store.overlaps.fetch_add(u64::from(row.runs), Ordering::Relaxed);
         self.store.outdated.fetch_add(u64::from(row.epoch >= context.epoch()), Ordering::Relaxed);
-        (self.sum, row.runs, row.epoch) = (row.sum, true, context.epoch());
+        self.sum = row.sum;
+        row.runs = true;
+        row.epoch = context.epoch();
         Ok(())
     }
 

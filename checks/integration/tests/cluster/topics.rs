@@ -364,8 +364,7 @@ async fn grain_stays_subscribed_when_its_topic_moves_or_dies() {
     let mut cluster = TestCluster::builder().members(4).kind(probe.kind("test")).start().await;
     let [stays, leaves] = [0, 1].map(|index| cluster.owned_by(0, "test").nth(index).unwrap());
     let context = cluster.member(0).context().clone();
-    let mut turns = 0;
-    for owner in [1, 2, 3] {
+    for (turns, owner) in (1..).zip([1, 2, 3]) {
         let topic = cluster.owned_by(owner, "topic").next().unwrap();
         context.subscribe_grain(&topic.identity, &stays).await.unwrap();
         context.subscribe_grain(&topic.identity, &leaves).await.unwrap();
@@ -377,7 +376,6 @@ async fn grain_stays_subscribed_when_its_topic_moves_or_dies() {
         }
         cluster.eventually("all members agree", TestCluster::all_agree).await;
         assert_eq!(publish(&context, &topic.identity, "").await, delivered(1));
-        turns += 1;
         cluster.eventually("it has the message", |_| probe.turns(&stays) == turns).await;
     }
     assert_eq!(probe.turns(&leaves), 0);

@@ -28,7 +28,8 @@ struct Jobs(State<u64>, Rows<u64, u64>);
 
 impl Worker for Jobs {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.0, self.1) = (State::load(context).await?, Rows::open(context, "rows").await?);
+        self.0 = State::load(context).await?;
+        self.1 = Rows::open(context, "rows").await?;
         Ok(())
     }
 

@@ -291,7 +291,8 @@ on_each_database!(
 
 async fn deletion_leaves_nothing_and_spares_others(database: &Database) {
     let shop = Shop::start(database).await;
-    let (customer, _) = (shop.fill(NAME).await, shop.fill(NEIGHBOR).await);
+    let customer = shop.fill(NAME).await;
+    shop.fill(NEIGHBOR).await;
     shop.post("office", NAME, "fail", false).await;
     shop.post("office", NAME, "fail", true).await;
     shop.await_calls(NAME, DurableCallStatus::Failing, 2).await;

@@ -42,7 +42,8 @@ struct Fan {
 
 impl Buyer for Fan {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.bought, self.tickets) = (State::load(context).await?, Rows::open(context, "tickets").await?);
+        self.bought = State::load(context).await?;
+        self.tickets = Rows::open(context, "tickets").await?;
         Ok(())
     }
 
@@ -84,9 +85,10 @@ async fn member() {
     let [Ok(database), Ok(listen), Ok(seeds)] = ["TICKETS", "LISTEN", "SEEDS"].map(std::env::var) else { return };
     std::thread::spawn(|| std::process::exit(stdin().read(&mut [0]).map_or(1, |_| 0)));
     let config = ClusterConfig::builder("tickets").timing(Timing::fast_lan()).listen(listen).seeds(seeds.split(','));
-    let config = match database.contains("://") {
-        true => config.storage(PostgresStorage::connect(&database).await.unwrap()),
-        false => config.storage(SqliteStorage::open(database).unwrap()),
+    let config = if database.contains("://") {
+        config.storage(PostgresStorage::connect(&database).await.unwrap())
+    } else {
+        config.storage(SqliteStorage::open(database).unwrap())
     };
     let config = config.kind(Fan::kind(Fan::default).index(BOUGHT)).build().unwrap();
     drop(ClusterActor::start_member(config).await.unwrap().0.ended().await);

@@ -26,7 +26,8 @@ struct Board {
 
 impl Shelf for Board {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.numbers, self.labels) = (Rows::open(context, "n").await?, Rows::open(context, "no").await?);
+        self.numbers = Rows::open(context, "n").await?;
+        self.labels = Rows::open(context, "no").await?;
         self.model = self.numbers.ascending(.., usize::MAX).await?.into_iter().collect();
         Ok(())
     }

@@ -189,7 +189,13 @@ impl AccountGrain {
     async fn append(&mut self, turn: &Turn, entry: Entry) -> Result<(), GrainError> {
         let entry = following(self.totals.length, self.totals.balance, entry);
         self.journal.insert(turn, &entry.position, &entry);
-        Ok(self.totals.save(|totals| (totals.length, totals.balance) = (entry.position, entry.balance)).await?)
+        Ok(self
+            .totals
+            .save(|totals| {
+                totals.length = entry.position;
+                totals.balance = entry.balance;
+            })
+            .await?)
     }
 
     fn view(&self) -> View {
@@ -202,7 +208,8 @@ impl Counter for CounterGrain {
         self.member = context.cluster().id().to_string();
         self.totals = State::load(context).await?;
         if let Some(row) = context.query(counter_row(&context.identity().identity)).await?.first() {
-            (self.length, self.balance) = (row.get("length")?, row.get("balance")?);
+            self.length = row.get("length")?;
+            self.balance = row.get("balance")?;
         }
         Ok(())
     }
@@ -232,7 +239,8 @@ impl CounterGrain {
         const UPSERT: &str = "INSERT INTO counters (name, length, balance) VALUES ($1, $2, $3)
             ON CONFLICT (name) DO UPDATE SET length = $2, balance = $3";
         let entry = following(self.length, self.balance, entry);
-        (self.length, self.balance) = (entry.position, entry.balance);
+        self.length = entry.position;
+        self.balance = entry.balance;
         turn.execute(Sql::new(UPSERT).bind(turn.name()).bind(self.length).bind(self.balance));
         turn.execute(insert_entry(turn.name(), &entry));
     }

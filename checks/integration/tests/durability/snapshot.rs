@@ -170,7 +170,8 @@ async fn read_totals(database: &Database, name: &str) -> Result<Totals, gristmil
     let record = database.storage.load(&ClusterIdentity::new(kind, name)).await?;
     let mut totals = record.map_or_else(Totals::default, |record| Totals::decode(record.data).unwrap());
     if let Some(row) = database.storage.select(&counter_row(name)).await?.first() {
-        (totals.length, totals.balance) = (row.get("length")?, row.get("balance")?);
+        totals.length = row.get("length")?;
+        totals.balance = row.get("balance")?;
     }
     Ok(totals)
 }

@@ -110,7 +110,8 @@ async fn call(client: &ClusterContext, step: &Step) -> Result<View, RequestError
     let mut account = AccountClient::new(client, &step.grain).deadline(ATTEMPT_TIMEOUT);
     let mut counter = CounterClient::new(client, &step.grain).deadline(ATTEMPT_TIMEOUT);
     if step.has_key {
-        (account, counter) = (account.once(step.id.to_string()), counter.once(step.id.to_string()));
+        account = account.once(step.id.to_string());
+        counter = counter.once(step.id.to_string());
     }
     let is_counter = Names::is_counter(&step.grain);
     match step.action.clone() {

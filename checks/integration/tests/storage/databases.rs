@@ -148,7 +148,8 @@ async fn commits_wait_for_a_locked_row_without_a_connection() {
     assert_eq!(storage.commit(&set("locked")).await, Ok(()));
     let other = server.session("locked_rows").await;
     other.batch_execute("BEGIN; SELECT FROM gristmill_rows FOR UPDATE").await.unwrap();
-    let (locked, free) = (set("locked"), set("free"));
+    let locked = set("locked");
+    let free = set("free");
     // A commit outside a grain gives up after 2 s, and the other commits may take longer on a busy machine. One that
     // blocked its connection would fail with `Failed` instead.
     let wait = async |_| loop {

@@ -138,7 +138,8 @@ impl Account {
     }
 
     pub(crate) fn change_everything(&mut self, turn: &Turn<Self>, ending: Ending) -> Result<(), CallError<Declined>> {
-        (self.cents, self.visits) = (self.cents + 1, self.visits + 1);
+        self.cents += 1;
+        self.visits += 1;
         Self::LOG.insert(turn, &self.cents, &"changed".into());
         turn.send(AccountClient::new(turn, "bob").deposit(1));
         match ending {

@@ -56,7 +56,8 @@ struct Ledger {
 
 impl Old for Ledger {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.balance, self.log) = (State::load(context).await?, Rows::open(context, "log").await?);
+        self.balance = State::load(context).await?;
+        self.log = Rows::open(context, "log").await?;
         Ok(())
     }
 
@@ -67,7 +68,12 @@ impl Old for Ledger {
     async fn pay(&mut self, Payment { to, cents }: Payment, turn: &Turn) -> Result<u64, GrainError> {
         let left = self.balance.cents.checked_sub(cents).ok_or(too_little())?;
         self.log.insert(turn, &self.balance.payments, &cents);
-        self.balance.save(|balance| (balance.cents, balance.payments) = (left, balance.payments + 1)).await?;
+        self.balance
+            .save(|balance| {
+                balance.cents = left;
+                balance.payments += 1;
+            })
+            .await?;
         turn.send(OldClient::new(turn.cluster(), to).deposit(cents));
         Ok(self.balance.payments)
     }

@@ -134,7 +134,9 @@ pub(crate) async fn command(cluster: &TestCluster, filter: Filter, discards: boo
         let command = CallCommand { filter: filter.clone(), after, discards };
         let changed = inspector(cluster).change_calls(command).await.unwrap();
         assert_eq!(changed.error, None);
-        (count, skipped, next) = (count + changed.count, skipped + changed.skipped, changed.next);
+        count += changed.count;
+        skipped += changed.skipped;
+        next = changed.next;
     }
     (count, skipped)
 }
@@ -215,7 +217,8 @@ async fn each_call_is_discarded_or_runs_once_despite_a_crash() {
             while let Some(after) = next {
                 let command = CallCommand { filter: Filter::clone(&filter), after, discards };
                 let changed = inspector.change_calls(command).await.unwrap();
-                (count, next) = (count + changed.count, changed.next);
+                count += changed.count;
+                next = changed.next;
             }
             count
         })

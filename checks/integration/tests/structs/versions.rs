@@ -29,7 +29,8 @@ mod old {
     #[gristmill::grain]
     impl Cart {
         pub(super) fn add(&mut self, _size: Size, coupon: Option<String>) -> u32 {
-            (self.items, self.coupon) = (self.items + 1, coupon);
+            self.items += 1;
+            self.coupon = coupon;
             self.items
         }
 

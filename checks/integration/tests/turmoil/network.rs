@@ -75,8 +75,7 @@ impl TurmoilNetwork {
 
 impl Links {
     fn cuts_between(&mut self, one: &str, other: &str) -> &watch::Sender<()> {
-        let (one, other) = (one.min(other), one.max(other));
-        self.cuts.entry((one.into(), other.into())).or_default()
+        self.cuts.entry((one.min(other).into(), one.max(other).into())).or_default()
     }
 }
 

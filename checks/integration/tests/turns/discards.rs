@@ -79,7 +79,8 @@ struct StoredList {
 
 impl List for StoredList {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.state, self.activation) = (State::load(context).await?, context.activation().to_string());
+        self.state = State::load(context).await?;
+        self.activation = context.activation().to_string();
         Ok(())
     }
 
@@ -226,9 +227,8 @@ async fn queued_calls_run_once_on_the_next_activation() {
         let test = Fixture::start(2).await;
         let name = test.cluster.owned_by(0, "list").next().unwrap().identity;
         let list = test.list(through, &name);
-        let push = async |number: u64| match is_keyed {
-            true => list.once(number.to_string()).push(number).await,
-            false => list.push(number).await,
+        let push = async |number: u64| {
+            if is_keyed { list.once(number.to_string()).push(number).await } else { list.push(number).await }
         };
         let discard = async {
             test.await_turns(1).await;

@@ -32,7 +32,8 @@ struct Bench {
 
 impl Worker for Bench {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.done, self.manual) = (State::load(context).await?, Rows::open(context, "manual").await?);
+        self.done = State::load(context).await?;
+        self.manual = Rows::open(context, "manual").await?;
         Ok(())
     }
 

@@ -67,7 +67,8 @@ impl Round {
 
     fn append(&mut self, name: &str, entry: Entry) {
         let StoredGrain { totals, journal } = self.grain(name);
-        (totals.length, totals.balance) = (totals.length + 1, totals.balance + entry.amount);
+        totals.length += 1;
+        totals.balance += entry.amount;
         journal.push(Entry { position: totals.length, balance: totals.balance, time: 1_000, ..entry });
     }
 
@@ -117,7 +118,8 @@ impl Round {
 
     /// Lets another member answer the read with the version before the alarm was set.
     fn make_read_stale(&mut self) {
-        (self.view(READ).length, self.view(READ).member) = (3, "second".into());
+        self.view(READ).length = 3;
+        self.view(READ).member = "second".into();
     }
 }
 
@@ -154,7 +156,10 @@ fn overwritten_write_is_detected() {
     assert_fails(&[Continuity], |round| round.grain(BOB).totals.balance = 10);
     assert_fails(&[Continuity], |round| {
         let bob = round.grain(BOB);
-        (bob.journal[1].position, bob.journal[1].balance, bob.totals.length, bob.totals.balance) = (1, 10, 1, 10);
+        bob.journal[1].position = 1;
+        bob.journal[1].balance = 10;
+        bob.totals.length = 1;
+        bob.totals.balance = 10;
     });
 }
 
@@ -183,7 +188,8 @@ fn unknown_outcome_takes_effect_at_most_once() {
     let stored = |times| {
         move |round: &mut Round| {
             round.operation(SAVE).outcomes[0].1 = Outcome::Unknown(String::new());
-            (round.grain(ALICE).totals.saves, round.view(READ).saves) = (vec![SAVE; times], 0);
+            round.grain(ALICE).totals.saves = vec![SAVE; times];
+            round.view(READ).saves = 0;
         }
     };
     assert_passes(stored(0));
