@@ -14,14 +14,14 @@ use tokio::time::{Instant, timeout_at};
 
 use super::GrainRef;
 use super::error::AttemptError;
-use super::message::Outgoing;
+use super::message::{Expect, Outgoing};
 use super::redeliver::serve_backlog;
 use crate::call::metadata::Values;
 use crate::call::reserved::WITH;
 use crate::call::{
     ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, Origin, Reply, ReplyTo, Unanswered,
 };
-use crate::node::{CachedPid, Dispatched, Node, Pid, Unsent};
+use crate::node::{CachedPid, Dispatched, Node, Pid};
 
 /// The state that all attempts of a call share.
 #[derive(Clone)]
@@ -148,18 +148,6 @@ impl Attempts<'_> {
         let key = scoped_key(&self.grain.metadata.idempotency_scope(), key);
         let data = Payload::encode(&self.message.keyed(key));
         if self.metadata.is_none() { data } else { self.metadata.wrap(KEYED, &data) }
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Expect {
-    Reply,
-    Nothing,
-}
-
-impl Expect {
-    pub(super) const fn of(message: &Unsent) -> Self {
-        if message.is_call { Self::Reply } else { Self::Nothing }
     }
 }
 

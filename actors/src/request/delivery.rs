@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 
-use super::attempt::{Attempts, Expect, local_reply, one_way_reply, remote_reply};
-use super::message::Outgoing;
+use super::attempt::{Attempts, local_reply, one_way_reply, remote_reply};
+use super::message::{Expect, Outgoing};
 use super::observed::Observed;
 use super::retry::Attempt;
 use super::send_queue::QueueReason;

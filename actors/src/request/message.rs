@@ -3,6 +3,7 @@ use prost::Message;
 use smol_str::SmolStr;
 
 use crate::call::KeyedCall;
+use crate::node::Unsent;
 
 /// A message with its name. Each attempt encodes it again, because most calls need only one attempt.
 pub(crate) trait Outgoing: Sync {
@@ -26,6 +27,19 @@ pub(crate) struct Typed<'a, M>(pub(crate) &'static str, pub(crate) &'a M);
 
 /// A name, and the bytes of a message.
 pub(crate) struct Encoded(pub(crate) SmolStr, pub(crate) Payload);
+
+/// What the sender of a message waits for.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Expect {
+    Reply,
+    Nothing,
+}
+
+impl Expect {
+    pub(super) const fn of(message: &Unsent) -> Self {
+        if message.is_call { Self::Reply } else { Self::Nothing }
+    }
+}
 
 impl<M: Message> Outgoing for Typed<'_, M> {
     fn name(&self) -> &str {

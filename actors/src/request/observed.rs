@@ -1,6 +1,6 @@
 use tokio::time::Instant;
 
-use super::attempt::Expect;
+use super::message::Expect;
 use super::{GrainRef, RequestError};
 use crate::call::Running;
 use crate::call::outcome::Outcome;

@@ -10,8 +10,8 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_transport::{Lane, Target};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::attempt::Expect;
 use super::error::{AttemptError, unreachable_failure};
+use super::message::Expect;
 use super::{GrainRef, RequestError};
 use crate::call::Envelope;
 use crate::call::reserved::FLUSH;

@@ -10,8 +10,8 @@ use gristmill_messages::ClusterIdentity;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::GrainRef;
-use super::attempt::Expect;
 use super::error::{AttemptError, unreachable_failure};
+use super::message::Expect;
 use crate::call::request_error::RequestError;
 use crate::node::settings::OnEviction;
 use crate::node::{Node, Pid, PidCacheMessage};

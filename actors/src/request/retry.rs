@@ -6,8 +6,9 @@ use futures_util::FutureExt as _;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
 use tokio::time::{Instant, timeout};
 
-use super::attempt::{Attempts, Expect, NotDispatched};
+use super::attempt::{Attempts, NotDispatched};
 use super::error::{AttemptError, is_full_mailbox};
+use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
 use crate::call::{ErrorCode, KEYED, Reply};

@@ -17,9 +17,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::attempt::{Attempts, Expect};
+use super::attempt::Attempts;
 use super::error::{AttemptError, is_full_mailbox, unreachable_failure};
-use super::message::Encoded;
+use super::message::{Encoded, Expect};
 use super::resolve::Lookup;
 use super::{GrainRef, RequestError, flush, stored};
 use crate::call::EarlierCommits;
