@@ -1,13 +1,26 @@
-//! `CALLS` (100,000) remote calls of 64 bytes, 1,000 in flight, for `valgrind --tool=callgrind`. Both nodes run on one
-//! thread, so that the count is reproducible. Subtract two runs of different lengths to exclude the startup.
-//! With `LOCAL=1`, the member that hosts the grains makes the calls.
+//! `CALLS` (100,000) remote calls, 1,000 in flight, for `valgrind --tool=callgrind`. Both nodes run on one thread, so
+//! that the count is reproducible. Subtract two runs of different lengths to exclude the startup. With `LOCAL=1`, the
+//! member that hosts the grains makes the calls.
+//!
+//! | `CASE` | call |
+//! | --- | --- |
+//! | `trait` (the default) | a trait grain echoes 64 bytes |
+//! | `memory` | a struct grain in memory adds an integer |
+//! | `fields` | the same, but the argument has ten fields |
+//! | `read` | a stored struct grain returns an integer |
+//! | `stored` | a stored struct grain adds an integer, and commits it to `MemoryStorage` |
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
+use std::env;
 use std::time::Duration;
 
 use gristmill::prost::bytes::Bytes;
-use gristmill::{ClusterActor, ClusterConfig, GrainError};
+use gristmill::storage::MemoryStorage;
+use gristmill::{ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, GrainError, Kind};
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
+
+const IN_FLIGHT: u64 = 1_000;
 
 #[gristmill::grain]
 trait Remote {
@@ -22,19 +35,94 @@ impl Remote for Echoes {
     }
 }
 
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Order {
+    id: u64,
+    customer: String,
+    product: String,
+    quantity: u32,
+    cents: u64,
+    currency: String,
+    country: String,
+    is_gift: bool,
+    coupon: Option<String>,
+    tags: Vec<String>,
+}
+
+#[derive(Default, Clone)]
+struct Tally(u64);
+
+#[gristmill::grain(memory)]
+impl Tally {
+    fn add(&mut self, amount: u64) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+
+    fn place(&mut self, order: Order) -> u64 {
+        self.0 += order.cents;
+        self.0
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Counter {
+    sum: u64,
+}
+
+#[gristmill::grain]
+impl Counter {
+    fn add(&mut self, amount: u64) -> u64 {
+        self.sum += amount;
+        self.sum
+    }
+
+    fn get(&self) -> u64 {
+        self.sum
+    }
+}
+
+fn config() -> ClusterConfigBuilder {
+    ClusterConfig::builder("bench").request_timeout(Duration::from_secs(60))
+}
+
+/// Starts both members, and returns the context of the one that calls.
+async fn start(host: ClusterConfigBuilder) -> ClusterContext {
+    let (_, host) = ClusterActor::start_member(host.build().unwrap()).await.unwrap();
+    let caller = config().seeds([host.address().clone()]);
+    let (_, caller) = ClusterActor::start_member(caller.build().unwrap()).await.unwrap();
+    if env::var_os("LOCAL").is_some() { host } else { caller }
+}
+
+/// Each caller is a task with a grain of its own.
+macro_rules! measure {
+    ($host:expr, $client:ident, |$grain:ident| $call:expr) => {{
+        let calls: u64 = env::var("CALLS").map_or(100_000, |calls| calls.parse().unwrap());
+        let context = start($host).await;
+        let mut callers = JoinSet::new();
+        for name in 0..IN_FLIGHT {
+            let $grain = $client::new(&context, name.to_string());
+            callers.spawn(async move {
+                for _ in 0..calls / IN_FLIGHT {
+                    $call.await.unwrap();
+                }
+            });
+        }
+        callers.join_all().await;
+    }};
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let calls: u64 = std::env::var("CALLS").map_or(100_000, |calls| calls.parse().unwrap());
-    let config = ClusterConfig::builder("bench").request_timeout(Duration::from_secs(60));
-    let host = config.clone().kind(Echoes::kind(|| Echoes)).build().unwrap();
-    let (_host, host) = ClusterActor::start_member(host).await.unwrap();
-    let config = config.seeds([host.address().clone()]).build().unwrap();
-    let (_caller, context) = ClusterActor::start_member(config).await.unwrap();
-    let context = if std::env::var_os("LOCAL").is_some() { host } else { context };
-    let callers = (0..1_000).map(|name| RemoteClient::new(&context, name.to_string())).map(|grain| async move {
-        for _ in 0..calls / 1_000 {
-            grain.echo(Bytes::from_static(&[7; 64])).await.unwrap();
-        }
-    });
-    callers.collect::<JoinSet<_>>().join_all().await;
+    let echoes = || config().kind(Echoes::kind(|| Echoes));
+    let tallies = || config().kind(Kind::of::<Tally>());
+    let counters = || config().storage(MemoryStorage::new()).kind(Kind::of::<Counter>());
+    match env::var("CASE").as_deref().unwrap_or("trait") {
+        "trait" => measure!(echoes(), RemoteClient, |grain| grain.echo(Bytes::from_static(&[7; 64]))),
+        "memory" => measure!(tallies(), TallyClient, |grain| grain.add(1)),
+        "fields" => measure!(tallies(), TallyClient, |grain| grain.place(Order::default())),
+        "read" => measure!(counters(), CounterClient, |grain| grain.get()),
+        "stored" => measure!(counters(), CounterClient, |grain| grain.add(1)),
+        other => panic!("CASE is {other}: choose trait, memory, fields, read or stored"),
+    }
 }
