@@ -145,12 +145,14 @@ async fn call(context: ClusterContext, caller: usize) -> Result<Calls, RequestEr
             assert!(started.elapsed() < DEADLINE + Duration::from_secs(1), "{answer:?} after {:?}", started.elapsed());
             match answer {
                 Ok(balance) => {
-                    (calls.answered, ran) = (calls.answered + 1, ran + 1);
+                    calls.answered += 1;
+                    ran += 1;
                     // It may be lower: the state is lost when the grain moves.
                     assert!(balance <= ran, "{balance} after {ran} calls that may have run");
                 }
                 Err(RequestError::UnknownOutcome { .. } | RequestError::DeadlineExceeded { .. }) => {
-                    (calls.may_have_run, ran) = (calls.may_have_run + 1, ran + 1);
+                    calls.may_have_run += 1;
+                    ran += 1;
                 }
                 Err(RequestError::NotDelivered { .. } | RequestError::Overloaded) => calls.did_not_run += 1,
                 Err(other) => return Err(other),

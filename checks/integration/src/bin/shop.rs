@@ -47,7 +47,7 @@ async fn call() -> Result<(), Box<dyn std::error::Error>> {
             Ok(_) => answered += 1,
             Err(error) => println!("error {error}"),
         }
-        if answered % 100 == 0 {
+        if answered.is_multiple_of(100) {
             println!("answered {answered}");
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
