@@ -11,7 +11,7 @@ use gristmill_support::process::Node;
 const NODES: usize = 30;
 
 fn spawn(flags: &[&str]) -> Node {
-    Node::launch(Command::new(env!("CARGO_BIN_EXE_testkit-node")), flags)
+    Node::launch(Command::new(env!("CARGO_BIN_EXE_testkit_node")), flags)
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 use gristmill_support::process::{Node, WAIT_TIMEOUT, agree, assert_none_died, grains_of, settle};
 
 /// The node binary; see `testkit/src/bin/node.rs`.
-const PROGRAM: &str = env!("CARGO_BIN_EXE_testkit-node");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_testkit_node");
 
 /// Starts a process, and does not wait for it to join.
 fn spawn(flags: &[&str]) -> Node {
