@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_core::Address;
-use gristmill_core::session::{Opening, Refusal, RefusalKind};
+use gristmill_core::session::{Opening, Peer, Refusal, RefusalKind};
 use gristmill_messages::logging;
 use gristmill_messages::remote::Lane;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -17,7 +17,7 @@ use self::handshakes::{HandshakeSlot, Handshakes};
 use crate::config::Local;
 use crate::connection::Connection;
 use crate::connection::handler::Handler;
-use crate::dial::{ConnectError, nonce, run_handshake};
+use crate::dial::{ConnectError, Established, nonce, run_handshake};
 use crate::network::{Listener, Stream};
 use crate::sync::lock;
 
@@ -56,8 +56,8 @@ impl Acceptor {
         let address = listener.local_address();
         let (stop, stopped) = watch::channel(None);
         let connections = Arc::new(Semaphore::new(local.config().max_connections));
-        let logged = Arc::new(Mutex::new((Instant::now(), 0)));
-        let node = Node { local, handler, data_runtime, connections, stopped, logged };
+        let refusals = Arc::new(Mutex::new(RefusalCount::new()));
+        let node = Node { local, handler, data_runtime, connections, stopped, refusals };
         Self { address, stop, task: tokio::spawn(accept(listener, node)) }
     }
 
@@ -90,18 +90,43 @@ struct Node {
     /// A permit for each connection that may still be accepted.
     connections: Arc<Semaphore>,
     stopped: watch::Receiver<Option<String>>,
-    /// The start of the current one-second interval, and the number of refusals in it.
-    logged: Arc<Mutex<(Instant, u32)>>,
+    refusals: Arc<Mutex<RefusalCount>>,
+}
+
+/// The number of refusals in the current one-second interval.
+struct RefusalCount {
+    since: Instant,
+    count: u32,
+}
+
+impl RefusalCount {
+    fn new() -> Self {
+        Self { since: Instant::now(), count: 0 }
+    }
 }
 
 impl Node {
+    /// Decides whether an authenticated peer may connect. Its connection holds the permit until it closes.
+    fn admit(&self, peer: &Peer) -> Result<OwnedSemaphorePermit, Refusal> {
+        self.handler.admit(peer)?;
+        Arc::clone(&self.connections)
+            .try_acquire_owned()
+            .map_err(|_| Refusal::new(RefusalKind::Overloaded, "too many connections"))
+    }
+
+    fn start_connection(&self, established: Established) -> Connection {
+        let Established { peer, stream, decoder } = established;
+        let _runtime = if peer.lane == Lane::Data { Some(self.data_runtime.enter()) } else { None };
+        Connection::start(peer, &self.local, stream, decoder, Arc::clone(&self.handler))
+    }
+
     fn log_refusal(&self, from: &str, reason: &str) {
-        let (since, count) = &mut *lock(&self.logged);
-        if since.elapsed() >= Duration::from_secs(1) {
-            (*since, *count) = (Instant::now(), 0);
+        let mut refusals = lock(&self.refusals);
+        if refusals.since.elapsed() >= Duration::from_secs(1) {
+            *refusals = RefusalCount::new();
         }
-        *count += 1;
-        if *count <= MAX_LOGGED_PER_SECOND {
+        refusals.count += 1;
+        if refusals.count <= MAX_LOGGED_PER_SECOND {
             logging::warn!(from, reason, "a connection was refused");
         }
     }
@@ -145,12 +170,9 @@ async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
 /// Serves one peer, from the handshake until the connection closes.
 async fn receive(stream: Stream, mut node: Node, handshake: Arc<HandshakeSlot>) {
     let remote = stream.remote.clone();
-    let mut slot = None;
-    let machine = Opening::acceptor(node.local.peer().clone(), node.local.policy(), nonce());
+    let mut permit = None;
     let admit = |peer: &_| {
-        node.handler.admit(peer)?;
-        let full = |_| Refusal::new(RefusalKind::Overloaded, "too many connections");
-        slot = Some(Arc::clone(&node.connections).try_acquire_owned().map_err(full)?);
+        permit = Some(node.admit(peer)?);
         Ok(())
     };
     let mut has_sent_frame = false;
@@ -158,31 +180,32 @@ async fn receive(stream: Stream, mut node: Node, handshake: Arc<HandshakeSlot>) 
         has_sent_frame = true;
         handshake.advance();
     };
+    let machine = Opening::acceptor(node.local.peer().clone(), node.local.policy(), nonce());
     let opening = run_handshake(stream, &remote, &node.local, machine, admit, advanced);
+
     let mut stopping = node.clone();
     let opened = tokio::select! {
         _ = stopping.stopped() => return,
-        () = handshake.evicted() => Err("the handshake stalled while other connections were waiting"),
-        opened = timeout(node.local.config().handshake_timeout, opening) => {
-            opened.map_err(|_| "the handshake timed out")
-        }
+        () = handshake.evicted() => Err(HandshakeFailure::Evicted),
+        opened = timeout(node.local.config().handshake_timeout, opening) => match opened {
+            Ok(opened) => opened.map_err(HandshakeFailure::Error),
+            Err(_) => Err(HandshakeFailure::TimedOut),
+        },
     };
     drop(handshake);
-    let opened = opened.map_err(|reason| (reason.into(), true));
-    let (peer, stream, decoder) =
-        match opened.and_then(|opened| opened.map_err(|error| describe(&error, has_sent_frame))) {
-            Ok(opened) => opened,
-            Err((reason, is_unusual)) => {
-                if is_unusual {
-                    node.log_refusal(&remote, &reason);
-                }
-                return node.handler.refused(&remote, &reason);
+
+    let connection = match opened {
+        Ok(established) => node.start_connection(established),
+        Err(failure) => {
+            let reason = failure.describe();
+            if failure.is_unusual(has_sent_frame) {
+                node.log_refusal(&remote, &reason);
             }
-        };
-    let connection = {
-        let _runtime = (peer.lane == Lane::Data).then(|| node.data_runtime.enter());
-        Connection::start(peer, &node.local, stream, decoder, Arc::clone(&node.handler))
+            node.handler.refused(&remote, &reason);
+            return;
+        }
     };
+
     tokio::select! {
         reason = node.stopped() => {
             connection.close(reason);
@@ -190,17 +213,34 @@ async fn receive(stream: Stream, mut node: Node, handshake: Arc<HandshakeSlot>) 
         }
         _ = connection.closed() => {}
     }
-    drop(slot);
+    drop(permit);
 }
 
-/// Returns a description of the error, and whether to log a warning. Port probes, and peers that expect the previous
-/// member at this address, cause no warning.
-fn describe(error: &ConnectError, has_sent_frame: bool) -> (String, bool) {
-    match error {
-        ConnectError::Lost { source, .. } => (format!("{error}: {source}"), has_sent_frame),
-        ConnectError::Refused { refusal, .. } | ConnectError::RefusedByPeer { refusal, .. } => {
-            (error.to_string(), refusal.kind != RefusalKind::WrongMember)
+enum HandshakeFailure {
+    Evicted,
+    TimedOut,
+    Error(ConnectError),
+}
+
+impl HandshakeFailure {
+    fn describe(&self) -> String {
+        match self {
+            Self::Evicted => "the handshake stalled while other connections were waiting".into(),
+            Self::TimedOut => "the handshake timed out".into(),
+            Self::Error(error @ ConnectError::Lost { source, .. }) => format!("{error}: {source}"),
+            Self::Error(error) => error.to_string(),
         }
-        _ => (error.to_string(), true),
+    }
+
+    /// Returns whether to log a warning. Port probes, and peers that expect the previous member at this address, cause
+    /// none.
+    fn is_unusual(&self, has_sent_frame: bool) -> bool {
+        match self {
+            Self::Error(ConnectError::Lost { .. }) => has_sent_frame,
+            Self::Error(ConnectError::Refused { refusal, .. } | ConnectError::RefusedByPeer { refusal, .. }) => {
+                refusal.kind != RefusalKind::WrongMember
+            }
+            _ => true,
+        }
     }
 }

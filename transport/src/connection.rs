@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use gristmill_core::session::Peer;
 use gristmill_messages::logging;
+use tokio::io::AsyncWrite;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -50,7 +51,7 @@ use crate::outcome::Outcome;
 use crate::request::Request;
 use handler::Handler;
 use outbound::{CallResult, Caller};
-use traffic::{Disconnect, QueueError, Traffic};
+use traffic::{CallDeadline, Disconnect, QueueError, QueuedCall, Traffic};
 
 /// The reason why a connection closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -140,6 +141,20 @@ impl SendMode<'_> {
     }
 }
 
+/// The deadline of a request, and the current time, so that the clock is read only once.
+#[derive(Clone, Copy)]
+struct TimeLimit {
+    deadline: Instant,
+    now: Instant,
+}
+
+impl TimeLimit {
+    #[inline]
+    fn until(deadline: Instant) -> Self {
+        Self { deadline, now: Instant::now() }
+    }
+}
+
 /// A connection to a peer. Clones are handles to the same connection. It stays open until either side closes it, even
 /// if all handles are dropped.
 #[derive(Clone)]
@@ -220,10 +235,10 @@ impl Connection {
         mode: SendMode<'_>,
         deadline: Instant,
     ) -> Result<Option<PendingCall>, CallError> {
-        if let Some(sent) = self.try_queue(request, mode, Some((deadline, Instant::now()))) {
+        if let Some(sent) = self.try_queue(request, mode, Some(TimeLimit::until(deadline))) {
             return sent;
         }
-        let queue = || self.queue(request, mode, Some((deadline, Instant::now())));
+        let queue = || self.queue(request, mode, Some(TimeLimit::until(deadline)));
         let wait = self.shared.traffic.gate(request, mode.is_call()).wait(queue);
         // Boxed, because this path is rare and would enlarge the future of every call.
         Box::pin(timeout_at(deadline, wait)).await.unwrap_or(Err(CallError::Overloaded))
@@ -242,7 +257,8 @@ impl Connection {
         deadline: Instant,
         now: Instant,
     ) -> Option<Result<Option<PendingCall>, CallError>> {
-        self.try_queue(request, if call { SendMode::Call } else { SendMode::OneWay(&[]) }, Some((deadline, now)))
+        let mode = if call { SendMode::Call } else { SendMode::OneWay(&[]) };
+        self.try_queue(request, mode, Some(TimeLimit { deadline, now }))
     }
 
     /// Like [`tell`](Self::tell), without waiting. `time` holds the deadline and the current time; pass `None` for no
@@ -256,6 +272,7 @@ impl Connection {
         grain: &[u8],
         time: Option<(Instant, Instant)>,
     ) -> Option<Result<(), CallError>> {
+        let time = time.map(|(deadline, now)| TimeLimit { deadline, now });
         self.try_queue(request, SendMode::OneWay(grain), time).map(|sent| sent.map(drop))
     }
 
@@ -264,7 +281,7 @@ impl Connection {
         &self,
         request: &Request,
         mode: SendMode<'_>,
-        time: Option<(Instant, Instant)>,
+        time: Option<TimeLimit>,
     ) -> Option<Result<Option<PendingCall>, CallError>> {
         // Do not overtake requests that are already waiting.
         let is_free = self.shared.traffic.gate(request, mode.is_call()).is_free();
@@ -275,7 +292,7 @@ impl Connection {
         &self,
         request: &Request,
         mode: SendMode<'_>,
-        time: Option<(Instant, Instant)>,
+        time: Option<TimeLimit>,
     ) -> Option<Result<Option<PendingCall>, CallError>> {
         let shared = &self.shared;
         let grain = if let SendMode::OneWay(grain) = mode { grain } else { &[] };
@@ -284,15 +301,23 @@ impl Connection {
         if bytes > limit {
             return Some(Err(CallError::TooLarge { bytes, limit }));
         }
-        let limit = time.map(|(deadline, now)| (deadline, deadline.saturating_duration_since(now)));
-        if limit.is_some_and(|(_, left)| left.is_zero()) {
-            return Some(Err(CallError::Expired { sent: false }));
+
+        let mut call = None;
+        if let Some(TimeLimit { deadline, now }) = time {
+            let left = deadline.saturating_duration_since(now);
+            if left.is_zero() {
+                return Some(Err(CallError::Expired { sent: false }));
+            }
+            if mode.is_call() {
+                call = Some(CallDeadline::new(deadline, left));
+            }
         }
-        // Round up, because 0 means no deadline.
-        let milliseconds = |left: Duration| u32::try_from(left.as_millis()).unwrap_or(u32::MAX).saturating_add(1);
-        let call = limit.filter(|_| mode.is_call()).map(|(deadline, left)| (deadline, milliseconds(left)));
+
         match shared.traffic.send(request, grain, bytes, call) {
-            Ok(sent) => Some(Ok(sent.map(|(id, caller)| PendingCall { connection: Arc::clone(shared), id, caller }))),
+            Ok(Some(QueuedCall { id, caller })) => {
+                Some(Ok(Some(PendingCall { connection: Arc::clone(shared), id, caller })))
+            }
+            Ok(None) => Some(Ok(None)),
             Err(QueueError::Closed) => Some(Err(CallError::NotSent { reason: shared.reason() })),
             Err(QueueError::Full) => None,
         }
@@ -430,21 +455,10 @@ impl Shared {
 
 /// The connection task: runs the reader, the writer and the deadline sweep until the connection closes.
 async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: Arc<dyn Handler>) {
-    let config = shared.local.config();
     let mut tasks = JoinSet::new();
     let reader = tasks.spawn(reader::read(Arc::clone(&shared), stream.reader, decoder, Arc::clone(&handler)));
-    tasks.spawn({
-        let shared = Arc::clone(&shared);
-        async move {
-            let reason = writer::write(&shared, stream.writer).await;
-            if matches!(reason, CloseReason::Network(_)) && !shared.is_closed() {
-                // Let the reader close the connection, after it has handled the replies and the disconnect frame
-                // already received.
-                tokio::time::sleep(shared.local.config().sweep_interval).await;
-            }
-            reason
-        }
-    });
+    tasks.spawn(run_writer(Arc::clone(&shared), stream.writer));
+
     let reason = tokio::select! {
         ended = tasks.join_next() => match ended {
             Some(Ok(reason)) => reason,
@@ -455,15 +469,33 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
     };
     shared.close(reason);
     let reason = shared.reason();
+
     if !reason.is_graceful() {
         reader.abort();
     }
-    let flushed = timeout(config.linger, async { while tasks.join_next().await.is_some() {} });
+    let flushed = timeout(shared.local.config().linger, async { while tasks.join_next().await.is_some() {} });
     if flushed.await.is_err() {
         tasks.shutdown().await;
     }
-    let Peer { member: peer, lane, .. } = &shared.peer;
-    match &reason {
+
+    log_close(&shared.peer, &reason);
+    handler.disconnected(&shared.peer, &reason);
+    shared.ended.send_replace(true);
+}
+
+async fn run_writer(shared: Arc<Shared>, socket: Box<dyn AsyncWrite + Send + Unpin>) -> CloseReason {
+    let reason = writer::write(&shared, socket).await;
+    if matches!(reason, CloseReason::Network(_)) && !shared.is_closed() {
+        // Let the reader close the connection, after it has handled the replies and the disconnect frame already
+        // received.
+        tokio::time::sleep(shared.local.config().sweep_interval).await;
+    }
+    reason
+}
+
+fn log_close(peer: &Peer, reason: &CloseReason) {
+    let Peer { member: peer, lane, .. } = peer;
+    match reason {
         CloseReason::Requested(_) | CloseReason::ByPeer(_) => {
             logging::debug!(%peer, ?lane, %reason, "connection closed")
         }
@@ -472,6 +504,4 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
         }
         _ => logging::info!(%peer, ?lane, %reason, "connection lost"),
     }
-    handler.disconnected(&shared.peer, &reason);
-    shared.ended.send_replace(true);
 }

@@ -104,7 +104,8 @@ pub async fn dial(
         let unreachable = |source| ConnectError::Unreachable { address: address.into(), source };
         let stream = network.connect(address).await.map_err(unreachable)?;
         let handshake = Opening::initiator(local.peer().clone(), local.policy(), lane, expected, nonce());
-        let (peer, stream, decoder) = run_handshake(stream, address, local, handshake, |_| Ok(()), || {}).await?;
+        let Established { peer, stream, decoder } =
+            run_handshake(stream, address, local, handshake, |_| Ok(()), || {}).await?;
         Ok(Connection::start(peer, local, stream, decoder, handler))
     };
     let timed_out = |_| ConnectError::TimedOut { address: address.into(), after };
@@ -116,8 +117,16 @@ pub(crate) fn nonce() -> Nonce {
     Nonce::new(rand::random())
 }
 
-/// Performs either side of a handshake, and calls `advanced` after each step of the peer. Returns the stream, which may
-/// now be encrypted, and a decoder with any bytes received after the handshake.
+/// The result of a successful handshake.
+pub(crate) struct Established {
+    pub(crate) peer: Peer,
+    /// Encrypted, if the handshake has negotiated TLS.
+    pub(crate) stream: Stream,
+    /// Holds any bytes received after the handshake.
+    pub(crate) decoder: Decoder,
+}
+
+/// Performs either side of a handshake, and calls `advanced` after each step of the peer.
 pub(crate) async fn run_handshake(
     mut stream: Stream,
     address: &str,
@@ -125,43 +134,35 @@ pub(crate) async fn run_handshake(
     mut handshake: Opening,
     mut admit: impl FnMut(&Peer) -> Result<(), Refusal>,
     mut advanced: impl FnMut(),
-) -> Result<(Peer, Stream, Decoder), ConnectError> {
-    let address = || address.to_owned();
-    let lost = |source| ConnectError::Lost { address: address(), source };
+) -> Result<Established, ConnectError> {
+    let lost = |source| ConnectError::Lost { address: address.into(), source };
     let mut decoder = Decoder::new(MAX_FRAME);
     let mut out = Outbox::new();
     handshake.handle(Input::Start, &mut out);
     loop {
-        let mut answer = None;
         let mut bytes = BytesMut::new();
-        for effect in out.drain_effects() {
-            match effect {
-                Effect::Send(message) => {
-                    encode(&message.into(), MAX_FRAME, &mut bytes).map_err(|error| lost(io::Error::other(error)))?;
-                }
-                Effect::Admit(peer) => answer = Some(Input::Admission(admit(&peer))),
-            }
-        }
-        let written = stream.writer.write_all(&bytes).await.and(stream.writer.flush().await);
-        if let Some(event) = out.drain_events().next() {
+        let answer = perform_effects(out.drain_effects(), &mut bytes, &mut admit).map_err(lost)?;
+        let written = stream.writer.write_all(&bytes).await;
+        let flushed = stream.writer.flush().await;
+
+        // A refusal takes precedence over a failed write.
+        let peer = out.drain_events().next().map(|event| established_peer(event, address)).transpose()?;
+        written.and(flushed).map_err(lost)?;
+        if let Some(peer) = peer {
             decoder.set_limit(local.config().frame_limit);
-            return match event {
-                Event::Established(peer) => written.map(|()| (peer, stream, decoder)).map_err(lost),
-                Event::Refused(refusal) => Err(ConnectError::Refused { address: address(), refusal }),
-                Event::RefusedByPeer(refusal) => Err(ConnectError::RefusedByPeer { address: address(), refusal }),
-                Event::MetAnother(met) => Err(ConnectError::MetAnother { address: address(), met }),
-            };
+            return Ok(Established { peer, stream, decoder });
         }
-        written.map_err(lost)?;
+
         if let Some(answer) = answer {
             handshake.handle(answer, &mut out);
         } else if !handshake.wants_tls() {
-            handshake.handle(receive(&mut stream, &mut decoder).await.map_err(lost)?, &mut out);
+            let input = receive(&mut stream, &mut decoder).await.map_err(lost)?;
+            handshake.handle(input, &mut out);
         } else if decoder.restart() {
             // Boxed, because this future is large and would occupy the connection's task for its lifetime.
             let encrypted = Box::pin(local.tls().encrypt(stream, handshake.is_initiator(), &mut advanced)).await;
-            let channel;
-            (stream, channel) = encrypted.map_err(|error| lost(tls_error(&error)))?;
+            let (encrypted, channel) = encrypted.map_err(|error| lost(tls_error(&error)))?;
+            stream = encrypted;
             handshake.encrypted(channel, &mut out);
         } else {
             // These bytes could be mistaken for data of the TLS session.
@@ -169,6 +170,34 @@ pub(crate) async fn run_handshake(
             handshake.handle(Input::Refuse(refusal), &mut out);
         }
         advanced();
+    }
+}
+
+/// Appends the messages for the peer to `bytes`. Returns the answer if the handshake has asked to admit the peer.
+fn perform_effects(
+    effects: impl Iterator<Item = Effect>,
+    bytes: &mut BytesMut,
+    mut admit: impl FnMut(&Peer) -> Result<(), Refusal>,
+) -> io::Result<Option<Input>> {
+    let mut answer = None;
+    for effect in effects {
+        match effect {
+            Effect::Send(message) => {
+                encode(&message.into(), MAX_FRAME, bytes).map_err(io::Error::other)?;
+            }
+            Effect::Admit(peer) => answer = Some(Input::Admission(admit(&peer))),
+        }
+    }
+    Ok(answer)
+}
+
+/// Converts the event that ends a handshake into its result.
+fn established_peer(event: Event, address: &str) -> Result<Peer, ConnectError> {
+    match event {
+        Event::Established(peer) => Ok(peer),
+        Event::Refused(refusal) => Err(ConnectError::Refused { address: address.into(), refusal }),
+        Event::RefusedByPeer(refusal) => Err(ConnectError::RefusedByPeer { address: address.into(), refusal }),
+        Event::MetAnother(met) => Err(ConnectError::MetAnother { address: address.into(), met }),
     }
 }
 

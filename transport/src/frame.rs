@@ -163,8 +163,11 @@ pub fn encode(frame: &Frame, limit: usize, out: &mut impl BufMut) -> Result<usiz
         return Err(FrameError::TooLarge { claimed: rejected.encoded_len(), limit: MAX_REJECTION });
     }
     let length = frame.encoded_len();
-    let prefix = u32::try_from(length).ok().filter(|_| length <= limit);
-    let Some(prefix) = prefix else { return Err(FrameError::TooLarge { claimed: length, limit }) };
+    let prefix = match u32::try_from(length) {
+        Ok(prefix) if length <= limit => prefix,
+        _ => return Err(FrameError::TooLarge { claimed: length, limit }),
+    };
+
     out.put_u32(prefix);
     match frame {
         Frame::Request { id, milliseconds, request } => {
@@ -285,6 +288,7 @@ fn put_request_header(id: u64, milliseconds: u32, request: &Request, grain: &[u8
         Target::System(actor) => (*actor as u8, 0),
         Target::Activation(activation) => (0, activation.get()),
     };
+
     let mut header = [0; REQUEST_HEADER];
     let mut fields = &mut header[..];
     fields.put_u8(REQUEST);
@@ -294,6 +298,7 @@ fn put_request_header(id: u64, milliseconds: u32, request: &Request, grain: &[u8
     fields.put_u64(activation);
     fields.put_u32(message.len() as u32);
     fields.put_u32((name_len(grain) + request.context_len()) as u32);
+
     out.put_slice(&header);
     out.put_slice(message.as_bytes());
     if !grain.is_empty() {

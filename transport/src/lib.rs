@@ -23,10 +23,11 @@
 //! }
 //!
 //! let network = MemoryNetwork::new();
-//! let (alice, bob) = (network.host("alice"), network.host("bob"));
+//! let alice = network.host("alice");
+//! let bob = network.host("bob");
 //! let local = |id| {
-//!     let (cluster, secret) = ("shop".into(), Secret::default());
-//!     let peer = LocalPeer { cluster, member: MemberId::new(id), address: None, secret };
+//!     let member = MemberId::new(id);
+//!     let peer = LocalPeer { cluster: "shop".into(), member, address: None, secret: Secret::default() };
 //!     Local::new(peer, TransportConfig::test()).unwrap()
 //! };
 //!

@@ -20,6 +20,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 pub(crate) use self::certificates::CertificateReloader;
 pub use self::certificates::Certificates;
+use self::certificates::Side;
 use self::keys::Keys;
 pub use self::provider::crypto_provider;
 use crate::network::Stream;
@@ -49,6 +50,7 @@ impl Tls {
                 (trust.keys.clone(), Some(trust))
             }
         };
+
         let Stream { reader, writer, remote } = stream;
         let reader = reader.take(MAX_HANDSHAKE_BYTES);
         let (socket, session): (_, Connection) = if is_client {
@@ -63,12 +65,16 @@ impl Tls {
             let (socket, session) = hello.into_stream(keys.server).await?.into_inner();
             (socket, session.into())
         };
+
         let binding = session.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None);
-        let certificate = trust.map(|trust| trust.check(session.peer_certificates().unwrap_or_default(), is_client));
+        let peer_side = if is_client { Side::Server } else { Side::Client };
+        let certificate = trust.map(|trust| trust.check(session.peer_certificates().unwrap_or_default(), peer_side));
         let channel = Channel { binding: binding.map_err(io::Error::other)?, certificate };
+
         let (reader, writer) = socket.into_inner();
         let session = Arc::new(session.into());
         let reader = Box::new(halves::Decrypting::new(reader.into_inner(), Arc::clone(&session)));
-        Ok((Stream { reader, writer: Box::new(halves::Encrypting::new(writer, session)), remote }, channel))
+        let writer = Box::new(halves::Encrypting::new(writer, session));
+        Ok((Stream { reader, writer, remote }, channel))
     }
 }

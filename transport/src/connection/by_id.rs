@@ -71,7 +71,10 @@ impl<T> ById<T> {
     #[cold]
     fn grow(&mut self) {
         let ring = repeat_with(|| None).take((2 * self.len).next_power_of_two()).collect();
-        replace(&mut self.ring, ring).into_iter().flatten().for_each(|entry| self.put(entry));
+        let old = replace(&mut self.ring, ring);
+        for entry in old.into_iter().flatten() {
+            self.put(entry);
+        }
     }
 }
 
@@ -92,7 +95,8 @@ mod tests {
     proptest! {
         #[test]
         fn behaves_like_a_map(steps in prop::collection::vec((0..20_u8, 0..8_u64, 0..8_u64), 0..300)) {
-            let (mut table, mut map) = (ById::default(), BTreeMap::new());
+            let mut table = ById::default();
+            let mut map = BTreeMap::new();
             for (value, (step, round, slot)) in steps.into_iter().enumerate() {
                 let id = 32 * round + slot;
                 prop_assert_eq!(table.get_mut(id), map.get_mut(&id));

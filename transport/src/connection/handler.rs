@@ -77,8 +77,13 @@ pub trait Handler: Send + Sync + 'static {
 /// Sends the reply to one inbound request. If it is dropped without a reply, it sends [`Outcome::UnknownOutcome`].
 #[must_use = "dropping it replies with an unknown outcome"]
 pub struct Responder {
-    /// The connection and the request id. `None` for a one-way request, and after the reply.
-    open: Option<(Arc<Shared>, u64)>,
+    /// `None` for a one-way request, and after the reply.
+    open: Option<OpenRequest>,
+}
+
+struct OpenRequest {
+    connection: Arc<Shared>,
+    request_id: u64,
 }
 
 impl Responder {
@@ -88,14 +93,14 @@ impl Responder {
     }
 
     pub(crate) const fn new(connection: Arc<Shared>, request_id: u64) -> Self {
-        Self { open: Some((connection, request_id)) }
+        Self { open: Some(OpenRequest { connection, request_id }) }
     }
 
     /// Queues the reply without waiting. If it exceeds the frame limit, the caller gets [`Outcome::Rejected`]. If the
     /// caller has stopped waiting, the reply is dropped.
     #[inline(always)]
     pub fn respond(mut self, outcome: Outcome) {
-        if let Some((connection, request_id)) = self.open.take() {
+        if let Some(OpenRequest { connection, request_id }) = self.open.take() {
             connection.respond(request_id, &outcome);
         }
     }
@@ -104,14 +109,14 @@ impl Responder {
     #[must_use]
     #[inline]
     pub fn is_cancelled(&self) -> bool {
-        self.open.as_ref().is_some_and(|(connection, request_id)| connection.is_cancelled(*request_id))
+        self.open.as_ref().is_some_and(|open| open.connection.is_cancelled(open.request_id))
     }
 }
 
 impl Drop for Responder {
     #[inline]
     fn drop(&mut self) {
-        if let Some((connection, request_id)) = self.open.take() {
+        if let Some(OpenRequest { connection, request_id }) = self.open.take() {
             connection.respond(request_id, &Outcome::unknown("dropped without a reply"));
         }
     }
@@ -119,7 +124,7 @@ impl Drop for Responder {
 
 impl fmt::Debug for Responder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let request = self.open.as_ref().map(|(_, request_id)| request_id);
+        let request = self.open.as_ref().map(|open| open.request_id);
         f.debug_struct("Responder").field("request", &request).finish_non_exhaustive()
     }
 }

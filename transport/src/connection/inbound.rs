@@ -3,5 +3,5 @@
 mod batch;
 mod requests;
 
-pub(super) use batch::{InboundBatch, InboundRequest};
+pub(super) use batch::{InboundBatch, InboundReply, InboundRequest};
 pub(super) use requests::Requests;

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
 use super::handler::{Handler, IncomingRequest, Responder};
-use super::inbound::{InboundBatch, InboundRequest};
+use super::inbound::{InboundBatch, InboundReply, InboundRequest};
 use super::outbound::CallResult;
 use super::{CloseReason, Connection, Shared};
 use crate::frame::{Decoder, Frame};
@@ -81,6 +81,7 @@ fn dispatch(
         if matches!(is_decoded, Ok(true)) && !is_full && batch.other.is_none() {
             continue;
         }
+
         deliver(shared, handler, batch, received);
         if !is_decoded? {
             return Ok(());
@@ -113,11 +114,13 @@ fn deliver(shared: &Arc<Shared>, handler: &dyn Handler, batch: &mut InboundBatch
         return;
     }
     shared.traffic.receive(batch);
-    for (_, outcome, caller) in batch.replies.drain(..) {
+
+    for InboundReply { outcome, caller, .. } in batch.replies.drain(..) {
         if let Some(caller) = caller {
             caller.answer(CallResult::Received(outcome));
         }
     }
+
     for InboundRequest { id, milliseconds, request, grain } in batch.requests.drain(..) {
         let timeout = (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()));
         let responder = if id == 0 { Responder::one_way() } else { Responder::new(Arc::clone(shared), id) };

@@ -4,6 +4,7 @@
 use std::mem::replace;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::not_delivered::Reason;
@@ -77,11 +78,49 @@ pub(super) enum QueueError {
     Closed,
 }
 
-type Sent = (u64, Caller);
+/// The deadline of an outbound call.
+#[derive(Clone, Copy)]
+pub(super) struct CallDeadline {
+    at: Instant,
+    /// The time left, as it is sent to the peer.
+    milliseconds: u32,
+}
+
+impl CallDeadline {
+    #[inline]
+    pub(super) fn new(at: Instant, left: Duration) -> Self {
+        // Round up, because 0 means no deadline.
+        let milliseconds = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).saturating_add(1);
+        Self { at, milliseconds }
+    }
+}
+
+pub(super) struct QueuedCall {
+    pub(super) id: u64,
+    pub(super) caller: Caller,
+}
+
+/// What the writer does next.
+enum WriterStep {
+    /// Write the batch that was taken from the queue.
+    Write,
+    /// Let other senders add to a small batch.
+    Gather,
+    /// Wait for a frame.
+    Wait,
+    /// Wait for a frame or an acknowledgement. At this time, the peer counts as stalled.
+    WaitUntil(Instant),
+    Stop,
+}
 
 /// Returns whether a call is sent in parts.
 fn is_large(request: &Request) -> bool {
     request.data.len() > PART_SIZE
+}
+
+/// Returns whether a call came after the last one of its size class that the peer has read.
+const fn is_unread(id: u64, call: &Call, last_read: LastRead) -> bool {
+    if call.is_large { id > last_read.large } else { id > last_read.small }
 }
 
 impl State {
@@ -145,11 +184,13 @@ impl Traffic {
 
     /// Returns the gate at which this request waits for capacity.
     #[inline]
-    pub(super) fn gate(&self, request: &Request, call: bool) -> &Gate {
-        match call {
-            true if is_large(request) => &self.large_calls,
-            true => &self.calls,
-            false => &self.one_way,
+    pub(super) fn gate(&self, request: &Request, is_call: bool) -> &Gate {
+        if !is_call {
+            &self.one_way
+        } else if is_large(request) {
+            &self.large_calls
+        } else {
+            &self.calls
         }
     }
 
@@ -167,23 +208,24 @@ impl Traffic {
         result
     }
 
-    /// Queues a request of `length` bytes if there is capacity. A one-way request may identify its `grain`. For a call,
-    /// `call` holds the deadline and the milliseconds left until then.
+    /// Queues a request of `length` bytes if there is capacity. A call has a `deadline`. A one-way request has none,
+    /// and may identify its `grain`.
     #[inline]
     pub(super) fn send(
         &self,
         request: &Request,
         grain: &[u8],
         length: usize,
-        call: Option<(Instant, u32)>,
-    ) -> Result<Option<Sent>, QueueError> {
+        deadline: Option<CallDeadline>,
+    ) -> Result<Option<QueuedCall>, QueueError> {
         let TransportConfig { queue_bytes, queue_frames, window, .. } = self.config;
         // A minimum charge per request also bounds the number of small requests.
         let bytes = length.max(queue_bytes / queue_frames);
         // One-way requests are never split, so that they stay in order.
-        let is_large = call.is_some() && is_large(request);
-        let caller = call.map(|_| Caller::default());
-        let call = call.zip(caller.clone());
+        let is_large = deadline.is_some() && is_large(request);
+        let caller = deadline.map(|_| Caller::default());
+        let call = deadline.zip(caller.clone());
+
         let (id, is_first) = self.change(|state| {
             if !state.is_open() {
                 return Err(QueueError::Closed);
@@ -193,12 +235,15 @@ impl Traffic {
             if queued.requests >= queue_bytes || (call.is_some() && !calls.has_room(window)) {
                 return Err(QueueError::Full);
             }
+
             let is_first = calls.waiting() == 0;
             let batch = (!is_large).then_some(queue.batch());
-            let (id, milliseconds) = match call {
-                Some(((deadline, left), caller)) => (calls.begin(Call { deadline, caller, is_large, batch }), left),
-                None => (0, 0),
+            let milliseconds = deadline.map_or(0, |deadline| deadline.milliseconds);
+            let id = match call {
+                Some((deadline, caller)) => calls.begin(Call { deadline: deadline.at, caller, is_large, batch }),
+                None => 0,
             };
+
             if is_large {
                 queue.push_large(FrameId::Call(id), large_request(id, milliseconds, request));
             } else {
@@ -206,11 +251,12 @@ impl Traffic {
             }
             Ok((id, is_first))
         })?;
-        let sent = caller.map(|caller| (id, caller));
-        if is_first && sent.is_some() {
+
+        let Some(caller) = caller else { return Ok(None) };
+        if is_first {
             self.called.notify_one();
         }
-        Ok(sent)
+        Ok(Some(QueuedCall { id, caller }))
     }
 
     /// Registers a received batch: completes the answered calls, and refuses requests that exceed the limits.
@@ -220,11 +266,13 @@ impl Traffic {
             if !state.is_open() {
                 batch.requests.retain(|request| request.id == 0);
             }
+
             let State { queue, calls, requests, .. } = state;
             let has_room =
                 queue.large().replies <= LARGE_REPLY_FACTOR * queue_bytes && queue.small().replies <= queue_bytes;
+            let room = if has_room { window } else { 0 };
             batch.requests.retain(|&InboundRequest { id, ref request, .. }| {
-                if id == 0 || requests.admit(id, is_large(request), if has_room { window } else { 0 }) {
+                if id == 0 || requests.admit(id, is_large(request), room) {
                     return true;
                 }
                 // A peer that ignores the window and does not read its replies gets no refusal either.
@@ -234,9 +282,12 @@ impl Traffic {
                 }
                 false
             });
-            batch.replies.iter_mut().for_each(|(id, _, caller)| *caller = calls.end(*id));
+
+            for reply in &mut batch.replies {
+                reply.caller = calls.end(reply.id);
+            }
         });
-        self.open();
+        self.open_gates();
     }
 
     /// Records that all received requests were passed to the handler, and acknowledges `parts` parts of large frames.
@@ -288,13 +339,17 @@ impl Traffic {
 
     /// Cancels a call whose caller has stopped waiting.
     pub(super) fn abandon(&self, id: u64) {
-        if self.change(|state| state.calls.abandon(id).is_some() && state.cancel(id)) {
-            self.open();
+        let is_withdrawn = self.change(|state| {
+            let was_waiting = state.calls.abandon(id).is_some();
+            was_waiting && state.cancel(id)
+        });
+        if is_withdrawn {
+            self.open_gates();
         }
     }
 
     /// Wakes the requests that wait for capacity.
-    fn open(&self) {
+    fn open_gates(&self) {
         self.calls.open();
         self.large_calls.open();
         self.one_way.open();
@@ -306,11 +361,16 @@ impl Traffic {
             let expired = state.calls.abandon_if(|_, call| call.deadline <= now);
             expired.into_iter().partition::<Vec<_>, _>(|(id, _)| state.cancel(*id))
         });
-        sent.into_iter().for_each(|(_, caller)| caller.answer(CallResult::Expired { sent: true }));
-        if !withdrawn.is_empty() {
-            self.open();
+
+        for (_, caller) in sent {
+            caller.answer(CallResult::Expired { sent: true });
         }
-        withdrawn.into_iter().for_each(|(_, caller)| caller.answer(CallResult::Expired { sent: false }));
+        if !withdrawn.is_empty() {
+            self.open_gates();
+        }
+        for (_, caller) in withdrawn {
+            caller.answer(CallResult::Expired { sent: false });
+        }
     }
 
     /// Fails expired calls once per sweep interval while calls are pending. Never returns.
@@ -339,33 +399,52 @@ impl Traffic {
     /// The peer has stalled: it does not read the data sent to it.
     pub(super) async fn next(&self, bytes: &mut Vec<u8>) -> Result<bool, CloseReason> {
         lock(&self.state).queue.written(bytes);
-        self.open();
+        self.open_gates();
+
         let mut gathered = false;
         loop {
-            let (is_idle, stalls_at) = {
-                let state = &mut *lock(&self.state);
-                if !state.is_open() && state.queue.is_idle() && !state.requests.is_dispatching {
-                    state.send_disconnect();
+            match self.writer_step(bytes, gathered) {
+                WriterStep::Write => return Ok(true),
+                WriterStep::Stop => return Ok(false),
+                WriterStep::Gather => {}
+                WriterStep::Wait => self.ready.notified().await,
+                WriterStep::WaitUntil(stalls_at) => {
+                    if stalls_at <= Instant::now() {
+                        return Err(CloseReason::Stalled(self.config.stall_timeout));
+                    }
+                    let _ = timeout_at(stalls_at, self.ready.notified()).await;
                 }
-                let is_idle = state.queue.is_idle();
-                if state.queue.frames() >= MIN_WRITE_BATCH || (!is_idle && (gathered || !state.is_open())) {
-                    state.queue.take(bytes, |id, batch| state.calls.sent(id, batch));
-                    return Ok(true);
-                }
-                if matches!(state.phase, Phase::Closed) {
-                    return Ok(false);
-                }
-                (is_idle, state.queue.waits_since().map(|since| since + self.config.stall_timeout))
-            };
-            match stalls_at {
-                _ if !is_idle => {}
-                None => self.ready.notified().await,
-                Some(at) if at <= Instant::now() => return Err(CloseReason::Stalled(self.config.stall_timeout)),
-                Some(at) => drop(timeout_at(at, self.ready.notified()).await),
             }
             // Yield to all runnable senders, so that one write carries all their frames.
             tokio::task::yield_now().await;
             gathered = true;
+        }
+    }
+
+    /// Swaps the batch with `bytes` if it is due. A small batch is due once the writer has `gathered` frames.
+    #[inline]
+    fn writer_step(&self, bytes: &mut Vec<u8>, gathered: bool) -> WriterStep {
+        let state = &mut *lock(&self.state);
+        if !state.is_open() && state.queue.is_idle() && !state.requests.is_dispatching {
+            state.send_disconnect();
+        }
+
+        let is_idle = state.queue.is_idle();
+        let may_gather = !gathered && state.is_open();
+        if state.queue.frames() >= MIN_WRITE_BATCH || (!is_idle && !may_gather) {
+            state.queue.take(bytes, |id, batch| state.calls.sent(id, batch));
+            return WriterStep::Write;
+        }
+
+        if matches!(state.phase, Phase::Closed) {
+            return WriterStep::Stop;
+        }
+        if !is_idle {
+            return WriterStep::Gather;
+        }
+        match state.queue.waits_since() {
+            Some(since) => WriterStep::WaitUntil(since + self.config.stall_timeout),
+            None => WriterStep::Wait,
         }
     }
 
@@ -374,22 +453,30 @@ impl Traffic {
     /// the last calls that the peer has read, if it reported them.
     pub(super) fn close(&self, disconnect: Option<Disconnect>, last_read: Option<LastRead>) {
         let (unsent, lost) = self.change(|State { phase, queue, calls, requests }| {
-            let dropped = disconnect.is_none().then_some(queue.batch());
+            let mut dropped_batch = None;
             if disconnect.is_none() {
+                dropped_batch = Some(queue.batch());
                 *queue = SendQueue::default();
                 requests.end_all();
             }
             queue.finish();
             *phase = disconnect.map_or(Phase::Closed, Phase::Closing);
-            let is_unread =
-                |id, is_large| last_read.is_some_and(|last| id > if is_large { last.large } else { last.small });
-            let unsent = calls
-                .abandon_if(|id, call| call.batch.is_none() || call.batch == dropped || is_unread(id, call.is_large));
-            (unsent, calls.abandon_if(|_, _| true))
+
+            let unsent = calls.abandon_if(|id, call| {
+                let is_unwritten = call.batch.is_none() || call.batch == dropped_batch;
+                is_unwritten || last_read.is_some_and(|last_read| is_unread(id, call, last_read))
+            });
+            let lost = calls.abandon_if(|_, _| true);
+            (unsent, lost)
         });
+
         self.ready.notify_one();
-        self.open();
-        unsent.into_iter().for_each(|(_, caller)| caller.answer(CallResult::NotSent));
-        lost.into_iter().for_each(|(_, caller)| caller.answer(CallResult::Lost));
+        self.open_gates();
+        for (_, caller) in unsent {
+            caller.answer(CallResult::NotSent);
+        }
+        for (_, caller) in lost {
+            caller.answer(CallResult::Lost);
+        }
     }
 }

@@ -46,10 +46,15 @@ impl Decoder {
     /// Creates a decoder that rejects frames of more than `limit` bytes, excluding the prefix.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        let buffer = BytesMut::new();
-        let copies = BytesMut::new();
-        let parts = BytesMut::new();
-        Self { buffer, copies, parts, parts_read: 0, last_message: SmolStr::default(), last_read: None, limit }
+        Self {
+            buffer: BytesMut::new(),
+            copies: BytesMut::new(),
+            parts: BytesMut::new(),
+            parts_read: 0,
+            last_message: SmolStr::default(),
+            last_read: None,
+            limit,
+        }
     }
 
     /// Changes the limit for subsequent frames.
@@ -74,7 +79,9 @@ impl Decoder {
 
     /// Resets the decoder. Returns whether no bytes were left.
     pub(crate) fn restart(&mut self) -> bool {
-        std::mem::replace(self, Self::new(self.limit)).buffer.is_empty()
+        let was_empty = self.buffer.is_empty();
+        *self = Self::new(self.limit);
+        was_empty
     }
 
     /// Returns the next complete frame, or `None` if more bytes are needed.
@@ -97,15 +104,14 @@ impl Decoder {
                 return Err(FrameError::TooLarge { claimed: length, limit: self.limit });
             }
             let Some(body) = self.buffer.get(PREFIX..PREFIX + length) else { return Ok(false) };
+
             let body = match body.first() {
                 Some(&(PART | LAST_PART | DROP_PARTS)) => match self.take_part(length)? {
                     Some(whole) => whole,
                     None => continue,
                 },
                 Some(&LAST_READ) => {
-                    let mut ids = body.get(1..).unwrap_or_default();
-                    let mut id = || ids.try_get_u64().map_err(malformed);
-                    self.last_read = Some(LastRead { small: id()?, large: id()? });
+                    self.last_read = Some(decode_last_read(body.get(1..).unwrap_or_default())?);
                     self.buffer.advance(PREFIX + length);
                     continue;
                 }
@@ -135,16 +141,18 @@ impl Decoder {
         if claimed > self.limit {
             return Err(FrameError::TooLarge { claimed, limit: self.limit });
         }
+
+        let kind = part.first().copied();
+        if kind == Some(DROP_PARTS) {
+            self.parts.clear();
+            return Ok(None);
+        }
         self.parts.extend_from_slice(part.get(1..).unwrap_or_default());
-        self.parts_read += u32::from(part.first() != Some(&DROP_PARTS));
-        Ok(match part.first() {
-            Some(&PART) => None,
-            Some(&LAST_PART) => Some(std::mem::take(&mut self.parts).freeze()),
-            _ => {
-                self.parts.clear();
-                None
-            }
-        })
+        self.parts_read += 1;
+        if kind == Some(PART) {
+            return Ok(None);
+        }
+        Ok(Some(std::mem::take(&mut self.parts).freeze()))
     }
 }
 
@@ -182,51 +190,79 @@ impl Sink for Decoded {
 /// `payload` converts the rest of the body into the message.
 #[inline(always)]
 fn decode(
+    body: &[u8],
+    name: &mut SmolStr,
+    payload: impl FnOnce(&[u8]) -> Payload,
+    sink: &mut impl Sink,
+) -> Result<(), FrameError> {
+    match body.split_first() {
+        Some((&REQUEST, rest)) => decode_request(rest, name, payload, sink),
+        Some((&REPLY, rest)) => decode_reply(rest, name, payload, sink),
+        Some((&PARTS_READ, mut rest)) => {
+            let parts = rest.try_get_u32().map_err(malformed)?;
+            sink.other(Frame::PartsRead(parts));
+            Ok(())
+        }
+        _ => {
+            let frame = remote::Frame::decode(body).map_err(malformed)?;
+            sink.other(frame.message_type.map_or(Frame::Unknown, Frame::Other));
+            Ok(())
+        }
+    }
+}
+
+#[inline(always)]
+fn decode_request(
     mut body: &[u8],
     name: &mut SmolStr,
     payload: impl FnOnce(&[u8]) -> Payload,
     sink: &mut impl Sink,
 ) -> Result<(), FrameError> {
-    match body.first() {
-        Some(&REQUEST) => {
-            body.advance(1);
-            let actor = body.try_get_u8().map_err(malformed)?;
-            let milliseconds = body.try_get_u32().map_err(malformed)?;
-            let id = body.try_get_u64().map_err(malformed)?;
-            let target = match ActivationId::try_from(body.try_get_u64().map_err(malformed)?) {
-                Ok(activation) => Target::Activation(activation),
-                Err(_) => Target::System(SystemActor::try_from(i32::from(actor)).unwrap_or_default()),
-            };
-            let message = body.try_get_u32().map_err(malformed)?;
-            let context = body.try_get_u32().map_err(malformed)?;
-            let message = part(&mut body, message)?;
-            let mut context = part(&mut body, context)?;
-            let grain = grain(&mut context)?;
-            let context = match context.is_empty() {
-                true => None,
-                false => Some(Arc::new(super::context::decode(context).map_err(malformed)?)),
-            };
-            let data = payload(body);
-            read_name(message, name)?;
-            sink.request(id, milliseconds, Request { target, message: name.clone(), context, data }, grain);
-        }
-        Some(&REPLY) => {
-            body.advance(1);
-            let id = body.try_get_u64().map_err(malformed)?;
-            let message = body.try_get_u32().map_err(malformed)?;
-            let message = part(&mut body, message)?;
-            let data = payload(body);
-            read_name(message, name)?;
-            sink.reply(id, name.clone(), data);
-        }
-        Some(&PARTS_READ) => {
-            body.advance(1);
-            sink.other(Frame::PartsRead(body.try_get_u32().map_err(malformed)?));
-        }
-        _ => sink
-            .other(remote::Frame::decode(body).map_err(malformed)?.message_type.map_or(Frame::Unknown, Frame::Other)),
-    }
+    let actor = body.try_get_u8().map_err(malformed)?;
+    let milliseconds = body.try_get_u32().map_err(malformed)?;
+    let id = body.try_get_u64().map_err(malformed)?;
+    let activation = body.try_get_u64().map_err(malformed)?;
+    let target = match ActivationId::try_from(activation) {
+        Ok(activation) => Target::Activation(activation),
+        Err(_) => Target::System(SystemActor::try_from(i32::from(actor)).unwrap_or_default()),
+    };
+    let name_len = body.try_get_u32().map_err(malformed)?;
+    let context_len = body.try_get_u32().map_err(malformed)?;
+
+    let name_bytes = field(&mut body, name_len)?;
+    let mut context = field(&mut body, context_len)?;
+    let grain = grain(&mut context)?;
+    let context =
+        if context.is_empty() { None } else { Some(Arc::new(super::context::decode(context).map_err(malformed)?)) };
+    let data = payload(body);
+    read_name(name_bytes, name)?;
+
+    sink.request(id, milliseconds, Request { target, message: name.clone(), context, data }, grain);
     Ok(())
+}
+
+#[inline(always)]
+fn decode_reply(
+    mut body: &[u8],
+    name: &mut SmolStr,
+    payload: impl FnOnce(&[u8]) -> Payload,
+    sink: &mut impl Sink,
+) -> Result<(), FrameError> {
+    let id = body.try_get_u64().map_err(malformed)?;
+    let name_len = body.try_get_u32().map_err(malformed)?;
+
+    let name_bytes = field(&mut body, name_len)?;
+    let data = payload(body);
+    read_name(name_bytes, name)?;
+
+    sink.reply(id, name.clone(), data);
+    Ok(())
+}
+
+fn decode_last_read(mut body: &[u8]) -> Result<LastRead, FrameError> {
+    let small = body.try_get_u64().map_err(malformed)?;
+    let large = body.try_get_u64().map_err(malformed)?;
+    Ok(LastRead { small, large })
 }
 
 #[cold]
@@ -235,9 +271,9 @@ fn malformed(error: impl ToString) -> FrameError {
 }
 
 #[inline]
-fn part<'a>(body: &mut &'a [u8], length: u32) -> Result<&'a [u8], FrameError> {
-    let part = usize::try_from(length).ok().and_then(|length| body.split_off(..length));
-    part.ok_or_else(|| malformed("a field is longer than the frame"))
+fn field<'a>(body: &mut &'a [u8], length: u32) -> Result<&'a [u8], FrameError> {
+    let field = usize::try_from(length).ok().and_then(|length| body.split_off(..length));
+    field.ok_or_else(|| malformed("a field is longer than the frame"))
 }
 
 /// Most messages have the same name as the `last` one, which saves validation and allocation.

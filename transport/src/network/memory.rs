@@ -57,8 +57,15 @@ struct Hub {
 struct Direction {
     from: String,
     to: String,
-    /// The condition, and the waker of the reader to notify when it changes.
-    condition: Mutex<(Condition, Option<Waker>)>,
+    /// Lock order: the [`Hub`] first, then this.
+    state: Mutex<DirectionState>,
+}
+
+#[derive(Debug)]
+struct DirectionState {
+    condition: Condition,
+    /// Woken when the condition changes.
+    reader: Option<Waker>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +106,9 @@ impl MemoryNetwork {
         let mut hub = lock(&self.0);
         hub.cuts.clear();
         hub.set(|_| true, Condition::Open);
-        hub.healing.drain(..).for_each(Waker::wake);
+        for attempt in hub.healing.drain(..) {
+            attempt.wake();
+        }
     }
 
     /// Resets all connections. The hosts keep listening.
@@ -118,19 +127,19 @@ impl MemoryNetwork {
 impl Hub {
     fn set(&self, which: impl Fn(&Direction) -> bool, next: Condition) {
         for direction in self.directions.iter().filter_map(Weak::upgrade).filter(|direction| which(direction)) {
-            let mut condition = lock(&direction.condition);
-            if condition.0 != Condition::Reset {
-                condition.0 = next;
-                condition.1.take().into_iter().for_each(Waker::wake);
+            let mut state = lock(&direction.state);
+            if state.condition != Condition::Reset {
+                state.condition = next;
+                if let Some(reader) = state.reader.take() {
+                    reader.wake();
+                }
             }
         }
     }
 
     fn direction(&mut self, from: &str, to: &str) -> Arc<Direction> {
-        let from = from.into();
-        let to = to.into();
-        let condition = Mutex::new((Condition::Open, None));
-        let direction = Arc::new(Direction { from, to, condition });
+        let state = Mutex::new(DirectionState { condition: Condition::Open, reader: None });
+        let direction = Arc::new(Direction { from: from.into(), to: to.into(), state });
         self.directions.retain(|direction| direction.strong_count() > 0);
         self.directions.push(Arc::downgrade(&direction));
         direction
@@ -244,9 +253,9 @@ impl AsyncRead for Reader {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let condition = {
-            let mut condition = lock(&self.incoming.condition);
-            condition.1 = Some(context.waker().clone());
-            condition.0
+            let mut state = lock(&self.incoming.state);
+            state.reader = Some(context.waker().clone());
+            state.condition
         };
         match condition {
             Condition::Open => Pin::new(&mut self.reader).poll_read(context, buffer),

@@ -59,10 +59,10 @@ impl Network for TcpNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<Address>>> {
         Box::pin(async move {
             let found: BTreeSet<_> = lookup_host(address).await?.collect();
-            match found.is_empty() {
-                true => Err(io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address")),
-                false => Ok(found.into_iter().map(|address| address.to_string().into()).collect()),
+            if found.is_empty() {
+                return Err(io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address"));
             }
+            Ok(found.into_iter().map(|address| address.to_string().into()).collect())
         })
     }
 
@@ -124,7 +124,7 @@ fn bind(address: std::net::SocketAddr, is_movable: bool) -> io::Result<Tcp> {
     if address.is_ipv6() && address.ip().is_unspecified() {
         // Make `[::]` dual-stack regardless of the system default. On a host without IPv4 this may fail, which is
         // harmless.
-        drop(SockRef::from(&socket).set_only_v6(false));
+        let _ = SockRef::from(&socket).set_only_v6(false);
     }
     socket.bind(address)?;
     let listener = socket.listen(BACKLOG)?;

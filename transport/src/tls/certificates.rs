@@ -11,7 +11,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use webpki::{EndEntityCert, Error, KeyUsage};
 
-use super::keys::{CRYPTO, Keys};
+use super::keys::{Authentication, CRYPTO, Keys};
 use crate::sync::lock;
 
 /// A handshake reloads the files if they were last read at least this long ago.
@@ -38,8 +38,13 @@ impl Certificates {
     /// names or URIs, such as `shop.internal` or `spiffe://example.org/shop`. Wildcard names do not match.
     #[must_use]
     pub fn new(folder: impl AsRef<Path>, name: impl Into<String>) -> Self {
-        let [authority, certificate, key] = ["ca.crt", "tls.crt", "tls.key"].map(|file| folder.as_ref().join(file));
-        Self { names: vec![name.into()], authority, certificate, key }
+        let folder = folder.as_ref();
+        Self {
+            names: vec![name.into()],
+            authority: folder.join("ca.crt"),
+            certificate: folder.join("tls.crt"),
+            key: folder.join("tls.key"),
+        }
     }
 
     /// Also accepts certificates with this name, such as those of a gateway.
@@ -68,28 +73,39 @@ impl Certificates {
     }
 
     fn read(&self) -> Result<Texts, String> {
-        let read = |path| std::fs::read(path).map(|it| text_file::decode(&it)).map_err(|error| about(path, error));
-        Ok([read(&*self.authority)?, read(&self.certificate)?, read(&self.key)?])
+        Ok(Texts {
+            authority: read_text(&self.authority)?,
+            certificate: read_text(&self.certificate)?,
+            key: read_text(&self.key)?,
+        })
     }
 
     /// Fails if peers would refuse a node that uses these files.
     fn parse(&self, texts: &Texts, listens: bool) -> Result<Trust, String> {
-        let [authority, chain, key] = texts.each_ref().map(Vec::as_slice);
-        let certificates = |path, text| match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
-            Ok(all) if !all.is_empty() => Ok(all),
-            _ => Err(about(path, "the file contains no PEM certificate")),
-        };
+        let chain = parse_certificates(&self.certificate, &texts.certificate)?;
         let mut authorities = RootCertStore::empty();
-        let chain = certificates(&*self.certificate, chain)?;
-        authorities.add_parsable_certificates(certificates(&self.authority, authority)?);
-        let key = PrivateKeyDer::from_pem_slice(key);
-        let key = key.map_err(|_| about(&self.key, "the file contains no unencrypted PEM private key"))?;
-        let keys = Keys::new(chain.clone(), key, true);
-        let keys =
-            keys.map_err(|error| about(&self.key, format!("the key cannot be used with the certificate: {error}")))?;
+        authorities.add_parsable_certificates(parse_certificates(&self.authority, &texts.authority)?);
+
+        let key = PrivateKeyDer::from_pem_slice(&texts.key)
+            .map_err(|_| about(&self.key, "the file contains no unencrypted PEM private key"))?;
+        let keys = Keys::new(chain.clone(), key, Authentication::Mutual)
+            .map_err(|error| about(&self.key, format!("the key cannot be used with the certificate: {error}")))?;
+
         let trust = Trust { keys, authorities, chain, listens, files: self.clone(), texts: texts.clone() };
         trust.check_own()?;
         Ok(trust)
+    }
+}
+
+fn read_text(path: &Path) -> Result<Vec<u8>, String> {
+    let bytes = std::fs::read(path).map_err(|error| about(path, error))?;
+    Ok(text_file::decode(&bytes))
+}
+
+fn parse_certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if !all.is_empty() => Ok(all),
+        _ => Err(about(path, "the file contains no PEM certificate")),
     }
 }
 
@@ -98,7 +114,19 @@ fn about(path: &Path, problem: impl Display) -> String {
 }
 
 /// The contents of the CA, certificate and key files.
-type Texts = [Vec<u8>; 3];
+#[derive(Clone, PartialEq)]
+struct Texts {
+    authority: Vec<u8>,
+    certificate: Vec<u8>,
+    key: Vec<u8>,
+}
+
+/// The side of a connection that presents a certificate.
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Client,
+    Server,
+}
 
 /// The most recent valid certificates, reloaded on demand.
 pub(crate) struct CertificateReloader(Mutex<LastReload>);
@@ -132,9 +160,11 @@ impl CertificateReloader {
         if Instant::now() < last.at + RELOAD_INTERVAL {
             return old;
         }
+
         // Other handshakes neither read the files nor wait for them, even if a mount hangs.
         last.at = Instant::now() + RELOAD_TIMEOUT;
         drop(last);
+
         let (trust, problem) = match old.renewed() {
             Ok(new) => (new, None),
             // The files may be partially written.
@@ -150,10 +180,17 @@ impl CertificateReloader {
     /// Returns the most urgent problem that an operator has to fix.
     pub(crate) fn problem(&self) -> Option<String> {
         let trust = self.current();
-        let expires_soon = || about(&trust.files.certificate, "the certificate expires soon: renew it");
-        let unusable =
-            lock(&self.0).problem.as_ref().map(|problem| format!("{problem}; the previous files remain in use"));
-        trust.check_own().err().or(unusable).or_else(|| trust.expires_soon(UnixTime::now()).then(expires_soon))
+        let reload_problem = lock(&self.0).problem.clone();
+
+        if let Err(problem) = trust.check_own() {
+            Some(problem)
+        } else if let Some(problem) = reload_problem {
+            Some(format!("{problem}; the previous files remain in use"))
+        } else if trust.expires_soon(UnixTime::now()) {
+            Some(about(&trust.files.certificate, "the certificate expires soon: renew it"))
+        } else {
+            None
+        }
     }
 }
 
@@ -167,7 +204,8 @@ impl Trust {
     fn renewed(self: &Arc<Self>) -> Result<Arc<Self>, String> {
         let texts = self.files.read()?;
         if texts == self.texts {
-            return self.check_own().map(|()| Arc::clone(self));
+            self.check_own()?;
+            return Ok(Arc::clone(self));
         }
         let new = self.files.parse(&texts, self.listens)?;
         logging::info!(file = %self.files.certificate.display(), "reloaded the certificates");
@@ -175,8 +213,12 @@ impl Trust {
     }
 
     fn check_own(&self) -> Result<(), String> {
-        let checked = self.check(&self.chain, false).and_then(|()| self.check(&self.chain, self.listens));
-        checked.map_err(|problem| about(&self.files.certificate, format!("the certificate {problem}")))
+        let describe = |problem| about(&self.files.certificate, format!("the certificate {problem}"));
+        self.check(&self.chain, Side::Client).map_err(describe)?;
+        if self.listens {
+            self.check(&self.chain, Side::Server).map_err(describe)?;
+        }
+        Ok(())
     }
 
     /// Returns whether this node's certificate is in the last tenth of its validity period. Tools renew it well before
@@ -191,18 +233,25 @@ impl Trust {
         let begin =
             if let Some(Error::CertNotValidYet { not_before, .. }) = error_at(0) { not_before.as_secs() } else { 0 };
         let Some(Error::CertExpired { not_after, .. }) = error_at(u64::MAX) else { return false };
-        not_after.as_secs().saturating_sub(now.as_secs()) < not_after.as_secs().saturating_sub(begin) / 10
+
+        let remaining = not_after.as_secs().saturating_sub(now.as_secs());
+        let validity = not_after.as_secs().saturating_sub(begin);
+        remaining < validity / 10
     }
 
     /// Verifies a certificate chain. The error text completes a sentence that starts with "the certificate".
-    pub(super) fn check(&self, chain: &[CertificateDer<'_>], of_server: bool) -> Result<(), String> {
+    pub(super) fn check(&self, chain: &[CertificateDer<'_>], side: Side) -> Result<(), String> {
         let (first, intermediates) = chain.split_first().ok_or("is missing")?;
         let first = EndEntityCert::try_from(first).map_err(|error| format!("cannot be read: {error}"))?;
         // See `Keys::anonymous`.
         if first.issuer().is_empty() {
             return Err("is missing".into());
         }
-        let usage = if of_server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
+
+        let usage = match side {
+            Side::Client => KeyUsage::client_auth(),
+            Side::Server => KeyUsage::server_auth(),
+        };
         let algorithms = CRYPTO.signature_verification_algorithms.all;
         let roots = &self.authorities.roots;
         let verified = first.verify_for_usage(algorithms, roots, intermediates, UnixTime::now(), usage, None, None);
@@ -214,6 +263,7 @@ impl Trust {
             Error::CaUsedAsEndEntity => "is a CA certificate: a node needs one with CA:FALSE".into(),
             other => format!("is not valid: {other}"),
         })?;
+
         let has = |name: &String| {
             first.valid_dns_names().any(|own| own.eq_ignore_ascii_case(name))
                 || first.valid_uri_names().any(|own| own == name)

@@ -29,24 +29,36 @@ pub(crate) struct Keys {
     pub(super) server: Arc<ServerConfig>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Authentication {
+    /// Only the server presents a certificate.
+    ServerOnly,
+    /// The certificate is also presented as a client certificate, and clients are asked for theirs.
+    Mutual,
+}
+
 impl Keys {
-    /// With `is_mutual`, the certificate is also presented as a client certificate, and clients are asked for theirs.
     pub(super) fn new(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
-        is_mutual: bool,
+        authentication: Authentication,
     ) -> Result<Self, Error> {
-        let verifier = Arc::new(KeyPossessionVerifier { asks_clients: is_mutual });
+        let verifier = Arc::new(KeyPossessionVerifier { asks_clients: authentication == Authentication::Mutual });
+
         let client = ClientConfig::builder_with_provider(Arc::clone(&CRYPTO)).with_protocol_versions(&[&TLS13])?;
         let client = client.dangerous().with_custom_certificate_verifier(Arc::clone(&verifier) as _);
-        let mut client = match is_mutual {
-            true => client.with_client_auth_cert(chain.clone(), key.clone_key())?,
-            false => client.with_no_client_auth(),
+        let mut client = match authentication {
+            Authentication::Mutual => client.with_client_auth_cert(chain.clone(), key.clone_key())?,
+            Authentication::ServerOnly => client.with_no_client_auth(),
         };
+        client.enable_sni = false;
+
         let server = ServerConfig::builder_with_provider(Arc::clone(&CRYPTO)).with_protocol_versions(&[&TLS13])?;
         let mut server = server.with_client_cert_verifier(verifier).with_single_cert(chain, key)?;
+
         // No session resumption: connections last for days, and each one is verified in full.
-        (client.resumption, client.enable_sni, server.send_tls13_tickets) = (Resumption::disabled(), false, 0);
+        client.resumption = Resumption::disabled();
+        server.send_tls13_tickets = 0;
         Ok(Self { client: Arc::new(client), server: Arc::new(server) })
     }
 
@@ -57,15 +69,17 @@ impl Keys {
         const TIME: &[u8] = b"\x17\x0d700101000000Z";
         // Each sequence is shorter than 128 bytes, so its length fits in one byte.
         let sequence = |parts: &[&[u8]]| [vec![0x30, parts.concat().len() as u8], parts.concat()].concat();
+
         let mut seed = [0; 32];
         CRYPTO.secure_random.fill(&mut seed).map_err(|_| "the system random number generator failed")?;
         let key = PrivateKeyDer::Pkcs8(sequence(&[b"\x02\x01\x00", ED25519, b"\x04\x22\x04\x20", &seed]).into());
         let signer = CRYPTO.key_provider.load_private_key(key.clone_key()).map_err(|error| error.to_string())?;
         let public = signer.public_key().ok_or("the key has no public part")?;
+
         let no_name = sequence(&[]);
         let content = sequence(&[VERSION_AND_SERIAL, ED25519, &no_name, &sequence(&[TIME, TIME]), &no_name, &public]);
         let certificate = sequence(&[&content, ED25519, b"\x03\x01\x00"]);
-        Self::new(vec![certificate.into()], key, false).map_err(|error| error.to_string())
+        Self::new(vec![certificate.into()], key, Authentication::ServerOnly).map_err(|error| error.to_string())
     }
 }
 

@@ -13,13 +13,20 @@ use crate::request::Request;
 /// Decoded frames that are handled as one batch.
 #[derive(Default)]
 pub(crate) struct InboundBatch {
-    /// Replies with their call ids. `Traffic::receive` fills in the callers that are still waiting.
-    pub(crate) replies: Vec<(u64, Outcome, Option<Caller>)>,
+    pub(crate) replies: Vec<InboundReply>,
     pub(crate) requests: Vec<InboundRequest>,
     /// The encoded identities of the target grains, concatenated.
     pub(crate) grains: Vec<u8>,
     /// A control frame, which ends the batch.
     pub(crate) other: Option<Frame>,
+}
+
+/// The reply to an outbound call.
+pub(crate) struct InboundReply {
+    pub(crate) id: u64,
+    pub(crate) outcome: Outcome,
+    /// Set by `Traffic::receive` if the caller is still waiting.
+    pub(crate) caller: Option<Caller>,
 }
 
 /// An inbound request.
@@ -42,13 +49,17 @@ impl Sink for InboundBatch {
 
     #[inline(always)]
     fn reply(&mut self, id: u64, message: SmolStr, data: Payload) {
-        self.replies.push((id, Outcome::Response { message, data }, None));
+        self.replies.push(InboundReply { id, outcome: Outcome::Response { message, data }, caller: None });
     }
 
     fn other(&mut self, frame: Frame) {
         match frame {
             Frame::Other(MessageType::Response(response)) => {
-                self.replies.push((response.request_id, response.outcome.into(), None));
+                self.replies.push(InboundReply {
+                    id: response.request_id,
+                    outcome: response.outcome.into(),
+                    caller: None,
+                });
             }
             other => self.other = Some(other),
         }

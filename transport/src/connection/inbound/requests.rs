@@ -21,8 +21,13 @@ impl Requests {
     /// Opens a request if fewer than `room` are open.
     #[inline]
     pub(crate) fn admit(&mut self, id: u64, is_large: bool, room: usize) -> bool {
-        *if is_large { &mut self.last_read.large } else { &mut self.last_read.small } = id;
+        if is_large {
+            self.last_read.large = id;
+        } else {
+            self.last_read.small = id;
+        }
         self.is_dispatching = true;
+
         let is_admitted = self.open.len() < room && !self.is_open(id);
         if is_admitted {
             self.open.insert(id, ());

@@ -52,10 +52,12 @@ impl Pacer {
         for sent in self.in_flight.drain(..parts.min(self.in_flight.len())) {
             let took = now.saturating_duration_since(sent);
             self.min_rtt = if self.limit == MIN_WINDOW { took } else { self.min_rtt.min(took) };
-            self.limit = match took - self.min_rtt <= TARGET_DELAY.max(self.min_rtt / 8) {
-                true => MAX_WINDOW.min(self.limit + 1),
-                false => MIN_WINDOW.max(self.limit - 1),
-            };
+            let queueing_delay = took - self.min_rtt;
+            if queueing_delay <= TARGET_DELAY.max(self.min_rtt / 8) {
+                self.limit = MAX_WINDOW.min(self.limit + 1);
+            } else {
+                self.limit = MIN_WINDOW.max(self.limit - 1);
+            }
             self.last_ack = Some(now);
         }
     }
@@ -79,7 +81,8 @@ mod tests {
                 arrivals.push_back((now, free + latency));
             }
             let (sent, arrival) = arrivals.pop_front().unwrap();
-            (now, took) = (arrival, arrival - sent);
+            now = arrival;
+            took = arrival - sent;
             pacer.acknowledged(1, now);
         }
         took

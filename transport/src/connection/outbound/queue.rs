@@ -93,15 +93,20 @@ impl SendQueue {
     pub(crate) fn large(&self) -> QueuedBytes {
         let mut load = QueuedBytes::default();
         for LargeFrame { frame_id, rest, .. } in &self.large {
-            *if matches!(frame_id, FrameId::Call(_)) { &mut load.requests } else { &mut load.replies } +=
-                rest.remaining();
+            match frame_id {
+                FrameId::Call(_) => load.requests += rest.remaining(),
+                FrameId::Reply(_) => load.replies += rest.remaining(),
+            }
         }
         load
     }
 
     /// Returns the time since which large frames have been waiting for an acknowledgement.
     pub(crate) fn waits_since(&self) -> Option<Instant> {
-        self.large.front().and(self.pacer.as_ref()?.waits_since())
+        if self.large.is_empty() {
+            return None;
+        }
+        self.pacer.as_ref()?.waits_since()
     }
 
     /// Returns the buffer to append one frame to, and charges `counts_as` bytes to the request limit.
@@ -113,7 +118,7 @@ impl SendQueue {
 
     /// Queues a control frame. These are smaller than the minimum frame limit.
     pub(crate) fn push_control(&mut self, frame: &Frame) {
-        drop(self.push(frame));
+        let _ = self.push(frame);
     }
 
     #[inline]
@@ -129,7 +134,8 @@ impl SendQueue {
 
     fn push_other_reply(&mut self, id: u64, frame: &Frame) {
         if let Some(rest) = large_reply(frame, self.frame_limit) {
-            return self.push_large(FrameId::Reply(id), rest);
+            self.push_large(FrameId::Reply(id), rest);
+            return;
         }
         let bytes = self.push(frame).or_else(|error| self.push(&Outcome::reply_too_large(error).into_frame(id)));
         self.batch.load.replies += bytes.unwrap_or_default();
@@ -173,8 +179,10 @@ impl SendQueue {
             let parts = Frame::PartsRead(take(&mut self.parts_read));
             self.push_control(&parts);
         }
+
         swap(&mut self.batch.bytes, buffer);
-        (self.being_written, self.batch.frames) = (take(&mut self.batch.load), 0);
+        self.being_written = take(&mut self.batch.load);
+        self.batch.frames = 0;
         self.number += 1;
     }
 
@@ -188,10 +196,8 @@ impl SendQueue {
     /// Withdraws the large calls, and turns off pacing for the large replies.
     pub(crate) fn finish(&mut self) {
         self.pacer = None;
-        while let Some(call) =
-            self.large.iter().map(|large| large.frame_id).find(|frame_id| matches!(frame_id, FrameId::Call(_)))
-        {
-            self.withdraw(call);
+        while let Some(call) = self.large.iter().find(|large| matches!(large.frame_id, FrameId::Call(_))) {
+            self.withdraw(call.frame_id);
         }
     }
 
@@ -212,6 +218,11 @@ impl SendQueue {
         if let Some(pacer) = &mut self.pacer {
             pacer.sent(Instant::now());
         }
-        put_part(&mut large.rest, &mut self.batch.bytes).then(|| self.large.pop_front())?.map(|large| large.frame_id)
+
+        let is_last = put_part(&mut large.rest, &mut self.batch.bytes);
+        if !is_last {
+            return None;
+        }
+        self.large.pop_front().map(|large| large.frame_id)
     }
 }
