@@ -8,6 +8,7 @@ use axum::http::{self, HeaderValue, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use gristmill::generated::with_trace_headers;
 use gristmill::{ClusterContext, GrainRef};
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
@@ -21,9 +22,6 @@ use crate::maps::Maps;
 use crate::metadata::Mappings;
 use crate::status::{Errors, complete, not_run, timed_out};
 use crate::stream::{Items, forward};
-
-/// A longer `traceparent` is ignored. Version `00` has 55 bytes.
-const MAX_TRACEPARENT_BYTES: usize = 256;
 
 pub(crate) struct Method {
     pub(crate) cluster: ClusterContext,
@@ -106,10 +104,7 @@ impl Method {
         if self.is_idempotent {
             grain = grain.idempotent();
         }
-        if let Some(traceparent) = traceparent(metadata) {
-            let states = metadata.get_all("tracestate").into_iter().filter_map(|state| state.to_str().ok());
-            grain = grain.trace_context(traceparent, states.collect::<Vec<_>>().join(","));
-        }
+        let grain = with_trace_headers(grain, |name| metadata.get_all(name).into_iter().map(|it| it.to_str().ok()));
         Ok(Target { grain, has_key: key.is_some() })
     }
 }
@@ -168,13 +163,6 @@ impl PendingRequest<'_> {
         }
         Ok(Target { grain: target.grain.deadline(left), ..target })
     }
-}
-
-/// Returns `None` if there are several values, because a request has only one parent.
-fn traceparent(metadata: &MetadataMap) -> Option<&str> {
-    let mut values = metadata.get_all("traceparent").into_iter();
-    let (Some(value), None) = (values.next(), values.next()) else { return None };
-    value.to_str().ok().filter(|it| it.len() <= MAX_TRACEPARENT_BYTES)
 }
 
 /// Reads a text value. gRPC text metadata is ASCII only, so UTF-8 is sent as binary metadata. Multiple values are

@@ -7,6 +7,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::request::Parts;
 use futures_util::StreamExt as _;
 use gristmill::GrainRef;
+use gristmill::generated::with_trace_headers;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
@@ -14,9 +15,6 @@ use crate::failure::Failure;
 use crate::method::{GrainName, Method, Parameter};
 use crate::schemas::Encoding;
 use crate::validation::Constraints;
-
-/// A longer `traceparent` is ignored. Version `00` has 55 bytes.
-const MAX_TRACEPARENT_BYTES: usize = 256;
 
 /// Returns the text of the grain's name. All spellings of a value, such as a UUID in upper case, have the same one.
 pub(crate) async fn grain_name(request: &mut Parts, name: &GrainName) -> Result<String, Failure> {
@@ -45,16 +43,8 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Failu
     }
 }
 
-/// Ignores a repeated `traceparent`, because a request has only one parent.
 pub(crate) fn with_trace_context(grain: GrainRef, headers: &HeaderMap) -> GrainRef {
-    let mut parents = headers.get_all("traceparent").into_iter().map(|parent| parent.to_str().ok());
-    match (parents.next(), parents.next()) {
-        (Some(Some(parent)), None) if parent.len() <= MAX_TRACEPARENT_BYTES => {
-            let states = headers.get_all("tracestate").into_iter().filter_map(|state| state.to_str().ok());
-            grain.trace_context(parent, states.collect::<Vec<_>>().join(","))
-        }
-        _ => grain,
-    }
+    with_trace_headers(grain, |name| headers.get_all(name).into_iter().map(|value| value.to_str().ok()))
 }
 
 pub(crate) fn query_arguments(request: &Parts, method: &Method) -> Result<Bytes, Failure> {

@@ -14,6 +14,7 @@ use smol_str::SmolStr;
 
 use crate::call::request_error::RequestError;
 use crate::call::reserved::STREAM;
+use crate::call::trace::w3c;
 use crate::call::{Call, GrainError, Reply};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{GrainCall, try_capture};
@@ -28,6 +29,18 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
     // No real activation has this id, so `GrainContext::stop` has no effect.
     let activation = ActivationId::new(NonZeroU64::MAX);
     GrainContext::new(Arc::new(identity), activation, ActivationEpoch::new(1), cluster.clone())
+}
+
+/// Continues the trace of a request to a gateway. `values` lists the values of a header, with `None` for one that is
+/// not ASCII.
+pub fn with_trace_headers<'a, I>(grain: GrainRef, values: impl Fn(&'static str) -> I) -> GrainRef
+where
+    I: Iterator<Item = Option<&'a str>>,
+{
+    match w3c::from_headers(values) {
+        Some(context) => grain.traceparent(context),
+        None => grain,
+    }
 }
 
 pub use gristmill_core::transaction::sort_maps;

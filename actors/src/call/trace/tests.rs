@@ -1,4 +1,4 @@
-use super::w3c::{is_traceparent, join, split};
+use super::w3c::{from_headers, is_traceparent, join, split};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const SPAN: &str = "b7ad6b7169203331";
@@ -32,6 +32,23 @@ fn tracestate_needs_a_valid_traceparent() {
         assert_eq!(is_traceparent(&traceparent), is_valid, "{traceparent}");
         assert_eq!(split(&join(&traceparent, "a=1")), (&*traceparent, if is_valid { "a=1" } else { "" }));
     }
+}
+
+#[test]
+fn headers_need_exactly_one_short_traceparent() {
+    let read = |parents: &[Option<&str>]| {
+        let states = [Some("a=1"), None, Some("b=2")];
+        from_headers(|name| if name == "traceparent" { parents.iter().copied() } else { states.iter().copied() })
+    };
+    let parent = format!("00-{TRACE}-{SPAN}-01");
+
+    assert_eq!(read(&[Some(&parent)]), Some(format!("{parent}\na=1,b=2")));
+    assert_eq!(read(&[Some(&"x".repeat(256))]), Some("x".repeat(256)));
+    assert_eq!(read(&[Some(&"x".repeat(257))]), None);
+    assert_eq!(read(&[Some(&parent), Some(&parent)]), None);
+    assert_eq!(read(&[Some(&parent), None]), None);
+    assert_eq!(read(&[None, Some(&parent)]), None);
+    assert_eq!(read(&[]), None);
 }
 
 #[test]

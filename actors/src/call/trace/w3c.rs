@@ -3,6 +3,9 @@
 //! Within a node they are passed as one string, the *trace context*: the `traceparent`, followed by a line feed and the
 //! `tracestate` if there is one. The transport and the storage backend keep them in separate fields.
 
+/// A longer `traceparent` header is ignored. Version `00` has 55 bytes.
+const MAX_PARENT_BYTES: usize = 256;
+
 /// The length at which a `tracestate` is truncated: the minimum that the specification asks vendors to propagate.
 const MAX_STATE_BYTES: usize = 512;
 
@@ -28,6 +31,23 @@ pub fn is_traceparent(text: &str) -> bool {
     };
     let is_zero = |id: &str| id.bytes().all(|byte| byte == b'0');
     version != "ff" && !is_zero(trace) && !is_zero(parent) && (version != "00" || fields.next().is_none())
+}
+
+/// Reads the trace context of a request. `values` lists the values of a header, with `None` for one that is not ASCII.
+///
+/// A repeated `traceparent` is ignored, because a request has only one parent.
+pub(crate) fn from_headers<'a, I>(values: impl Fn(&'static str) -> I) -> Option<String>
+where
+    I: Iterator<Item = Option<&'a str>>,
+{
+    let mut parents = values("traceparent");
+    let parent = parents.next().flatten()?;
+    if parents.next().is_some() || parent.len() > MAX_PARENT_BYTES {
+        return None;
+    }
+
+    let states: Vec<_> = values("tracestate").flatten().collect();
+    Some(join(parent, &states.join(",")))
 }
 
 /// Combines the two headers into a trace context. The `tracestate` is validated and truncated, and is discarded if the
