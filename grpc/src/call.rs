@@ -56,23 +56,23 @@ impl Method {
         let headers = &request.headers;
         // A gRPC error has the HTTP status 200, which other clients would take for success.
         if !headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
-            let mut response = not_run(Code::Internal, "the content-type must be application/grpc").into_http();
-            *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-            response.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/grpc"));
-            return response;
+            return unsupported_content_type();
         }
         let deadline = match Deadline::of(headers) {
             Ok(deadline) => deadline,
             Err(status) => return status.into_http(),
         };
         let has_key = !self.is_streaming && (headers.contains_key("once") || headers.contains_key("once-bin"));
+
         let pending = PendingRequest { method: self, target: Some(self.target(&mut request)), deadline };
         let request = http::Request::from_parts(request, body);
         let mut grpc = Grpc::new(Encoded).max_decoding_message_size(self.message_limit);
-        let response = match self.is_streaming {
-            true => grpc.server_streaming(pending, request).left_future(),
-            false => grpc.unary(pending, request).right_future(),
+        let response = if self.is_streaming {
+            grpc.server_streaming(pending, request).left_future()
+        } else {
+            grpc.unary(pending, request).right_future()
         };
+
         let mut response = match deadline {
             Some(deadline) => timeout_at(deadline.response, response)
                 .await
@@ -88,6 +88,7 @@ impl Method {
         let metadata = MetadataMap::from_headers(take(&mut request.headers));
         let target = self.named_target(&metadata);
         request.headers = metadata.into_headers();
+
         let Target { grain, has_key } = target?;
         Ok(Target { grain: self.mappings.apply(request, grain)?, has_key })
     }
@@ -163,6 +164,13 @@ impl PendingRequest<'_> {
         }
         Ok(Target { grain: target.grain.deadline(left), ..target })
     }
+}
+
+fn unsupported_content_type() -> http::Response<Body> {
+    let mut response = not_run(Code::Internal, "the content-type must be application/grpc").into_http();
+    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+    response.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/grpc"));
+    response
 }
 
 /// Reads a text value. gRPC text metadata is ASCII only, so UTF-8 is sent as binary metadata. Multiple values are

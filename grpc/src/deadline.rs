@@ -33,9 +33,11 @@ impl Deadline {
         let Some(header) = headers.get("grpc-timeout") else { return Ok(None) };
         let malformed = || not_run(Code::Internal, "grpc-timeout must be a number and a unit, such as 250m");
         let timeout = header.to_str().ok().and_then(parse).ok_or_else(malformed)?;
+
         let end = Instant::now() + timeout;
-        let margin = MAX_MARGIN.min(timeout / 10);
-        Ok(Some(Self { call: end - margin, response: end - (margin / 10).max(TICK).min(margin) }))
+        let call_margin = MAX_MARGIN.min(timeout / 10);
+        let response_margin = (call_margin / 10).max(TICK).min(call_margin);
+        Ok(Some(Self { call: end - call_margin, response: end - response_margin }))
     }
 }
 

@@ -44,23 +44,36 @@ impl health_server::Health for Health {
 
     /// The stream ends when the node stops, because a graceful server shutdown waits for open streams.
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let changes =
-            unfold((self.clone(), request.into_inner().service, None), |(health, service, told)| async move {
-                loop {
-                    let has_ended = health.cluster.health() == Err(Unhealthy::NotRunning);
-                    let status = health.status(&service);
-                    if told != Some(status) {
-                        return Some((
-                            Ok(HealthCheckResponse { status: status.into() }),
-                            (health, service, Some(status)),
-                        ));
-                    }
-                    if has_ended {
-                        return None;
-                    }
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-            });
+        let watch = Watch { health: self.clone(), service: request.into_inner().service, reported: None };
+        let changes = unfold(watch, |mut watch| async move {
+            let status = watch.next_change().await?;
+            Some((Ok(HealthCheckResponse { status: status.into() }), watch))
+        });
         Ok(Response::new(Box::pin(changes)))
+    }
+}
+
+/// The state of one `Watch` stream.
+struct Watch {
+    health: Health,
+    service: String,
+    reported: Option<ServingStatus>,
+}
+
+impl Watch {
+    /// Returns `None` once the node has stopped and its last status is reported.
+    async fn next_change(&mut self) -> Option<ServingStatus> {
+        loop {
+            let has_stopped = self.health.cluster.health() == Err(Unhealthy::NotRunning);
+            let status = self.health.status(&self.service);
+            if self.reported != Some(status) {
+                self.reported = Some(status);
+                return Some(status);
+            }
+            if has_stopped {
+                return None;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 }

@@ -26,7 +26,6 @@ mod metadata;
 mod status;
 mod stream;
 
-use std::iter::repeat;
 use std::sync::Arc;
 
 use axum::extract::Request;
@@ -66,9 +65,18 @@ pub struct Gateway {
 struct Service {
     name: &'static str,
     kind: &'static str,
-    methods: &'static [(&'static str, &'static str, bool)],
-    streaming_methods: &'static [(&'static str, &'static str, bool)],
+    methods: Vec<ServiceMethod>,
     descriptors: &'static [u8],
+}
+
+#[derive(Debug)]
+struct ServiceMethod {
+    /// The name in the `.proto` file, which ends the path of a request.
+    path: &'static str,
+    /// The name of the grain's method.
+    name: &'static str,
+    is_idempotent: bool,
+    is_streaming: bool,
 }
 
 /// An error in the configuration of a [`Gateway`].
@@ -106,13 +114,14 @@ impl Gateway {
     /// Adds the service whose generated client is `C`. Methods that `gristmill-build` has skipped, such as those with
     /// client streaming, return `UNIMPLEMENTED`.
     pub fn service<C: ProtoService>(mut self) -> Self {
-        self.services.push(Service {
-            name: C::SERVICE,
-            kind: C::KIND,
-            methods: C::METHODS,
-            streaming_methods: C::STREAMING_METHODS,
-            descriptors: C::DESCRIPTORS,
-        });
+        let mut methods = Vec::new();
+        for &(path, name, is_idempotent) in C::METHODS {
+            methods.push(ServiceMethod { path, name, is_idempotent, is_streaming: false });
+        }
+        for &(path, name, is_idempotent) in C::STREAMING_METHODS {
+            methods.push(ServiceMethod { path, name, is_idempotent, is_streaming: true });
+        }
+        self.services.push(Service { name: C::SERVICE, kind: C::KIND, methods, descriptors: C::DESCRIPTORS });
         self
     }
 
@@ -151,7 +160,9 @@ impl Gateway {
     pub fn header<T: MetadataValue + 'static>(mut self, key: MetadataKey<T>, name: &str) -> Self {
         match HeaderName::try_from(name) {
             Ok(name) => self.mappings.add_header(key, name),
-            Err(_) => _ = self.invalid_header.get_or_insert_with(|| name.into()),
+            Err(_) => {
+                self.invalid_header.get_or_insert_with(|| name.into());
+            }
         }
         self
     }
@@ -179,16 +190,17 @@ impl Gateway {
     /// See [`GatewayError`].
     pub fn routes(self) -> Result<Routes, GatewayError> {
         self.check()?;
+
         let malformed = |error: tonic_reflection::server::Error| GatewayError::Descriptors(error.to_string());
         let kinds = self.services.iter().map(|service| (service.name, service.kind)).collect();
         let mut router = Routes::new(HealthServer::new(Health { cluster: self.cluster.clone(), kinds }))
             .add_service(self.reflection().build_v1().map_err(malformed)?)
             .add_service(self.reflection().build_v1alpha().map_err(malformed)?)
             .into_axum_router();
-        for Service { name: service, kind, methods, streaming_methods, descriptors } in self.services {
+
+        for Service { name: service, kind, methods, descriptors } in self.services {
             let schema = Schema::decode(descriptors).map_err(|error| GatewayError::Descriptors(error.to_string()))?;
-            let methods = methods.iter().zip(repeat(false)).chain(streaming_methods.iter().zip(repeat(true)));
-            for (&(path, name, is_idempotent), is_streaming) in methods {
+            for ServiceMethod { path, name, is_idempotent, is_streaming } in methods {
                 let method = Arc::new(Method {
                     cluster: self.cluster.clone(),
                     kind,
@@ -224,10 +236,12 @@ impl Gateway {
 
     /// Lists only the registered services, although the files may define more.
     fn reflection(&self) -> Builder<'static> {
-        let own = self.services.iter().map(|service| (service.name, service.descriptors));
-        let all = own.chain([(health_server::SERVICE_NAME, tonic_health::pb::FILE_DESCRIPTOR_SET)]);
-        all.fold(Builder::configure(), |it, (name, files)| {
-            it.register_encoded_file_descriptor_set(files).with_service_name(name)
-        })
+        let mut builder = Builder::configure();
+        for service in &self.services {
+            builder = builder.register_encoded_file_descriptor_set(service.descriptors).with_service_name(service.name);
+        }
+        builder
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .with_service_name(health_server::SERVICE_NAME)
     }
 }

@@ -57,7 +57,10 @@ impl Schema {
         let mut pending = vec![request];
         let mut seen = HashSet::new();
         while let Some(name) = pending.pop() {
-            let Some(message) = self.types.get(name).filter(|_| seen.insert(name)) else { continue };
+            if !seen.insert(name) {
+                continue;
+            }
+            let Some(message) = self.types.get(name) else { continue };
             if message.is_map_entry {
                 return Some(Maps { types: Arc::clone(&self.types), request: request.clone() });
             }

@@ -77,7 +77,11 @@ pub(crate) fn timed_out(may_run_again: bool) -> Status {
 
 /// Adds the trailers to a response with which tonic has rejected a request that it could not read.
 pub(crate) fn complete(response: &mut HeaderMap) {
-    let Some(code) = response.get("grpc-status").filter(|_| !response.contains_key(RAN)) else { return };
+    if response.contains_key(RAN) {
+        return;
+    }
+    let Some(code) = response.get("grpc-status") else { return };
+
     // This is tonic's code for a message over the limit. gRPC reserves it for applications.
     if Code::from_bytes(code.as_bytes()) == Code::OutOfRange {
         response.insert("grpc-status", i32::from(Code::ResourceExhausted).into());

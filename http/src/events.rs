@@ -30,18 +30,30 @@ pub(crate) fn has_ended(headers: &HeaderMap) -> bool {
 
 /// The items are polled only as fast as the client reads, and are dropped with the response.
 pub(crate) fn response(items: Items, shutdown: Option<Shutdown>) -> Response {
-    let events = stream::unfold(Some((items, shutdown)), |open| async {
-        let (mut items, mut shutdown) = open?;
-        let (event, is_last) = next_event(&mut items, shutdown.as_mut()).await;
-        Some((event, (!is_last).then_some((items, shutdown))))
+    let events = stream::unfold(Some(OpenStream { items, shutdown }), |open| async {
+        let mut open = open?;
+        match next_event(&mut open.items, open.shutdown.as_mut()).await {
+            Event::Intermediate(bytes) => Some((bytes, Some(open))),
+            Event::Last(bytes) => Some((bytes, None)),
+        }
     });
     let body = stream::iter([b"retry: 1000\n\n".to_vec()]).chain(events).map(Ok::<_, Infallible>);
     // nginx buffers a response without the second header.
     ([("content-type", "text/event-stream"), ("x-accel-buffering", "no")], Body::from_stream(body)).into_response()
 }
 
-/// Also returns whether the event is the last.
-async fn next_event(items: &mut Items, shutdown: Option<&mut Shutdown>) -> (Vec<u8>, bool) {
+struct OpenStream {
+    items: Items,
+    shutdown: Option<Shutdown>,
+}
+
+/// An encoded event.
+enum Event {
+    Intermediate(Vec<u8>),
+    Last(Vec<u8>),
+}
+
+async fn next_event(items: &mut Items, shutdown: Option<&mut Shutdown>) -> Event {
     let shutdown = async {
         match shutdown {
             Some(signal) => signal.await,
@@ -52,20 +64,22 @@ async fn next_event(items: &mut Items, shutdown: Option<&mut Shutdown>) -> (Vec<
         biased;
         () = shutdown => Some(Err(Failure::unavailable())),
         item = items.next() => item,
-        () = sleep(KEEP_ALIVE) => return (b":\n\n".to_vec(), false),
+        () = sleep(KEEP_ALIVE) => return Event::Intermediate(b":\n\n".to_vec()),
     };
     match item {
-        Some(Ok(json)) => (event("", &json), false),
+        Some(Ok(json)) => Event::Intermediate(event("", &json)),
         Some(Err(failure)) => {
-            let fields = match (failure.is_transient(), failure.is_internal()) {
+            let fields = if failure.is_internal() {
                 // Its cause, such as a panic, usually lasts until the next deploy.
-                (true, true) => "retry: 10000\nevent: failure\n",
-                (true, false) => "event: failure\n",
-                (false, _) => "event: failure\nid: end\n",
+                "retry: 10000\nevent: failure\n"
+            } else if failure.is_transient() {
+                "event: failure\n"
+            } else {
+                "event: failure\nid: end\n"
             };
-            (event(fields, &serde_json::to_vec(&failure).unwrap_or_default()), true)
+            Event::Last(event(fields, &serde_json::to_vec(&failure).unwrap_or_default()))
         }
-        None => (event("event: end\nid: end\n", b"null"), true),
+        None => Event::Last(event("event: end\nid: end\n", b"null")),
     }
 }
 

@@ -82,7 +82,7 @@ impl Api {
     ) -> Result<Self, MountError> {
         for name in methods {
             let method = Method::mount::<G>(name.as_ref(), &mut self.schemas)?;
-            if self.methods.iter().any(|other| (other.kind, &other.name) == (method.kind, &method.name)) {
+            if self.methods.iter().any(|other| other.kind == method.kind && other.name == method.name) {
                 return Err(MountError::Duplicate { kind: method.kind, method: method.name });
             }
             self.methods.push(Arc::new(method));

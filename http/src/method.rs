@@ -91,16 +91,22 @@ impl Method {
             name_constraints: None,
             arguments: Vec::new(),
             constraints: ArgumentConstraints::default(),
+            access: None,
             result: None,
             endpoint: None,
             refusal: None,
         };
         G::describe(&mut finder);
-        let Finder { grain_name, name_constraints, arguments, constraints, result, endpoint, refusal, .. } = finder;
+        let Finder { grain_name, name_constraints, arguments, constraints, access, result, endpoint, refusal, .. } =
+            finder;
+
         let kind = G::KIND;
         let name = name.to_owned();
-        let Some((access, result)) = result else { return Err(MountError::Unknown { kind, method: name }) };
+        let (Some(access), Some(result)) = (access, result) else {
+            return Err(MountError::Unknown { kind, method: name });
+        };
         let Some(endpoint) = endpoint else { return Err(MountError::Internal { kind, method: name }) };
+
         let name_schema = grain_name.unwrap_or_else(|| schemas.input::<String>());
         let grain_name = GrainName::new::<G>(name_schema, name_constraints, schemas);
         let write_only = arguments.iter().flat_map(|it| write_only::fields(&it.name, &it.schema, schemas)).collect();
@@ -142,7 +148,8 @@ struct Finder<'a> {
     name_constraints: Option<Constraints>,
     arguments: Vec<Parameter>,
     constraints: ArgumentConstraints,
-    result: Option<(Access, Value)>,
+    access: Option<Access>,
+    result: Option<Value>,
     endpoint: Option<Endpoint>,
     refusal: Option<Value>,
 }
@@ -161,14 +168,15 @@ impl Visitor for Finder<'_> {
 
     fn method<T: Described>(&mut self, name: &str, access: Access) {
         if name == self.wanted {
-            self.result = Some((access, self.schemas.output::<T>()));
+            self.access = Some(access);
+            self.result = Some(self.schemas.output::<T>());
         }
     }
 
     fn argument<T: Described>(&mut self, method: &str, name: &str) {
         if method == self.wanted {
-            // The grain decodes a missing argument from `null`.
             let schema = self.schemas.input::<T>();
+            // The grain decodes a missing argument from `null`.
             let is_required = serde_json::from_str::<T>("null").is_err();
             let encoding = self.schemas.encoding(&schema);
             self.arguments.push(Parameter { name: name.to_owned(), schema, encoding, is_required });

@@ -37,10 +37,15 @@ const EVENTS: &str = "Server-sent events. Each `message` has the JSON of an item
                       stream is complete, or `failure` with an error.";
 
 pub(crate) fn document(title: &str, version: &str, methods: &[Arc<Method>], schemas: &Schemas) -> Value {
-    let paths = Map::from_iter(methods.iter().map(|method| {
-        let get = (!method.is_change()).then(|| ("get", get(method)));
-        (method.path(), object([("post", post(method))].into_iter().chain(get)))
-    }));
+    let mut paths = Map::new();
+    for method in methods {
+        let mut operations = vec![("post", post(method))];
+        if !method.is_change() {
+            operations.push(("get", get(method)));
+        }
+        paths.insert(method.path(), object(operations));
+    }
+
     let mut document = json!({ "openapi": "3.1.0", "info": { "title": title, "version": version }, "paths": paths });
     let errors = [(ERROR.to_owned(), error_schema()), (PROBLEM.to_owned(), problem_schema())];
     schemas.complete(&mut document, Map::from_iter(errors));
@@ -59,6 +64,7 @@ fn post(method: &Method) -> Value {
             "schema": { "type": "string", "minLength": 1 },
         }));
     }
+
     let required = method.arguments.iter().filter(|argument| argument.is_required).map(|argument| &argument.name);
     let arguments = json!({
         "type": "object",
@@ -66,14 +72,20 @@ fn post(method: &Method) -> Value {
         "required": Vec::from_iter(required),
         "additionalProperties": false,
     });
-    let body = ("requestBody", json!({ "required": true, "content": content(&arguments) }));
-    object(operation(method, "", parameters, responses).into_iter().chain([body]))
+
+    let mut members = operation(method, "", parameters, responses);
+    members.push(("requestBody", json!({ "required": true, "content": content(&arguments) })));
+    object(members)
 }
 
 fn get(method: &Method) -> Value {
     let parameters = method.arguments.iter().map(|argument| parameter(argument, "query")).collect();
-    let ended = json!({ "description": "An `EventSource` has reconnected to a stream that has ended." });
-    object(operation(method, ".get", parameters, Vec::from_iter(method.is_stream().then_some(("204", ended)))))
+    let mut responses = Vec::new();
+    if method.is_stream() {
+        let ended = json!({ "description": "An `EventSource` has reconnected to a stream that has ended." });
+        responses.push(("204", ended));
+    }
+    object(operation(method, ".get", parameters, responses))
 }
 
 /// Returns the members of an operation, with its own parameters and responses added to the common ones.
@@ -84,9 +96,12 @@ fn operation(
     mut responses: Vec<(&str, Value)>,
 ) -> Vec<(&'static str, Value)> {
     responses.extend(ERRORS.map(|(status, description)| error(status, description)));
-    responses.extend(method.refusal.as_ref().map(|refusal| ("409", refused(refusal))));
+    if let Some(refusal) = &method.refusal {
+        responses.push(("409", refused(refusal)));
+    }
     responses.push(("200", success(method)));
     responses.sort_by_key(|(status, _)| *status);
+
     let name = method.grain_name.segments.iter().map(|segment| parameter(segment, "path"));
     let mut members = vec![
         ("operationId", format!("{}.{}{suffix}", method.kind, method.name).into()),
@@ -94,12 +109,19 @@ fn operation(
         ("parameters", name.chain(parameters).collect()),
         ("responses", object(responses)),
     ];
+
     let lines: Vec<_> = method.endpoint.docs.lines().map(|line| line.strip_prefix(' ').unwrap_or(line)).collect();
     let docs = lines.join("\n");
     let (summary, description) = docs.trim().split_once("\n\n").unwrap_or((docs.trim(), ""));
-    let texts = [("summary", summary.replace('\n', " ")), ("description", description.to_owned())];
-    members.extend(texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, text.into())));
-    members.extend(method.endpoint.is_deprecated.then_some(("deprecated", true.into())));
+    if !summary.is_empty() {
+        members.push(("summary", summary.replace('\n', " ").into()));
+    }
+    if !description.is_empty() {
+        members.push(("description", description.into()));
+    }
+    if method.endpoint.is_deprecated {
+        members.push(("deprecated", true.into()));
+    }
     members
 }
 

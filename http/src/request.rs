@@ -22,10 +22,12 @@ pub(crate) async fn grain_name(request: &mut Parts, name: &GrainName) -> Result<
     let captures = RawPathParams::from_request_parts(request, &()).await.map_err(|it| invalid(it.body_text()))?;
     // The captures of outer routers come first.
     let texts = captures.iter().skip(captures.iter().count().saturating_sub(name.segments.len()));
+
     let segment_type = name.constraints.as_ref().filter(|_| !name.is_tuple);
     let values = name.segments.iter().zip(texts).map(|(segment, (_, text))| json(segment, segment_type, text));
     let values = values.collect::<Result<Vec<_>, _>>().map_err(invalid)?.join(",");
     let json = if name.is_tuple { format!("[{values}]") } else { values };
+
     let text = (name.to_text)(&json).map_err(invalid)?;
     if let Some(constraints) = &name.constraints {
         constraints.check(&json).map_err(|violation| invalid(violation.in_member("name").to_string()))?;
@@ -76,15 +78,8 @@ pub(crate) async fn body_arguments(
     if request.uri.query().is_some_and(|query| !query.is_empty()) {
         return Err(invalid_arguments("a POST has them in its body, not in the query"));
     }
-    let mut chunks = body.into_data_stream();
-    let mut json = Vec::new();
-    while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|_| Failure::invalid("the body could not be read"))?;
-        if chunk.len() > limit - json.len() {
-            return Err(Failure::too_large(limit));
-        }
-        json.extend_from_slice(&chunk);
-    }
+
+    let json = read_body(body, limit).await?;
     if json.is_empty() {
         return Err(invalid_arguments("the body must be a JSON object, which is `{}` if there are none"));
     }
@@ -93,6 +88,19 @@ pub(crate) async fn body_arguments(
         return Err(Failure::unsupported_encoding());
     }
     accept(method, &json)
+}
+
+async fn read_body(body: Body, limit: usize) -> Result<Vec<u8>, Failure> {
+    let mut chunks = body.into_data_stream();
+    let mut bytes = Vec::new();
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|_| Failure::invalid("the body could not be read"))?;
+        if chunk.len() > limit - bytes.len() {
+            return Err(Failure::too_large(limit));
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(bytes)
 }
 
 /// Returns the message for the grain, if it can decode the arguments and they satisfy their constraints.
@@ -112,8 +120,10 @@ fn is_encoded(headers: &HeaderMap) -> bool {
 }
 
 fn is_json(headers: &HeaderMap) -> bool {
-    let mut types = headers.get_all(CONTENT_TYPE).into_iter().map(|it| it.to_str().ok()?.split(';').next());
-    matches!((types.next(), types.next()), (Some(Some(it)), None) if it.trim().eq_ignore_ascii_case("application/json"))
+    let mut values = headers.get_all(CONTENT_TYPE).into_iter();
+    let (Some(value), None) = (values.next(), values.next()) else { return false };
+    let media_type = value.to_str().ok().and_then(|value| value.split(';').next());
+    media_type.is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json"))
 }
 
 /// Converts the text in a URL to exactly one JSON value, so that it cannot add other arguments or segments.

@@ -72,11 +72,13 @@ impl Route {
         } else {
             request::query_arguments(&request, method)?
         };
+
         if !method.is_stream() {
             let reply = method.endpoint.request(&grain, &method.name, arguments, &method.write_only).await;
             let reply = reply.map_err(|error| Failure::of_call(&error, method))?;
             return Ok(([(CONTENT_TYPE, "application/json")], reply.data()).into_response());
         }
+
         if !is_post && events::has_ended(&request.headers) {
             return Ok(StatusCode::NO_CONTENT.into_response());
         }

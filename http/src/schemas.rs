@@ -64,14 +64,15 @@ impl Schemas {
 
     /// Adds the components to a document, and resolves its references to input schemas.
     pub(crate) fn complete(&self, document: &mut Value, mut components: Map<String, Value>) {
-        let [inputs, outputs] = [&self.input, &self.output].map(|generator| {
-            Map::from_iter(generator.definitions().iter().map(|(name, it)| (name.clone(), refined(it.clone()))))
-        });
+        let inputs = refined_definitions(&self.input);
+        let outputs = refined_definitions(&self.output);
         let distinct = distinct_inputs(&inputs, &outputs);
         components.extend(inputs.into_iter().map(|(name, schema)| (input_name(&name, &distinct), schema)));
         components.extend(outputs);
+
         let variants: Vec<_> = components.iter_mut().flat_map(|(name, it)| extract_variants(name, it)).collect();
         components.extend(variants);
+
         if let Some(document) = document.as_object_mut() {
             document.insert("components".to_owned(), json!({ "schemas": components }));
         }
@@ -89,13 +90,21 @@ impl Schemas {
             Some("integer" | "number" | "boolean" | "null") => Encoding::Literal,
             _ => Encoding::Json,
         });
+        if let Some(encoding) = types.max() {
+            return encoding;
+        }
+
         let parts = ["anyOf", "oneOf", "allOf"].into_iter().flat_map(list).chain(self.referenced(schema));
-        types.max().or_else(|| parts.map(|part| self.encoding_within(part, depth)).max()).unwrap_or(Encoding::Json)
+        parts.map(|part| self.encoding_within(part, depth)).max().unwrap_or(Encoding::Json)
     }
 
     pub(crate) fn referenced(&self, input: &Value) -> Option<&Value> {
         self.input.definitions().get(input.get("$ref")?.as_str()?.strip_prefix(INPUTS)?)
     }
+}
+
+fn refined_definitions(generator: &SchemaGenerator) -> Map<String, Value> {
+    generator.definitions().iter().map(|(name, schema)| (name.clone(), refined(schema.clone()))).collect()
 }
 
 /// Returns the input schemas that differ from the output schema of the same name, or refer to one that does.

@@ -62,6 +62,7 @@ impl Constraints {
         if let Some(verdict) = check::as_sent(&self.input, sent) {
             return verdict;
         }
+
         let written = json().map(self.reencode).transpose()?.flatten();
         let decoded = written.and_then(|json| reader::read(&json).ok());
         let check = |schema: &Schema| check::with_decoded(schema, sent, decoded.as_ref(), self.reencode);
@@ -98,7 +99,14 @@ impl ArgumentConstraints {
 
     /// Finds the field that keeps the grain from decoding an object of arguments.
     pub(crate) fn undecodable_field(&self, json: &str) -> Option<Violation> {
-        self.0.iter().find_map(|(name, it)| Some((it.reencode)(member(json, name)?).err()?.in_member(name)))
+        for (name, constraints) in &self.0 {
+            if let Some(argument) = member(json, name)
+                && let Err(violation) = (constraints.reencode)(argument)
+            {
+                return Some(violation.in_member(name));
+            }
+        }
+        None
     }
 }
 
@@ -109,10 +117,16 @@ fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
 
 /// Returns `None` for a value that can be decoded, but not encoded.
 fn reencode<T: Described>(json: &str) -> Result<Option<String>, Violation> {
-    decode_value::<T>(json).map(|value| serde_json::to_string(&value).ok()).map_err(|error| {
-        let located = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json));
-        located.err().map_or_else(|| Violation::new(error), |located| undecodable(&located))
-    })
+    let error = match decode_value::<T>(json) {
+        Ok(value) => return Ok(serde_json::to_string(&value).ok()),
+        Err(error) => error,
+    };
+
+    // Decode again to find the path of the error.
+    match serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json)) {
+        Ok(_) => Err(Violation::new(error)),
+        Err(located) => Err(undecodable(&located)),
+    }
 }
 
 fn undecodable(error: &serde_path_to_error::Error<serde_json::Error>) -> Violation {

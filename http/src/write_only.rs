@@ -12,15 +12,22 @@ pub(crate) fn fields(argument: &str, schema: &Value, schemas: &Schemas) -> BTree
     let mut followed = BTreeSet::new();
     let mut pending = vec![(argument, schema)];
     while let Some((field, schema)) = pending.pop() {
-        pending.extend(schema.as_array().into_iter().flatten().map(|part| (field, part)));
-        for (keyword, value) in schema.as_object().into_iter().flatten() {
+        if let Value::Array(parts) = schema {
+            pending.extend(parts.iter().map(|part| (field, part)));
+        }
+        let Value::Object(keywords) = schema else { continue };
+        for (keyword, value) in keywords {
             match (keyword.as_str(), value) {
-                ("writeOnly", Value::Bool(true)) => _ = found.insert(field.to_owned()),
+                ("writeOnly", Value::Bool(true)) => {
+                    found.insert(field.to_owned());
+                }
                 ("properties", Value::Object(properties)) => {
                     pending.extend(properties.iter().map(|(name, property)| (name.as_str(), property)));
                 }
                 ("$ref", Value::String(reference)) if followed.insert((field, reference)) => {
-                    pending.extend(schemas.referenced(schema).map(|definition| (field, definition)));
+                    if let Some(definition) = schemas.referenced(schema) {
+                        pending.push((field, definition));
+                    }
                 }
                 _ => pending.push((field, value)),
             }

@@ -29,10 +29,14 @@ struct Escaping<W>(W);
 
 impl<W: Write> Write for Escaping<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        text.chars().try_for_each(|it| match needs_escape(it) {
-            true => write!(self.0, "{}", it.escape_default()),
-            false => self.0.write_char(it),
-        })
+        for character in text.chars() {
+            if needs_escape(character) {
+                write!(self.0, "{}", character.escape_default())?;
+            } else {
+                self.0.write_char(character)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -15,9 +15,15 @@ pub fn decode(bytes: &[u8]) -> Vec<u8> {
         [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
         _ => bytes.to_vec(),
     };
+
     if !text.trim_ascii_end().contains(&b'\n') {
-        text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
+        for byte in &mut text {
+            if *byte == b'\r' {
+                *byte = b'\n';
+            }
+        }
     }
+
     let lines = text.split_inclusive(|byte| *byte == b'\n');
     lines.flat_map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line)).copied().collect()
 }

@@ -65,7 +65,10 @@ impl Propagator for OpenTelemetry {
 
 /// Returns `None` for an invalid `traceparent`. The SDK alone would accept some, such as those with short ids.
 fn extract(traceparent: &str, tracestate: &str) -> Option<Context> {
+    if !is_traceparent(traceparent) {
+        return None;
+    }
     let headers = [(TRACEPARENT, traceparent), (TRACESTATE, tracestate)];
     let headers: HashMap<String, String> = headers.map(|(name, value)| (name.into(), value.into())).into();
-    is_traceparent(traceparent).then(|| TraceContextPropagator::new().extract(&headers))
+    Some(TraceContextPropagator::new().extract(&headers))
 }

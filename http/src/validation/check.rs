@@ -105,7 +105,19 @@ impl<'a> Check<'a> {
         if part.is_sent && self.has_unpaired_items(node, part) {
             part = part.decoded.map_or(part, Part::from_decoded);
         }
+
         validate(&node.limits, part.value)?;
+        self.contents(node, part)?;
+        for id in &node.all_of {
+            self.part(*id, part)?;
+        }
+        self.any_of(&node.any_of, part)?;
+        self.any_of(&node.one_of, part)?;
+        self.at_most_one(&node.one_of, part)
+    }
+
+    /// Checks the members of an object, the items of an array, or the number in a string.
+    fn contents(&mut self, node: &Node, part: Part<'_>) -> Verdict {
         match part.value {
             Value::Object(members) => {
                 self.properties(node, members, part)?;
@@ -120,12 +132,7 @@ impl<'a> Check<'a> {
             }
             _ => {}
         }
-        for id in &node.all_of {
-            self.part(*id, part)?;
-        }
-        self.any_of(&node.any_of, part)?;
-        self.any_of(&node.one_of, part)?;
-        self.at_most_one(&node.one_of, part)
+        Ok(())
     }
 
     /// Checks a part that the schema describes neither as sent nor as decoded.
@@ -137,6 +144,7 @@ impl<'a> Check<'a> {
             let number = value.as_str().and_then(reader::number);
             return validate(&node.limits, number.as_ref().unwrap_or(value));
         }
+
         let reading = || self.probe.map_or(Reading::Kept, |probe| probe.reading(id, value));
         // A variant may be unpublished. The one with `serde(other)` may also be impossible to encode.
         let is_variant = || !node.is_restricted_field && (part.decoded != Some(value) || reading() != Reading::Kept);
@@ -178,6 +186,7 @@ impl<'a> Check<'a> {
                 None => absent.push((name.as_str(), *id)),
             }
         }
+
         // The values of aliases and of ignored fields.
         let mut unknown = Vec::new();
         if !absent.is_empty() {
@@ -223,6 +232,7 @@ impl<'a> Check<'a> {
         if let Some(id) = id.filter(|id| schema.node(*id).is_write_only && !unknown.is_empty()) {
             return unknown.iter().try_for_each(|value| self.member(id, name, value, part));
         }
+
         let violation = Violation::new("a value is required").in_member(name);
         let mut written = part.decoded.and_then(Value::as_object).into_iter().flat_map(Map::keys);
         Err(if written.all(|key| node.properties.contains_key(key)) { violation } else { violation.by_unknown_name() })
@@ -239,6 +249,7 @@ impl<'a> Check<'a> {
         let may_have_alias =
             node.parts().next().is_some() || node.properties.keys().any(|it| !members.contains_key(it));
         let is_map = node.other_properties.is_some() || !node.pattern_properties.is_empty();
+
         let mut has_respelled_key = false;
         for (key, value) in members.iter().filter(|(key, _)| !declares(schema, node, key)) {
             self.needs_decoded |= may_have_alias;
@@ -250,9 +261,15 @@ impl<'a> Check<'a> {
                 self.entry(node, key, Part { value, decoded: part.decoded_member(key), ..part })?;
             }
         }
-        for (key, value) in decoded.filter(|_| is_map && has_respelled_key).into_iter().flatten() {
-            if !members.contains_key(key) && !declares(schema, node, key) {
-                self.entry(node, key, Part::from_decoded(value))?;
+
+        if is_map
+            && has_respelled_key
+            && let Some(decoded) = decoded
+        {
+            for (key, value) in decoded {
+                if !members.contains_key(key) && !declares(schema, node, key) {
+                    self.entry(node, key, Part::from_decoded(value))?;
+                }
             }
         }
         Ok(())
@@ -268,7 +285,10 @@ impl<'a> Check<'a> {
             }
             ids.extend(node.other_properties);
         }
-        ids.into_iter().try_for_each(|id| self.part(id, value)).map_err(|violation| violation.in_member(key))
+        for id in ids {
+            self.part(id, value).map_err(|violation| violation.in_member(key))?;
+        }
+        Ok(())
     }
 
     fn member(&mut self, id: NodeId, name: &str, value: &Value, object: Part<'_>) -> Verdict {
@@ -330,7 +350,12 @@ impl<'a> Check<'a> {
 
     /// The variants of an untagged enum may differ only in the types of their fields.
     fn best_verdict(&mut self, candidates: &[NodeId], part: Part<'_>) -> Verdict {
-        let mut outcomes = Vec::new();
+        struct Checked {
+            has_other_type: bool,
+            verdict: Verdict,
+        }
+
+        let mut checked = Vec::new();
         for id in self.chosen(candidates, part) {
             let mut check = Check { has_other_type: false, ..*self };
             let verdict = check.part(id, part);
@@ -339,10 +364,11 @@ impl<'a> Check<'a> {
             if verdict.is_ok() && !check.has_other_type {
                 return verdict;
             }
-            outcomes.push((check.has_other_type, verdict));
+            checked.push(Checked { has_other_type: check.has_other_type, verdict });
         }
-        let best = outcomes.into_iter().min_by_key(|(has_other_type, verdict)| (*has_other_type, verdict.is_err()));
-        let Some((has_other_type, verdict)) = best else { return Ok(()) };
+
+        let best = checked.into_iter().min_by_key(|it| (it.has_other_type, it.verdict.is_err()));
+        let Some(Checked { has_other_type, verdict }) = best else { return Ok(()) };
         self.has_other_type |= has_other_type;
         verdict
     }

@@ -143,20 +143,11 @@ impl Compiler<'_> {
                 ("pattern", value) => node.limits.extend(self.validator(json!({ keyword: value }))),
                 ("default", value) => node.default = Some(value),
                 ("writeOnly", value) => node.is_write_only = value == true,
-                ("properties", Value::Object(properties)) => {
-                    for (name, schema) in properties {
-                        node.tags.extend(schema.get("const").map(|tag| (name.clone(), tag.clone())));
-                        node.properties.insert(name, self.add_field(schema));
-                    }
-                }
+                ("properties", Value::Object(properties)) => self.add_properties(&mut node, properties),
                 ("required", Value::Array(names)) => {
                     node.required = names.iter().filter_map(Value::as_str).map(str::to_owned).collect();
                 }
-                ("patternProperties", Value::Object(patterns)) => {
-                    for (pattern, schema) in patterns {
-                        node.pattern_properties.push((self.validator(json!({ "pattern": pattern })), self.add(schema)));
-                    }
-                }
+                ("patternProperties", Value::Object(patterns)) => self.add_pattern_properties(&mut node, patterns),
                 ("additionalProperties" | "unevaluatedProperties", Value::Bool(false)) => node.is_closed = true,
                 ("additionalProperties" | "unevaluatedProperties", schema) => {
                     node.other_properties = Some(self.add(schema))
@@ -168,9 +159,33 @@ impl Compiler<'_> {
                 ("anyOf", Value::Array(schemas)) => node.any_of = self.add_all(schemas),
                 ("oneOf", Value::Array(schemas)) => node.one_of = self.add_all(schemas),
                 (keyword, _) if ANNOTATIONS.contains(&keyword) => {}
-                (_, value) => _ = limits.insert(keyword, value),
+                (_, value) => {
+                    limits.insert(keyword, value);
+                }
             }
         }
+        self.add_limits(&mut node, limits);
+        node
+    }
+
+    fn add_properties(&mut self, node: &mut Node, properties: Map<String, Value>) {
+        for (name, schema) in properties {
+            if let Some(tag) = schema.get("const") {
+                node.tags.push((name.clone(), tag.clone()));
+            }
+            node.properties.insert(name, self.add_field(schema));
+        }
+    }
+
+    fn add_pattern_properties(&mut self, node: &mut Node, patterns: Map<String, Value>) {
+        for (pattern, schema) in patterns {
+            let validator = self.validator(json!({ "pattern": pattern }));
+            let id = self.add(schema);
+            node.pattern_properties.push((validator, id));
+        }
+    }
+
+    fn add_limits(&self, node: &mut Node, mut limits: Map<String, Value>) {
         // A keyword such as `not` or `contains` may refer to a definition.
         if limits.values().any(Value::is_object) {
             limits.extend(self.document.as_object().cloned().unwrap_or_default());
@@ -178,7 +193,6 @@ impl Compiler<'_> {
         if !limits.is_empty() {
             node.limits.extend(self.validator(limits.into()));
         }
-        node
     }
 
     fn add_field(&mut self, schema: Value) -> NodeId {
