@@ -61,9 +61,12 @@ impl User {
     }
 
     pub(crate) fn check_data_access(&self) -> Result<(), ApiError> {
-        let why =
-            || format!("this needs data access, which the application grants with Admin::data_access({:?})", self.name);
-        if self.has_data_access { Ok(()) } else { Err(ApiError::new(StatusCode::FORBIDDEN, why())) }
+        if self.has_data_access {
+            return Ok(());
+        }
+        let name = &self.name;
+        let why = format!("this needs data access, which the application grants with Admin::data_access({name:?})");
+        Err(ApiError::new(StatusCode::FORBIDDEN, why))
     }
 }
 
@@ -71,12 +74,18 @@ impl User {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Authenticated;
 
+/// A user of HTTP basic authentication.
+struct BasicUser {
+    user: User,
+    /// The hash of `name:password`. Comparing hashes leaks nothing about a password through timing.
+    hash: [u8; 32],
+}
+
 type Login = dyn Fn(&Parts) -> Option<User> + Send + Sync;
 
 #[derive(Default)]
 pub(crate) struct Access {
-    /// Each user with the hash of `name:password`. Comparing hashes leaks nothing about a password through timing.
-    users: Vec<(User, [u8; 32])>,
+    users: Vec<BasicUser>,
     pub(crate) invalid_user: Option<String>,
     pub(crate) login: Option<Box<Login>>,
     /// The names of the users that have data access.
@@ -93,7 +102,7 @@ impl Access {
             self.invalid_user = Some(name.clone());
         }
         let hash = Sha256::digest(format!("{name}:{password}")).into();
-        self.users.push((user, hash));
+        self.users.push(BasicUser { user, hash });
     }
 
     pub(crate) fn has_login(&self) -> bool {
@@ -102,11 +111,14 @@ impl Access {
 
     /// Returns a name that was granted data access, but that no request can have.
     pub(crate) fn unknown_data_user(&self) -> Option<&String> {
-        let is_known = |name: &&String| match self.has_login() {
-            true => self.login.is_some() || self.users.iter().any(|(user, _)| user.name == **name),
-            false => *name == LOCAL_USER,
-        };
-        self.data_users.iter().find(|name| !is_known(name))
+        self.data_users.iter().find(|name| !self.may_authenticate(name))
+    }
+
+    fn may_authenticate(&self, name: &str) -> bool {
+        if !self.has_login() {
+            return name == LOCAL_USER;
+        }
+        self.login.is_some() || self.users.iter().any(|known| known.user.name == name)
     }
 
     fn user(&self, request: &Parts) -> Option<User> {
@@ -122,14 +134,33 @@ impl Access {
     }
 
     fn basic(&self, headers: &HeaderMap) -> Option<User> {
-        let given = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ');
-        let (_, encoded) = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+        let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+        if !scheme.eq_ignore_ascii_case("basic") {
+            return None;
+        }
+
         let credentials = BASE64_STANDARD.decode(encoded.trim()).ok()?;
         let mut parts = credentials.splitn(2, |byte| *byte == b':');
         let name = str::from_utf8(parts.next()?).ok()?;
         let password = bare(parts.next()?)?;
+
         let hash: [u8; 32] = Sha256::digest(format!("{name}:{password}")).into();
-        self.users.iter().find(|(_, known)| *known == hash).map(|(user, _)| user.clone())
+        self.users.iter().find(|known| known.hash == hash).map(|known| known.user.clone())
+    }
+
+    fn unauthorized(&self) -> Response {
+        // RFC 9110 requires a challenge. With `Basic`, a browser would ask for a password even if there is none.
+        let challenge = if self.users.is_empty() {
+            r#"Bearer realm="Gristmill""#
+        } else {
+            r#"Basic realm="Gristmill", charset="UTF-8""#
+        };
+        let why = if self.has_login() {
+            "missing or invalid credentials"
+        } else {
+            "no authentication is configured, so the request's host must be localhost"
+        };
+        ([(WWW_AUTHENTICATE, challenge)], ApiError::new(StatusCode::UNAUTHORIZED, why)).into_response()
     }
 }
 
@@ -141,27 +172,16 @@ fn bare(password: &[u8]) -> Option<String> {
 /// Rejects an unauthorized request, or forwards it with its [`User`] as an extension.
 pub(crate) async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     let (mut request, body) = request.into_parts();
-    let Some(user) = access.user(&request) else {
-        // RFC 9110 requires a challenge. With `Basic`, a browser would ask for a password even if there is none.
-        let challenge = if access.users.is_empty() {
-            r#"Bearer realm="Gristmill""#
-        } else {
-            r#"Basic realm="Gristmill", charset="UTF-8""#
-        };
-        let why = if access.has_login() {
-            "missing or invalid credentials"
-        } else {
-            "no authentication is configured, so the request's host must be localhost"
-        };
-        return ([(WWW_AUTHENTICATE, challenge)], ApiError::new(StatusCode::UNAUTHORIZED, why)).into_response();
-    };
+    let Some(user) = access.user(&request) else { return access.unauthorized() };
     if !request.method.is_safe()
         && let Err(why) = authorize_command(&user, &request.headers)
     {
         return ApiError::new(StatusCode::FORBIDDEN, why).into_response();
     }
+
     request.extensions.insert(user);
-    (Extension(Authenticated), next.run(Request::from_parts(request, body)).await).into_response()
+    let response = next.run(Request::from_parts(request, body)).await;
+    (Extension(Authenticated), response).into_response()
 }
 
 fn authorize_command(user: &User, headers: &HeaderMap) -> Result<(), &'static str> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::{Extension, Json};
 use gristmill::monitoring::Operation;
-use gristmill::report::internal::{self, CallCommand, CallQuery, Filter, Inspector, Item, Status, hex};
+use gristmill::report::internal::{self, CallCommand, CallQuery, Filter, InspectError, Inspector, Item, Status, hex};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -62,21 +62,15 @@ pub(crate) async fn plan(
     let mut filter = parameters.command_filter()?;
     let inspector = Inspector(state.context()?);
     // A call that is named by its id must match even if its sender's clock is ahead.
-    filter.until = filter.until.or(filter.id.is_none().then(now));
-    let deadline = Instant::now() + COUNT_TIMEOUT;
-    let mut count = 0;
-    let mut examples = Vec::new();
-    let mut next = Some(Bytes::new());
-    while let Some(after) = next.take_if(|_| Instant::now() < deadline) {
-        let missing = EXAMPLES - examples.len() as u32;
-        let (limit, with_data) = if missing > 0 { (missing, user.has_data_access) } else { (COUNT_PAGE, false) };
-        let page = inspector.calls(CallQuery { filter: filter.clone(), after, limit, with_data }).await?;
-        (count, next) = (count + page.items.len() as u64, page.next);
-        examples.extend(page.items.into_iter().take(missing as usize));
+    if filter.until.is_none() && filter.id.is_none() {
+        filter.until = Some(now());
     }
+
+    let Matches { count, examples, is_partial } = count_matches(&inspector, &filter, &user).await?;
     log_messages(&user, &filter, &examples);
+
     let matches = describe(&filter, Some(count));
-    let text = match (examples.first(), next.is_some()) {
+    let text = match (examples.first(), is_partial) {
         (None, false) => format!("There are no {}. Nothing to do.", describe(&filter, None)),
         (None, true) => format!("No {} were found so far. The command searches further.", describe(&filter, None)),
         (Some(first), true) => format!("At least {matches} {}", action.effect(first)),
@@ -88,10 +82,40 @@ pub(crate) async fn plan(
         "text": text,
         "seconds": count / CALLS_PER_SECOND,
         "count": count,
-        "is_partial": next.is_some(),
+        "is_partial": is_partial,
         "calls": examples.iter().map(document::call).collect::<Value>(),
         "until": time(until),
     })))
+}
+
+/// The calls that a dry run has found.
+struct Matches {
+    count: u64,
+    examples: Vec<Item>,
+    /// The count was stopped after [`COUNT_TIMEOUT`].
+    is_partial: bool,
+}
+
+async fn count_matches(inspector: &Inspector, filter: &Filter, user: &User) -> Result<Matches, InspectError> {
+    let deadline = Instant::now() + COUNT_TIMEOUT;
+    let mut count = 0;
+    let mut examples = Vec::new();
+    let mut next = Some(Bytes::new());
+    while let Some(after) = next {
+        if Instant::now() >= deadline {
+            return Ok(Matches { count, examples, is_partial: true });
+        }
+
+        let missing = EXAMPLES - examples.len() as u32;
+        let limit = if missing > 0 { missing } else { COUNT_PAGE };
+        let with_data = missing > 0 && user.has_data_access;
+        let page = inspector.calls(CallQuery { filter: filter.clone(), after, limit, with_data }).await?;
+
+        count += page.items.len() as u64;
+        examples.extend(page.items.into_iter().take(missing as usize));
+        next = page.next;
+    }
+    Ok(Matches { count, examples, is_partial: false })
 }
 
 pub(crate) async fn execute(
@@ -101,20 +125,21 @@ pub(crate) async fn execute(
     Parameters(parameters): Parameters<CallParameters>,
     body: Bytes,
 ) -> CommandResult {
-    let (operation, verb): (fn(String) -> Operation, _) = match action {
-        Action::Retry => (Operation::RetryCalls, "retried"),
-        Action::Discard => user.check_data_access().map(|()| (Operation::DiscardCalls as fn(_) -> _, "discarded"))?,
-    };
+    if action == Action::Discard {
+        user.check_data_access()?;
+    }
     let filter = parameters.command_filter()?;
     let options = CommandOptions::parse(&body)?;
     let context = state.context()?;
-    internal::record_command(&context, operation(describe(&filter, None)), &user.name, &options.why);
+
+    internal::record_command(&context, action.operation(describe(&filter, None)), &user.name, &options.why);
     detached(async move {
-        let (count, skipped, error) = change_all(&Inspector(context.clone()), &filter, action).await;
-        let done = format!("{verb} {}", describe(&filter, Some(count)));
+        let Progress { count, skipped, error } = change_all(&Inspector(context.clone()), &filter, action).await;
+        let done = format!("{} {}", action.past_participle(), describe(&filter, Some(count)));
         let why = error.as_ref().map(ToString::to_string);
         internal::record_result(&context, &format!("has {done}, for {}", user.name), why.as_deref());
         state.invalidate().await;
+
         let mut text = format!("{}.", document::capitalized(&done));
         if skipped > 0 {
             text += &format!(" Skipped {skipped} that had changed in the meantime, or that resume jobs.");
@@ -128,27 +153,41 @@ pub(crate) async fn execute(
     .await
 }
 
-/// Returns the numbers of changed and of skipped calls, and the first error. The failure of one grain does not end the
-/// command, but a batch in which nothing succeeds does.
-async fn change_all(
-    inspector: &Inspector,
-    filter: &Filter,
-    action: Action,
-) -> (u64, u64, Option<internal::InspectError>) {
-    let mut count = 0;
-    let mut skipped = 0;
-    let mut error = None;
+/// What a command has done so far.
+#[derive(Default)]
+struct Progress {
+    /// The number of changed calls.
+    count: u64,
+    skipped: u64,
+    /// The first error.
+    error: Option<InspectError>,
+}
+
+/// The failure of one grain does not end the command, but a batch in which nothing succeeds does.
+async fn change_all(inspector: &Inspector, filter: &Filter, action: Action) -> Progress {
+    let mut progress = Progress::default();
     let mut next = Some(Bytes::new());
     while let Some(after) = next {
         let command = CallCommand { filter: filter.clone(), after, discards: action == Action::Discard };
         let batch = match inspector.change_calls(command).await {
             Ok(batch) => batch,
-            Err(failure) => return (count, skipped, error.or(Some(failure))),
+            Err(error) => {
+                progress.error.get_or_insert(error);
+                break;
+            }
         };
-        next = batch.next.filter(|_| batch.error.is_none() || batch.count > 0);
-        (count, skipped, error) = (count + batch.count, skipped + batch.skipped, error.or(batch.error));
+
+        progress.count += batch.count;
+        progress.skipped += batch.skipped;
+        if let Some(error) = batch.error {
+            progress.error.get_or_insert(error);
+            if batch.count == 0 {
+                break;
+            }
+        }
+        next = batch.next;
     }
-    (count, skipped, error)
+    progress
 }
 
 fn log_messages(user: &User, filter: &Filter, shown: &[Item]) {
@@ -158,6 +197,20 @@ fn log_messages(user: &User, filter: &Filter, shown: &[Item]) {
 }
 
 impl Action {
+    const fn operation(self, calls: String) -> Operation {
+        match self {
+            Self::Retry => Operation::RetryCalls(calls),
+            Self::Discard => Operation::DiscardCalls(calls),
+        }
+    }
+
+    const fn past_participle(self) -> &'static str {
+        match self {
+            Self::Retry => "retried",
+            Self::Discard => "discarded",
+        }
+    }
+
     /// The rest of a sentence about calls with the status of this one.
     fn effect(self, call: &Item) -> &'static str {
         match (self, call.status()) {

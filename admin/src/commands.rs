@@ -39,12 +39,12 @@ pub(crate) async fn plan_drain(
     Parameters(options): Parameters<CommandOptions>,
 ) -> CommandResult {
     let context = state.context()?;
-    let Member { id, address, .. } = match member(&context, &name)? {
-        member if is_drained(&member) => {
-            return plan(format!("{} is already drained. Nothing to do.", member.address), 0);
-        }
-        member => member,
-    };
+    let member = member(&context, &name)?;
+    if is_drained(&member) {
+        return plan(format!("{} is already drained. Nothing to do.", member.address), 0);
+    }
+
+    let Member { id, address, .. } = member;
     let DrainPlan { grains, takers, takes, grace, .. } = options.operator(&context, "").plan_drain(id).await?;
     let grains = count(grains, "grain");
     let takers = count(takers.len() as u64, "other member");
@@ -65,8 +65,11 @@ pub(crate) async fn drain(
 ) -> CommandResult {
     let context = state.context()?;
     let Member { id, address, .. } = member(&context, &name)?;
-    let Returned { id, cut_off, .. } = CommandOptions::parse(&body)?.operator(&context, &user.name).drain(id).await?;
+    let operator = CommandOptions::parse(&body)?.operator(&context, &user.name);
+
+    let Returned { id, cut_off, .. } = operator.drain(id).await?;
     state.invalidate().await;
+
     let caveat =
         if cut_off > 0 { format!(", but {} had to be aborted", count(cut_off, "grain")) } else { String::new() };
     Ok(Json(json!({ "text": format!("{address} is drained{caveat}."), "id": id.to_string(), "cut_off": cut_off })))
@@ -95,7 +98,9 @@ pub(crate) async fn host(
 ) -> CommandResult {
     let context = state.context()?;
     let Member { id, address, .. } = member(&context, &name)?;
-    let id = CommandOptions::parse(&body)?.operator(&context, &user.name).host(id).await?.id;
+    let operator = CommandOptions::parse(&body)?.operator(&context, &user.name);
+
+    let Returned { id, .. } = operator.host(id).await?;
     state.invalidate().await;
     Ok(Json(json!({ "text": format!("{address} is hosting grains."), "id": id.to_string() })))
 }
@@ -120,7 +125,8 @@ pub(crate) async fn deactivate(
     Path((kind, name)): Path<(String, String)>,
     body: Bytes,
 ) -> CommandResult {
-    CommandOptions::parse(&body)?.operator(&state.context()?, &user.name).end((&kind, &name)).await?;
+    let operator = CommandOptions::parse(&body)?.operator(&state.context()?, &user.name);
+    operator.end((&kind, &name)).await?;
     state.invalidate().await;
     Ok(Json(json!({ "text": format!("Requested deactivation of {kind}/{name}.") })))
 }

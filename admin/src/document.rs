@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use self::calls::DurableCalls;
 pub(crate) use self::calls::{STATUSES, call, status_name};
 pub(crate) use self::data::{counts, data};
-pub(crate) use self::events::events;
+pub(crate) use self::events::{Repeats, events};
 use self::format::level;
 pub(crate) use self::format::{capitalized, count, time};
 pub(crate) use self::grain::grain;
@@ -40,6 +40,7 @@ pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
     let versions = activity::versions(view);
     let hottest = activity::hottest(view);
     let running = activity::running(view);
+
     let facts = Facts {
         view,
         members: &members,
@@ -52,8 +53,7 @@ pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
     };
     let problems = facts.problems();
     let unchecked = facts.unchecked();
-    let rows =
-        |clients| members.iter().filter(|it| it.is_client() == clients).map(members::Row::json).collect::<Value>();
+
     json!({
         "at": time(view.at),
         "cluster": name,
@@ -62,8 +62,8 @@ pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
         "headline": problems::headline(&problems, unchecked.is_empty(), &members),
         "problems": problems.iter().map(Problem::json).collect::<Value>(),
         "unchecked": unchecked,
-        "members": rows(false),
-        "clients": rows(true),
+        "members": members.iter().filter(|row| !row.is_client()).map(members::Row::json).collect::<Value>(),
+        "clients": members.iter().filter(|row| row.is_client()).map(members::Row::json).collect::<Value>(),
         "all": all.json(view),
         "kinds": kinds.iter().map(|kind| kind.json(view)).collect::<Value>(),
         "versions": versions.iter().map(activity::Version::json).collect::<Value>(),
@@ -72,6 +72,6 @@ pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
         "hottest": hottest.iter().take(activity::MAX_GRAINS).map(activity::Hot::json).collect::<Value>(),
         "slowest": activity::slowest(view),
         "running": running.iter().map(activity::Running::json).collect::<Value>(),
-        "events": events(view, MAX_EVENTS, true),
+        "events": events(view, MAX_EVENTS, Repeats::Folded),
     })
 }

@@ -8,11 +8,14 @@ use serde_json::json;
 
 /// An error response, with a body of the form `{"error": "…"}`.
 #[derive(Debug)]
-pub(crate) struct ApiError(StatusCode, String);
+pub(crate) struct ApiError {
+    status: StatusCode,
+    text: String,
+}
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, why: impl ToString) -> Self {
-        Self(status, why.to_string())
+        Self { status, text: why.to_string() }
     }
 
     pub(crate) fn invalid(why: impl ToString) -> Self {
@@ -22,7 +25,7 @@ impl ApiError {
     /// The error of a command that has partly succeeded. Its status is never 4xx, which tells clients that nothing has
     /// changed.
     pub(crate) fn partial(done: &str, error: &InspectError) -> Self {
-        Self(
+        Self::new(
             StatusCode::GATEWAY_TIMEOUT,
             format!("{done} Other matches may be left, so repeat the command. The error: {error}"),
         )
@@ -31,7 +34,7 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        (self.0, Json(json!({ "error": self.1 }))).into_response()
+        (self.status, Json(json!({ "error": self.text }))).into_response()
     }
 }
 
@@ -81,8 +84,8 @@ mod tests {
     #[test]
     fn partial_success_is_not_reported_as_a_rejection() {
         let error = InspectError::Unsupported("a member is too old".into());
-        let ApiError(status, text) = ApiError::partial("Discarded 3 calls.", &error);
-        assert!(ApiError::from(error).0.is_client_error() && status.is_server_error(), "{status}");
+        let ApiError { status, text } = ApiError::partial("Discarded 3 calls.", &error);
+        assert!(ApiError::from(error).status.is_client_error() && status.is_server_error(), "{status}");
         assert!(text.starts_with("Discarded 3 calls.") && text.contains("a member is too old"), "{text}");
     }
 }

@@ -49,6 +49,7 @@ pub(crate) async fn names(
     user.check_data_access()?;
     let limit = query::limit(limit, 100, 1_000)?;
     let after = after.filter(|after| !after.is_empty());
+
     internal::log_read(&user.name, &kind);
     let mut names =
         Inspector(state.context()?).names(NameQuery { kind: kind.clone(), after, limit: limit + 1 }).await?;
@@ -71,6 +72,7 @@ pub(crate) async fn data(
     if after.is_some() && collection.is_none() {
         return Err(ApiError::invalid("`after` needs `collection`"));
     }
+
     internal::log_read(&user.name, &grain.to_string());
     let data = inspector.grain(GrainQuery { grain: grain.clone(), rows, collection, after }).await?;
     let filter = Filter { holder: Some(grain.clone()), ..Filter::default() };
@@ -86,6 +88,7 @@ pub(crate) async fn plan_erase(state: SharedState, Path(grain): Path<(String, St
     let grain = ClusterIdentity::from(grain);
     let context = state.context()?;
     let data = sizes(&context, &grain).await?;
+
     let parts = parts(&data);
     let mut text = match parts.split_last() {
         None if context.owner(&grain).is_none() => unknown(&grain) + ". Check the spelling.",
@@ -96,6 +99,7 @@ pub(crate) async fn plan_erase(state: SharedState, Path(grain): Path<(String, St
     if data.waiting + data.scheduled + data.jobs > 0 {
         text += " Pending calls that have a fallback to another grain count as rejected, so that fallback is sent.";
     }
+
     let collections = data.collections.iter().map(|it| json!({ "name": it.name, "count": it.count }));
     Ok(Json(json!({
         "text": text,
@@ -121,18 +125,25 @@ pub(crate) async fn erase(
     if is_empty && context.owner(&grain).is_none() {
         return Err(ApiError::new(StatusCode::NOT_FOUND, unknown(&grain)));
     }
+
     internal::record_command(&context, Operation::Erase(grain.clone()), &user.name, &options.why);
     detached(async move {
         let result = Inspector(context.clone()).erase(grain.clone()).await;
-        let (verb, text) = match (&result, is_empty) {
-            (Err(_), _) => ("failed to erase", String::new()),
-            (Ok(()), true) => ("has found no data of", format!("{grain} had no stored data. Check the spelling.")),
-            (Ok(()), false) => ("has erased", format!("Erased {grain}.")),
+        let verb = match &result {
+            Err(_) => "failed to erase",
+            Ok(()) if is_empty => "has found no data of",
+            Ok(()) => "has erased",
         };
         let why = result.as_ref().err().map(ToString::to_string);
         internal::record_result(&context, &format!("{verb} {grain}, for {}", user.name), why.as_deref());
         state.invalidate().await;
+
         result?;
+        let text = if is_empty {
+            format!("{grain} had no stored data. Check the spelling.")
+        } else {
+            format!("Erased {grain}.")
+        };
         Ok(Json(json!({ "text": text, "was_empty": is_empty })))
     })
     .await
@@ -148,11 +159,17 @@ fn unknown(grain: &ClusterIdentity) -> String {
 
 /// What a grain has stored, in words.
 fn parts(data: &GrainData) -> Vec<String> {
-    let state =
-        data.state.iter().map(|state| format!("its state ({}) with its index entries", count(state.size, "byte")));
-    let collections =
-        data.collections.iter().map(|it| format!("{} of the collection {:?}", count(it.count, "row"), it.name));
-    let collections = collections.chain(data.has_more_collections.then(|| "further collections".into()));
+    let mut parts = Vec::new();
+    if let Some(state) = &data.state {
+        parts.push(format!("its state ({}) with its index entries", count(state.size, "byte")));
+    }
+    for collection in &data.collections {
+        parts.push(format!("{} of the collection {:?}", count(collection.count, "row"), collection.name));
+    }
+    if data.has_more_collections {
+        parts.push("further collections".into());
+    }
+
     let counted = [
         (data.waiting, "waiting call"),
         (data.scheduled, "scheduled or failing call"),
@@ -161,6 +178,13 @@ fn parts(data: &GrainData) -> Vec<String> {
         (data.replies, "stored reply"),
         (data.reminders, "reminder"),
     ];
-    let counted = counted.into_iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(number, noun));
-    state.chain(collections).chain(counted).chain(data.has_subscriptions.then(|| "its subscriptions".into())).collect()
+    for (number, noun) in counted {
+        if number > 0 {
+            parts.push(count(number, noun));
+        }
+    }
+    if data.has_subscriptions {
+        parts.push("its subscriptions".into());
+    }
+    parts
 }

@@ -7,7 +7,8 @@
 //!
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let (password, address) = ("d3e1f0a2b4c5d6e7", "127.0.0.1:0");
+//! # let password = "d3e1f0a2b4c5d6e7";
+//! # let address = "127.0.0.1:0";
 //! let config = ClusterConfig::builder("shop").version(env!("CARGO_PKG_VERSION")).build()?;
 //! Admin::new(&config).user("oncall", password, Role::Operator).serve(address).await?;
 //! let (_cluster, _context) = ClusterActor::start_member(config).await?;
@@ -114,7 +115,8 @@ impl Admin {
     /// ```
     /// use gristmill_admin::{Admin, Role};
     ///
-    /// # let (config, password) = (gristmill::ClusterConfig::builder("shop").build()?, "d3e1f0a2b4c5d6e7");
+    /// # let config = gristmill::ClusterConfig::builder("shop").build()?;
+    /// # let password = "d3e1f0a2b4c5d6e7";
     /// let admin = Admin::new(&config).user("support", password, Role::Viewer).data_access("support");
     /// # Ok::<_, Box<dyn std::error::Error>>(())
     /// ```

@@ -39,12 +39,15 @@ pub(crate) async fn scrape(state: SharedState, headers: HeaderMap) -> Result<imp
         Scrape { cluster: state.cluster.clone(), is_ready: state.health.ready().is_ok(), ..Scrape::default() };
     if let Ok(context) = state.context() {
         scrape.report = Some(context.report(Wanted::default().diagnostics()).await);
-        (scrape.snapshot, scrape.methods) = (context.metrics().ok(), method_totals(&context));
+        scrape.snapshot = context.metrics().ok();
+        scrape.methods = method_totals(&context);
     }
+
     let mut registry = Registry::with_prefix("gristmill");
-    let mut body = String::new();
     registry.register_collector(Box::new(scrape));
+    let mut body = String::new();
     text::encode(&mut body, &registry).map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
+
     let (content_type, body) =
         if prefers_openmetrics(&headers) { (OPENMETRICS, body) } else { (PROMETHEUS_TEXT, prometheus_text(&body)) };
     Ok(([(CONTENT_TYPE, content_type), (VARY, "accept")], body))
@@ -56,7 +59,9 @@ fn prefers_openmetrics(headers: &HeaderMap) -> bool {
         let ranges = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(','));
         let weights = ranges.filter_map(|range| {
             let mut parts = range.split(';').map(str::trim);
-            parts.next().filter(|name| name.eq_ignore_ascii_case(media_type))?;
+            if !parts.next()?.eq_ignore_ascii_case(media_type) {
+                return None;
+            }
             Some(parts.find_map(|it| it.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse().ok()).unwrap_or(1.0))
         });
         weights.fold(0.0, f32::max)
@@ -84,43 +89,37 @@ impl Collector for Scrape {
         let out = &mut out;
         single(out, "ready", Gauge, "1 if this node has joined and is ready to serve.", self.is_ready.into())?;
         let Some(report) = &self.report else { return Ok(()) };
+
         let labels = [("name", &*self.cluster), ("version", &*report.version)];
         let help = "Always 1. The labels give the cluster name and the application version.";
         out.encode_descriptor("info", help, None, Gauge)?.encode_family(&labels)?.encode_gauge(&1_u64)?;
-        single(out, "drained", Gauge, "1 if this member is drained.", report.is_drained.into())?;
-        single(
-            out,
-            "warnings",
-            Gauge,
-            "Current warnings about settings, certificates or the database.",
-            report.warnings.len() as f64,
-        )?;
-        single(out, "pauses", Counter, "Times this node stalled for 100 ms or more.", report.pauses.count as f64)?;
-        single(
-            out,
-            "paused_seconds",
-            Counter,
-            "Total duration of this node's stalls.",
-            report.pauses.total as f64 / 1e3,
-        )?;
+
+        node_condition(out, report)?;
         by_kind(out, report)?;
         diagnostics::encode(out, report, &self.methods)?;
-        for metric in self.snapshot.iter().flat_map(MetricsSnapshot::iter) {
-            let name = if metric.name.ends_with(metric.unit) {
-                metric.name
-            } else {
-                &format!("{}_{}", metric.name, metric.unit)
-            };
-            single(
-                out,
-                name,
-                if metric.kind == MetricKind::Counter { Counter } else { Gauge },
-                metric.help,
-                metric.value,
-            )?;
+        if let Some(snapshot) = &self.snapshot {
+            node_metrics(out, snapshot)?;
         }
         Ok(())
     }
+}
+
+fn node_condition(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result {
+    single(out, "drained", Gauge, "1 if this member is drained.", report.is_drained.into())?;
+    let help = "Current warnings about settings, certificates or the database.";
+    single(out, "warnings", Gauge, help, report.warnings.len() as f64)?;
+    single(out, "pauses", Counter, "Times this node stalled for 100 ms or more.", report.pauses.count as f64)?;
+    single(out, "paused_seconds", Counter, "Total duration of this node's stalls.", report.pauses.total as f64 / 1e3)
+}
+
+fn node_metrics(out: &mut DescriptorEncoder<'_>, snapshot: &MetricsSnapshot) -> fmt::Result {
+    for metric in snapshot.iter() {
+        let name =
+            if metric.name.ends_with(metric.unit) { metric.name } else { &format!("{}_{}", metric.name, metric.unit) };
+        let metric_type = if metric.kind == MetricKind::Counter { Counter } else { Gauge };
+        single(out, name, metric_type, metric.help, metric.value)?;
+    }
+    Ok(())
 }
 
 fn by_kind(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result {
@@ -128,6 +127,7 @@ fn by_kind(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result 
     for (kind, count) in &report.grains {
         grains.encode_family(&[("kind", &**kind)])?.encode_gauge(count)?;
     }
+
     let mut calls = out.encode_descriptor("calls", "Completed calls made by this node.", None, Counter)?;
     for (kind, counts) in &report.calls {
         for outcome in Outcome::ALL {
@@ -135,6 +135,7 @@ fn by_kind(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result 
             calls.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&counts.of(*outcome), None)?;
         }
     }
+
     let help = "Latency of the calls made by this node, including retries.";
     let mut times = out.encode_descriptor("call_duration_seconds", help, None, Histogram)?;
     for (kind, counts) in &report.calls {

@@ -21,8 +21,11 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Parameters<T> {
 
 /// The size of a page.
 pub(crate) fn limit(given: Option<u32>, default: u32, max: u32) -> Result<u32, ApiError> {
-    let limit = Some(given.unwrap_or(default)).filter(|limit| (1..=max).contains(limit));
-    limit.ok_or_else(|| ApiError::invalid(format!("`limit` must be between 1 and {max}")))
+    let limit = given.unwrap_or(default);
+    if !(1..=max).contains(&limit) {
+        return Err(ApiError::invalid(format!("`limit` must be between 1 and {max}")));
+    }
+    Ok(limit)
 }
 
 /// Decodes a parameter that an earlier response has given as hexadecimal text.

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::access::{Access, Role, TOKEN, User, guard, random_token, token};
 use crate::calls::Action;
+use crate::document::Repeats;
 use crate::error::ApiError;
 use crate::query::Parameters;
 use crate::state::{AdminState, SharedState};
@@ -125,7 +126,9 @@ async fn events(
     state: SharedState,
     Parameters(EventParameters { fold }): Parameters<EventParameters>,
 ) -> Result<Json<Value>, ApiError> {
-    Ok(Json(json!({ "events": document::events(&*state.view().await?, usize::MAX, fold) })))
+    let repeats = if fold { Repeats::Folded } else { Repeats::Separate };
+    let view = state.view().await?;
+    Ok(Json(json!({ "events": document::events(&view, usize::MAX, repeats) })))
 }
 
 async fn history(state: SharedState) -> Result<Json<Value>, ApiError> {

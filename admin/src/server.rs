@@ -74,7 +74,8 @@ impl Server {
         SockRef::from(&listener).listen(BACKLOG)?;
         let address = listener.local_addr()?;
         let shutdown = CancellationToken::new();
-        Ok(Self { address, task: tokio::spawn(accept(listener, router, shutdown.clone())), shutdown })
+        let task = tokio::spawn(accept(listener, router, shutdown.clone()));
+        Ok(Self { address, shutdown, task })
     }
 
     /// The address that the server listens on.
@@ -86,7 +87,7 @@ impl Server {
     /// Closes the port and waits for the requests in flight.
     pub async fn stop(self) {
         self.shutdown.cancel();
-        drop(self.task.await);
+        let _ = self.task.await;
     }
 }
 
@@ -121,12 +122,20 @@ struct Connections {
     states: Vec<watch::Sender<Connection>>,
 }
 
+/// A connection that waits for its client.
+struct EvictionCandidate<'a> {
+    state: &'a watch::Sender<Connection>,
+    is_authenticated: bool,
+    evictable_from: Instant,
+}
+
 impl Connections {
     /// Returns when there is room for another connection.
     async fn make_room(&mut self) {
         while self.tasks.try_join_next().is_some() {}
         while self.tasks.len() >= MAX_CONNECTIONS {
-            drop(timeout_at(self.evict(), self.tasks.join_next()).await);
+            let next_attempt = self.evict();
+            let _ = timeout_at(next_attempt, self.tasks.join_next()).await;
         }
         self.states.retain(|state| !state.is_closed());
     }
@@ -134,23 +143,39 @@ impl Connections {
     /// Evicts a connection if one has waited long enough. Returns the time of the next attempt.
     fn evict(&self) -> Instant {
         let now = Instant::now();
-        let all = self.states.iter().filter(|state| !state.is_closed()).map(|state| (state, *state.borrow()));
-        let waiting: Vec<_> =
-            all.filter_map(|(state, it)| Some((state, it.is_authenticated, it.evictable()?))).collect();
-        let unauthenticated = waiting.iter().filter(|(_, is_authenticated, _)| !is_authenticated).count();
-        let prefers_authenticated = unauthenticated <= MIN_UNAUTHENTICATED;
-        let is_last_resort = |is_authenticated: bool| is_authenticated != prefers_authenticated;
-        match waiting.into_iter().min_by_key(|(_, is_authenticated, from)| (is_last_resort(*is_authenticated), *from)) {
-            Some((_, _, from)) if from > now => return from,
-            Some((state, _, from)) => state.send_modify(|it| {
-                // A request may have arrived in the meantime.
-                if it.evictable() == Some(from) {
-                    it.phase = Phase::Evicted;
-                }
-            }),
-            None => {}
+        let Some(candidate) = self.next_to_evict() else { return now + EVICTION_GRACE };
+        if candidate.evictable_from > now {
+            return candidate.evictable_from;
         }
+
+        candidate.state.send_modify(|it| {
+            // A request may have arrived in the meantime.
+            if it.evictable() == Some(candidate.evictable_from) {
+                it.phase = Phase::Evicted;
+            }
+        });
         now + EVICTION_GRACE
+    }
+
+    fn next_to_evict(&self) -> Option<EvictionCandidate<'_>> {
+        let mut waiting = Vec::new();
+        for state in self.states.iter().filter(|state| !state.is_closed()) {
+            let connection = *state.borrow();
+            if let Some(evictable_from) = connection.evictable() {
+                waiting.push(EvictionCandidate {
+                    state,
+                    is_authenticated: connection.is_authenticated,
+                    evictable_from,
+                });
+            }
+        }
+
+        let unauthenticated = waiting.iter().filter(|it| !it.is_authenticated).count();
+        let prefers_authenticated = unauthenticated <= MIN_UNAUTHENTICATED;
+        waiting.into_iter().min_by_key(|it| {
+            let is_last_resort = it.is_authenticated != prefers_authenticated;
+            (is_last_resort, it.evictable_from)
+        })
     }
 }
 
@@ -161,6 +186,7 @@ async fn accept(mut listener: impl Listener, router: Router, shutdown: Cancellat
         loop {
             let (stream, _) = listener.accept().await;
             open.make_room().await;
+
             let opened = Instant::now();
             let (state, changes) =
                 watch::channel(Connection { opened, is_authenticated: false, phase: Phase::Waiting(opened) });
@@ -185,6 +211,7 @@ async fn serve(
     builder.http1().max_buf_size(MAX_HEAD_BYTES);
     let connection = builder.serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
+
     let mut is_stopping = false;
     loop {
         let Connection { phase, is_authenticated, .. } = *changes.borrow_and_update();
@@ -222,7 +249,7 @@ impl Handler {
     async fn handle(self, request: Request<Incoming>) -> io::Result<Response> {
         let _in_flight = InFlight::begin(&self.state).ok_or(io::ErrorKind::ConnectionAborted)?;
         let is_health_check = HEALTH_CHECKS.as_flattened().contains(&request.uri().path());
-        let permit = (!is_health_check).then(|| self.requests.try_acquire());
+        let permit = if is_health_check { None } else { Some(self.requests.try_acquire()) };
         let Ok(response) = match permit {
             Some(Err(_)) => {
                 let why = format!("{MAX_REQUESTS} requests are already in flight: try again later");

@@ -25,7 +25,8 @@ impl AdminState {
 
     /// Returns an up-to-date view of the cluster. Requests that arrive close together share one poll.
     pub(crate) async fn view(&self) -> Result<MutexGuard<'_, ClusterView>, ApiError> {
-        let (context, mut view) = (self.context()?, self.view.lock().await);
+        let context = self.context()?;
+        let mut view = self.view.lock().await;
         view.refresh(&context).await;
         Ok(view)
     }

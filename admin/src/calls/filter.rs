@@ -37,24 +37,16 @@ impl CallParameters {
         if self.error.as_deref() == Some("") {
             return Err(ApiError::invalid("`error` is empty, and would match every call"));
         }
-        let status = |name: &str| {
-            let unknown =
-                || ApiError::invalid(format!("`status` must be one of {}", STATUSES.map(status_name).join(", ")));
-            STATUSES.into_iter().find(|status| status_name(*status) == name).map(i32::from).ok_or_else(unknown)
-        };
-        let time = |text: &str| match text.parse::<Timestamp>() {
-            Ok(time) => Ok(time.as_millisecond().max(0).unsigned_abs()),
-            Err(error) => Err(ApiError::invalid(format!("`until` must be an RFC 3339 time: {error}"))),
-        };
+
         Ok(Filter {
-            status: self.status.as_deref().map(status).transpose()?,
+            status: self.status.as_deref().map(parse_status).transpose()?.map(i32::from),
             is_job: self.job,
             kind,
             name,
             method: self.method.clone(),
             error: self.error.clone(),
             id: query::bytes("id", self.id.as_deref())?,
-            until: self.until.as_deref().map(time).transpose()?,
+            until: self.until.as_deref().map(parse_until).transpose()?,
             holder: None,
         })
     }
@@ -71,6 +63,20 @@ impl CallParameters {
     }
 }
 
+fn parse_status(name: &str) -> Result<Status, ApiError> {
+    match STATUSES.into_iter().find(|status| status_name(*status) == name) {
+        Some(status) => Ok(status),
+        None => Err(ApiError::invalid(format!("`status` must be one of {}", STATUSES.map(status_name).join(", ")))),
+    }
+}
+
+fn parse_until(text: &str) -> Result<u64, ApiError> {
+    match text.parse::<Timestamp>() {
+        Ok(time) => Ok(time.as_millisecond().max(0).unsigned_abs()),
+        Err(error) => Err(ApiError::invalid(format!("`until` must be an RFC 3339 time: {error}"))),
+    }
+}
+
 /// Such as "140 dead letters of payment (method capture)". Without a number, the noun is plural.
 pub(super) fn describe(filter: &Filter, number: Option<u64>) -> String {
     let noun = match (filter.status.map(|_| filter.status()), filter.is_job) {
@@ -83,8 +89,12 @@ pub(super) fn describe(filter: &Filter, number: Option<u64>) -> String {
     };
     let mut text = number.map_or_else(|| format!("{noun}s"), |number| count(number, &noun));
     if let Some(kind) = &filter.kind {
-        text += &filter.name.as_ref().map_or_else(|| format!(" of {kind}"), |name| format!(" of {kind}/{name}"));
+        text += &format!(" of {kind}");
+        if let Some(name) = &filter.name {
+            text += &format!("/{name}");
+        }
     }
+
     let details = [
         filter.method.as_ref().map(|method| format!("method {method}")),
         filter.error.as_ref().map(|error| format!("error contains {error:?}")),

@@ -8,7 +8,7 @@ use gristmill::report::internal::{Diagnostics, HotGrain, RunningCall};
 use serde_json::{Value, json};
 
 use super::format::{Rate, error_rate, time};
-use crate::view::ClusterView;
+use crate::view::{ClusterView, NodeDiagnostics};
 
 /// The number of grains in a ranking.
 pub(super) const MAX_GRAINS: usize = 10;
@@ -39,14 +39,17 @@ pub(super) struct Running<'a> {
 /// All calls that a member has run recently.
 pub(super) fn served(member: &Diagnostics) -> Rate {
     let mut all = Rate::default();
-    member.methods.iter().for_each(|method| all.add(member, &method.calls));
+    for method in &member.methods {
+        all.add(member, &method.calls);
+    }
     all
 }
 
 pub(super) fn versions(view: &ClusterView) -> Vec<Version<'_>> {
     let mut all = BTreeMap::<&str, Version<'_>>::new();
-    for (member, report, diagnostics) in view.diagnostics() {
-        let (version, served) = (all.entry(&report.version).or_default(), served(diagnostics));
+    for NodeDiagnostics { name: member, report, diagnostics } in view.diagnostics() {
+        let served = served(diagnostics);
+        let version = all.entry(&report.version).or_default();
         version.name = &report.version;
         version.served.add(diagnostics, &served.calls);
         version.members.push((member, error_rate(&served.calls)));
@@ -58,13 +61,16 @@ pub(super) fn versions(view: &ClusterView) -> Vec<Version<'_>> {
 /// The busiest first.
 pub(super) fn hottest(view: &ClusterView) -> Vec<Hot<'_>> {
     let mut kinds = BTreeMap::<&str, f64>::new();
-    for (.., node) in view.diagnostics() {
-        node.methods.iter().for_each(|it| *kinds.entry(&it.kind).or_default() += node.rate(it.calls.total()));
+    for NodeDiagnostics { diagnostics, .. } in view.diagnostics() {
+        for method in &diagnostics.methods {
+            *kinds.entry(&method.kind).or_default() += diagnostics.rate(method.calls.total());
+        }
     }
+
     let mut all = Vec::new();
-    for (member, _, node) in view.diagnostics() {
-        for HotGrain { grain, calls } in &node.hottest {
-            let per_second = node.rate(*calls);
+    for NodeDiagnostics { name: member, diagnostics, .. } in view.diagnostics() {
+        for HotGrain { grain, calls } in &diagnostics.hottest {
+            let per_second = diagnostics.rate(*calls);
             let share = kinds.get(&*grain.kind).map_or(1.0, |kind| (per_second / kind).min(1.0));
             all.push(Hot { grain, member, per_second, share });
         }
@@ -74,9 +80,12 @@ pub(super) fn hottest(view: &ClusterView) -> Vec<Hot<'_>> {
 }
 
 pub(super) fn slowest(view: &ClusterView) -> Value {
-    let mut all: Vec<_> =
-        view.diagnostics().flat_map(|(member, _, node)| node.slowest.iter().map(move |call| (member, call))).collect();
+    let mut all = Vec::new();
+    for node in view.diagnostics() {
+        all.extend(node.diagnostics.slowest.iter().map(|call| (node.name, call)));
+    }
     all.sort_by_key(|(_, call)| Reverse(call.microseconds));
+
     let calls = all.into_iter().take(MAX_GRAINS).map(|(member, call)| {
         json!({
             "kind": call.grain.kind,
@@ -93,11 +102,13 @@ pub(super) fn slowest(view: &ClusterView) -> Value {
 /// The oldest calls and the oldest steps, oldest first.
 pub(super) fn running(view: &ClusterView) -> Vec<Running<'_>> {
     let mut all = Vec::new();
-    for (member, report, node) in view.diagnostics() {
-        let since = |call: &RunningCall| report.at.saturating_sub(call.milliseconds);
-        all.extend(node.running.iter().map(|call| Running { call, member, since: since(call) }));
+    for NodeDiagnostics { name: member, report, diagnostics } in view.diagnostics() {
+        for call in &diagnostics.running {
+            all.push(Running { call, member, since: report.at.saturating_sub(call.milliseconds) });
+        }
     }
     all.sort_by_key(|it| Reverse(it.call.milliseconds));
+
     let mut steps = 0;
     let mut calls = 0;
     all.retain(|it| {

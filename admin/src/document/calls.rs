@@ -36,14 +36,22 @@ pub(crate) const fn status_name(status: Status) -> &'static str {
 impl DurableCalls {
     /// Returns `None` if no member has a storage backend.
     pub(super) fn of(view: &ClusterView) -> Option<Self> {
-        view.topology.members().iter().find(|member| has_storage(member))?;
+        if !view.topology.members().iter().any(has_storage) {
+            return None;
+        }
+
         let mut summary = Summary::default();
         let mut slots = 0;
         let mut at = view.at;
-        for (.., node) in view.diagnostics() {
-            summary.merge(node.durable_calls.summary.clone());
-            (slots, at) = (slots | node.durable_calls.slots, node.durable_calls.at.map_or(at, |it| it.min(at)));
+        for node in view.diagnostics() {
+            let counted = &node.diagnostics.durable_calls;
+            summary.merge(counted.summary.clone());
+            slots |= counted.slots;
+            if let Some(counted_at) = counted.at {
+                at = at.min(counted_at);
+            }
         }
+
         summary.groups.sort_by_key(|group| (group.status(), Reverse(group.count), group.since));
         summary.backlogs.retain(|it| it.count >= LARGE_BACKLOG || it.waited >= LONG_WAIT);
         Some(Self { summary, at: (slots == CountedCalls::ALL_SLOTS).then_some(at) })
@@ -68,12 +76,11 @@ pub(super) fn error_text(group: &Group) -> Option<String> {
 }
 
 pub(super) fn trend(backlog: &Backlog) -> Option<&'static str> {
-    let trend = |change: f64| match change {
+    Some(match backlog.change()? {
         0.0 => "steady",
         ..0.0 => "shrinking",
         _ => "growing",
-    };
-    backlog.change().map(trend)
+    })
 }
 
 pub(crate) fn call(item: &Item) -> Value {
@@ -101,9 +108,18 @@ fn group(group: &Group) -> Value {
     let status = status_name(group.status());
     let kind = non_empty(&group.grain.kind);
     let method = non_empty(&group.method);
+
     let conditions = [("status", Some(status)), ("kind", kind), ("method", method), ("error", non_empty(&group.error))];
-    let conditions = conditions.into_iter().filter_map(|(name, value)| Some((name.into(), value?.into())));
-    let filter: Map<_, _> = conditions.chain(kind.map(|_| ("job".into(), group.is_job.into()))).collect();
+    let mut filter = Map::new();
+    for (name, value) in conditions {
+        if let Some(value) = value {
+            filter.insert(name.into(), value.into());
+        }
+    }
+    if kind.is_some() {
+        filter.insert("job".into(), group.is_job.into());
+    }
+
     json!({
         "status": status,
         "job": group.is_job,

@@ -9,6 +9,13 @@ use crate::view::{ClusterView, Event, MINUTE};
 /// Repeated events are folded if they are at most this many milliseconds apart.
 const FOLD_WINDOW: u64 = 10 * MINUTE;
 
+/// How repeated events are listed.
+#[derive(Clone, Copy)]
+pub(crate) enum Repeats {
+    Folded,
+    Separate,
+}
+
 /// The newest of some repeated events.
 struct Fold<'a> {
     event: &'a Event,
@@ -17,7 +24,7 @@ struct Fold<'a> {
 }
 
 /// Returns up to `limit` events, newest first.
-pub(crate) fn events(view: &ClusterView, limit: usize, should_fold: bool) -> Value {
+pub(crate) fn events(view: &ClusterView, limit: usize, repeats: Repeats) -> Value {
     let json = |Fold { event: Event { id, note, .. }, times, since }| {
         let topic = match note.subject() {
             Subject::Grains => "grains",
@@ -36,20 +43,26 @@ pub(crate) fn events(view: &ClusterView, limit: usize, should_fold: bool) -> Val
             "since": time(since),
         })
     };
-    fold(view.events.newest_first(), should_fold).into_iter().take(limit).map(json).collect()
+    fold(view.events.newest_first(), repeats).into_iter().take(limit).map(json).collect()
 }
 
-fn fold<'a>(newest_first: impl Iterator<Item = &'a Event>, should_fold: bool) -> Vec<Fold<'a>> {
+fn fold<'a>(newest_first: impl Iterator<Item = &'a Event>, repeats: Repeats) -> Vec<Fold<'a>> {
     let mut folds = Vec::<Fold<'_>>::new();
     let mut open = HashMap::<_, usize>::new();
     for event in newest_first {
-        let key = key(&event.note).filter(|_| should_fold);
+        let key = match repeats {
+            Repeats::Folded => key(&event.note),
+            Repeats::Separate => None,
+        };
         let at = event.note.at;
         let newer = key.as_ref().and_then(|key| folds.get_mut(*open.get(key)?));
         if let Some(fold) = newer.filter(|fold| fold.since <= at + FOLD_WINDOW) {
-            (fold.times, fold.since) = (fold.times + 1, at);
+            fold.times += 1;
+            fold.since = at;
         } else {
-            open.extend(key.map(|key| (key, folds.len())));
+            if let Some(key) = key {
+                open.insert(key, folds.len());
+            }
             folds.push(Fold { event, times: 1, since: at });
         }
     }
@@ -80,15 +93,17 @@ mod tests {
             (38, "a:1", "stalled for 0.7 s"),
         ] {
             let mut note = Note::default();
-            (note.at, note.about, note.text) = (minute * MINUTE, about.into(), text.into());
+            note.at = minute * MINUTE;
+            note.about = about.into();
+            note.text = text.into();
             note.set_subject(if text.contains("oncall") { Subject::Operators } else { Subject::Members });
             events.add("a:1", 1, note);
         }
-        let folds = |should_fold| {
-            let folds = fold(events.newest_first(), should_fold).into_iter();
+        let folds = |repeats| {
+            let folds = fold(events.newest_first(), repeats).into_iter();
             Vec::from_iter(folds.map(|it| (it.event.note.at / MINUTE, it.times, it.since / MINUTE)))
         };
-        assert_eq!(folds(true), [(38, 3, 20), (23, 1, 23), (22, 1, 22), (21, 1, 21), (0, 1, 0)]);
-        assert_eq!(folds(false).len(), 7);
+        assert_eq!(folds(Repeats::Folded), [(38, 3, 20), (23, 1, 23), (22, 1, 22), (21, 1, 21), (0, 1, 0)]);
+        assert_eq!(folds(Repeats::Separate).len(), 7);
     }
 }

@@ -18,11 +18,14 @@ pub(crate) fn grain(
 ) -> Value {
     let unanswered = report.as_ref().err().map(ToString::to_string);
     let report = report.unwrap_or_default();
+    let member = if unanswered.is_none() { Some(report.owner.clone()) } else { owner };
+
     let callers = view.reports().filter(|(name, _)| *name != report.owner);
     let callers = callers.flat_map(|(name, node)| node.report.failures.iter().map(move |it| (name, it)));
     let own = report.failures.iter().map(|it| (&*report.owner, it));
     let mut failures: Vec<_> = callers.filter(|(_, it)| it.grain == *grain).chain(own).collect();
     failures.sort_by_key(|(_, it)| Reverse(it.at));
+
     let hosts = view.topology.members().iter().filter(|member| member.kinds.contains(&*grain.kind)).count();
     let why = match hosts {
         1 => "This is the only member that hosts its kind.".into(),
@@ -32,7 +35,7 @@ pub(crate) fn grain(
         "at": time(view.at),
         "kind": grain.kind,
         "name": grain.identity,
-        "member": Some(report.owner.clone()).filter(|_| unanswered.is_none()).or(owner),
+        "member": member,
         "why": why,
         "unanswered": unanswered,
         "before": report.former_owner.as_ref().map(former_owner),

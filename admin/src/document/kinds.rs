@@ -6,7 +6,7 @@ use gristmill::report::{CallCounts, Failure, Outcome, kinds};
 use serde_json::{Map, Value, json};
 
 use super::format::{Rate, error_rate, extended, failure, milliseconds, time};
-use crate::view::{ClusterView, MINUTE};
+use crate::view::{ClusterView, MINUTE, NodeDiagnostics};
 
 /// The maximum number of errors listed per kind.
 const MAX_FAILURES: usize = 8;
@@ -28,35 +28,53 @@ pub(super) struct Kind<'a> {
 /// Returns the kinds sorted by name, and their total.
 pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
     let mut each = BTreeMap::<&str, Kind<'_>>::new();
-    view.topology.members().iter().flat_map(kinds).for_each(|name| each.entry(name).or_default().hosts += 1);
+    add_counts(&mut each, view);
+    add_failures(&mut each, view);
+
+    let hosts = view.topology.members().iter().filter(|member| kinds(member).next().is_some()).count();
+    let mut sum = Kind { hosts, ..Kind::default() };
+    for (name, kind) in &mut each {
+        kind.name = name;
+        kind.failures.sort_by_key(|(_, it)| Reverse((it.outcome().is_failure(), it.at)));
+        sum.grains += kind.grains;
+        sum.rate += kind.rate;
+        sum.calls += &kind.calls;
+    }
+    (each.into_values().collect(), sum)
+}
+
+fn add_counts<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView) {
+    for name in view.topology.members().iter().flat_map(kinds) {
+        each.entry(name).or_default().hosts += 1;
+    }
+
     for (_, node) in view.reports() {
-        node.report.grains.iter().for_each(|(name, grains)| each.entry(name).or_default().grains += grains);
+        for (name, grains) in &node.report.grains {
+            each.entry(name).or_default().grains += grains;
+        }
         for (name, calls) in node.report.calls.keys().zip(node.calls().values()) {
             let kind = each.entry(name).or_default();
             kind.rate += node.seconds().map_or(0.0, |seconds| calls.total() as f64 / seconds);
             kind.calls += calls;
         }
     }
-    for (.., node) in view.diagnostics() {
-        for MethodCalls { kind, method, calls } in &node.methods {
-            each.entry(kind).or_default().methods.entry(method).or_default().add(node, calls);
+
+    for NodeDiagnostics { diagnostics, .. } in view.diagnostics() {
+        for MethodCalls { kind, method, calls } in &diagnostics.methods {
+            let kind = each.entry(kind).or_default();
+            kind.methods.entry(method).or_default().add(diagnostics, calls);
         }
     }
+}
+
+fn add_failures<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView) {
     for (seen_by, node) in view.reports() {
         for failure in &node.report.failures {
-            let name = Some(&*failure.grain.kind).filter(|name| each.contains_key(name));
-            each.entry(name.unwrap_or("(unknown)")).or_default().failures.push((seen_by, failure));
+            let kind = failure.grain.kind.as_str();
+            let name = if each.contains_key(kind) { kind } else { "(unknown)" };
+            each.entry(name).or_default().failures.push((seen_by, failure));
         }
     }
-    let hosts = view.topology.members().iter().filter(|member| kinds(member).next().is_some()).count();
-    let mut sum = Kind { hosts, ..Kind::default() };
-    for (name, kind) in &mut each {
-        kind.name = name;
-        kind.failures.sort_by_key(|(_, it)| Reverse((it.outcome().is_failure(), it.at)));
-        (sum.grains, sum.rate) = (sum.grains + kind.grains, sum.rate + kind.rate);
-        sum.calls += &kind.calls;
-    }
-    (each.into_values().collect(), sum)
 }
 
 impl Kind<'_> {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::activity::served;
 use super::format::{error_rate, time};
 use super::storage::Storage;
-use crate::view::{ClusterView, Node};
+use crate::view::{ClusterView, Node, Outage};
 
 /// A rejoining member becomes a problem after this many milliseconds.
 const REJOIN_TIMEOUT: u64 = 30_000;
@@ -60,34 +60,7 @@ impl<'a> Row<'a> {
         let node = view.nodes.get(name);
         let member = view.topology.members().iter().find(|it| it.address.as_str() == name);
         let state = state(view.at, node, member, sighting);
-        let unresponsive = node.and_then(|node| node.unresponsive.as_ref());
-        let last = |wanted: fn(&Note) -> bool| {
-            view.events.newest_first().map(|event| &event.note).find(|note| note.about == name && wanted(note))
-        };
-        let sighted = || sighting.map(|it| (it.since, it.why.clone()));
-        let (since, why) = match state {
-            NodeState::Suspect => sighted(),
-            NodeState::Dead => {
-                last(|note| note.level() == Level::Error).map(|it| (Some(it.at), it.why.clone())).or_else(sighted)
-            }
-            NodeState::Silent => unresponsive
-                .map(|(since, error)| (Some(*since), error.to_string()))
-                .or_else(|| Some((Some(node?.polled_at), "it has not rejoined".into()))),
-            NodeState::Draining | NodeState::Drained => {
-                last(|note| note.subject() == Subject::Operators).map(|Note { at, text, why, .. }| {
-                    (Some(*at), format!("it {text}{}{why}", if why.is_empty() { "" } else { ": " }))
-                })
-            }
-            NodeState::Leaving | NodeState::Joining => None,
-            NodeState::Up => match unresponsive {
-                Some((_, older_version)) => Some((None, older_version.to_string())),
-                None => node.map(|node| match withdrawal(&node.report) {
-                    Some(it) => (Some(it.since), format!("it has withdrawn as member {}", it.address)),
-                    None => (Some(node.report.since), String::new()),
-                }),
-            },
-        }
-        .unwrap_or_default();
+        let Cause { since, why } = cause(view, name, state, sighting).unwrap_or_default();
         let id = sighting.map(|it| &*it.id).or(node.map(|it| &*it.id)).unwrap_or_default();
         Self { name, id, state, since, why: view.with_names(&why), node, member }
     }
@@ -104,10 +77,15 @@ impl<'a> Row<'a> {
         // Never show stale measurements as current.
         let node = self.node.filter(|node| node.is_polled && node.unresponsive.is_none());
         let mut calls = CallCounts::default();
-        node.into_iter().flat_map(Node::calls).for_each(|(_, of_kind)| calls += &of_kind);
+        if let Some(node) = node {
+            for of_kind in node.calls().values() {
+                calls += of_kind;
+            }
+        }
         let pauses = node.map(|node| node.report.pauses).filter(|pauses| pauses.count > 0);
-        let diagnostics = node.and_then(|node| Some((self.name, &node.report, node.report.diagnostics.as_deref()?)));
-        let served = diagnostics.filter(|(.., it)| it.has_metrics && !self.is_client()).map(|(.., it)| served(it));
+        let diagnostics = node.and_then(|node| node.diagnostics(self.name));
+        let served = diagnostics.map(|it| it.diagnostics).filter(|it| it.has_metrics && !self.is_client()).map(served);
+
         json!({
             "id": self.id,
             "name": self.name,
@@ -127,13 +105,62 @@ impl<'a> Row<'a> {
     }
 }
 
+/// Since when a node is in its state, and why.
+#[derive(Default)]
+struct Cause {
+    since: Option<u64>,
+    why: String,
+}
+
+impl Cause {
+    fn at(since: u64, why: impl ToString) -> Self {
+        Self { since: Some(since), why: why.to_string() }
+    }
+}
+
+fn cause(view: &ClusterView, name: &str, state: NodeState, sighting: Option<&Sighting>) -> Option<Cause> {
+    let node = view.nodes.get(name);
+    let mut log = view.events.newest_first().map(|event| &event.note).filter(|note| note.about == name);
+    let sighted = sighting.map(|it| Cause { since: it.since, why: it.why.clone() });
+
+    match state {
+        NodeState::Suspect => sighted,
+        NodeState::Dead => match log.find(|note| note.level() == Level::Error) {
+            Some(note) => Some(Cause::at(note.at, &note.why)),
+            None => sighted,
+        },
+        NodeState::Silent => match &node?.unresponsive {
+            Some(Outage { since, error }) => Some(Cause::at(*since, error)),
+            None => Some(Cause::at(node?.polled_at, "it has not rejoined")),
+        },
+        NodeState::Draining | NodeState::Drained => {
+            let Note { at, text, why, .. } = log.find(|note| note.subject() == Subject::Operators)?;
+            let separator = if why.is_empty() { "" } else { ": " };
+            Some(Cause::at(*at, format!("it {text}{separator}{why}")))
+        }
+        NodeState::Leaving | NodeState::Joining => None,
+        NodeState::Up => node.map(cause_while_up),
+    }
+}
+
+fn cause_while_up(node: &Node) -> Cause {
+    if let Some(older_version) = &node.unresponsive {
+        return Cause { since: None, why: older_version.error.to_string() };
+    }
+    match withdrawal(&node.report) {
+        Some(it) => Cause::at(it.since, format!("it has withdrawn as member {}", it.address)),
+        None => Cause::at(node.report.since, ""),
+    }
+}
+
 pub(super) fn withdrawal(report: &NodeReport) -> Option<&Withdrawal> {
     report.diagnostics.as_ref()?.withdrawal.as_ref()
 }
 
 /// `member` is `None` unless the node is in the topology.
 fn state(now: u64, node: Option<&Node>, member: Option<&Member>, sighting: Option<&Sighting>) -> NodeState {
-    let is_silent = node.is_some_and(|node| matches!(node.unresponsive, Some((_, ReportError::Unanswered(_)))));
+    let outage = node.and_then(|node| node.unresponsive.as_ref());
+    let is_silent = outage.is_some_and(|outage| matches!(outage.error, ReportError::Unanswered(_)));
     let is_client = node.is_some_and(|node| node.is_client);
     let is_overdue = node.is_some_and(|node| node.report.is_returning && now > node.polled_at + REJOIN_TIMEOUT);
     let report = node.map(|node| &node.report).filter(|report| report.is_returning);

@@ -26,9 +26,10 @@ impl Facts<'_> {
     /// Returns all problems, most severe first. Among those of one level, a cause comes before its effects.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut all = Vec::from_iter(storage::problem(self));
-        for problems in [members::outages, grains::problems, calls::problems, members::warnings] {
-            all.extend(problems(self));
-        }
+        all.extend(members::outages(self));
+        all.extend(grains::problems(self));
+        all.extend(calls::problems(self));
+        all.extend(members::warnings(self));
         all.sort_by_key(|problem| Reverse(problem.level));
         all
     }
@@ -72,7 +73,10 @@ pub(super) fn headline(problems: &[Problem], is_checked: bool, members: &[Row<'_
         None if is_checked => "The cluster is healthy.".into(),
         None => "No problem was found, but not everything could be checked.".into(),
     };
-    sentence(planned.collect(), "more member").into_iter().fold(problems, |first, second| format!("{first} {second}"))
+    match sentence(planned.collect(), "more member") {
+        Some(planned) => format!("{problems} {planned}"),
+        None => problems,
+    }
 }
 
 fn sentence(mut parts: Vec<String>, more: &str) -> Option<String> {

@@ -1,11 +1,11 @@
 //! The storage backend, as one node or all members see it.
 
-use gristmill::report::NodeReport;
-use gristmill::report::internal::{Diagnostics, OperationsReport};
+use gristmill::report::internal::{OperationsReport, StorageReport};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::format::{Rate, is_failing, time};
+use crate::view::NodeDiagnostics;
 
 /// From the best to the worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -37,31 +37,41 @@ pub(super) struct Storage<'a> {
 
 impl<'a> Storage<'a> {
     /// Returns `None` if none of the nodes has a storage backend.
-    pub(super) fn of(nodes: impl Iterator<Item = (&'a str, &'a NodeReport, &'a Diagnostics)>) -> Option<Self> {
+    pub(super) fn of(nodes: impl Iterator<Item = NodeDiagnostics<'a>>) -> Option<Self> {
         let mut all = Self::default();
-        for (name, _, node) in nodes {
-            let Some(report) = &node.storage else { continue };
-            let reads = state(&report.reads);
-            let writes = state(&report.writes);
-            let worst = reads.0.max(writes.0);
-            if worst > all.state {
-                (all.state, all.since, all.affected, all.affects_only_writes, all.error) =
-                    (worst, None, Vec::new(), true, None);
-            }
-            if worst == all.state {
-                let since = [reads, writes].into_iter().filter(|(state, _)| *state == worst).filter_map(|it| it.1);
-                all.since = since.chain(all.since).min();
-                all.affects_only_writes &= reads.0 < worst;
-                all.error = all.error.or(report.writes.error.as_deref()).or(report.reads.error.as_deref());
-                all.affected.push(name);
-            }
-            all.reads.add(node, &report.reads.recent);
-            all.writes.add(node, &report.writes.recent);
+        for NodeDiagnostics { name, diagnostics, .. } in nodes {
+            let Some(report) = &diagnostics.storage else { continue };
+            all.add_state(name, report);
+            all.reads.add(diagnostics, &report.reads.recent);
+            all.writes.add(diagnostics, &report.writes.recent);
             all.connections_in_use += report.connections_in_use;
             all.connection_limit += report.connection_limit;
             all.nodes += 1;
         }
         (all.nodes > 0).then_some(all)
+    }
+
+    /// Keeps the worst state, with the details of the nodes that see it.
+    fn add_state(&mut self, node: &'a str, report: &'a StorageReport) {
+        let reads = Condition::of(&report.reads);
+        let writes = Condition::of(&report.writes);
+        let worst = reads.state.max(writes.state);
+        if worst < self.state {
+            return;
+        }
+        if worst > self.state {
+            self.state = worst;
+            self.since = None;
+            self.affected.clear();
+            self.affects_only_writes = true;
+            self.error = None;
+        }
+
+        let since = [&reads, &writes].into_iter().filter(|it| it.state == worst).filter_map(|it| it.since);
+        self.since = since.chain(self.since).min();
+        self.affects_only_writes &= reads.state < worst;
+        self.error = self.error.or(report.writes.error.as_deref()).or(report.reads.error.as_deref());
+        self.affected.push(node);
     }
 
     pub(super) fn json(&self) -> Value {
@@ -77,11 +87,22 @@ impl<'a> Storage<'a> {
     }
 }
 
-fn state(operations: &OperationsReport) -> (StorageState, Option<u64>) {
-    match (operations.down_since, operations.slow_since) {
-        (Some(since), _) => (StorageState::Down, Some(since)),
-        _ if is_failing(&operations.recent) => (StorageState::Failing, None),
-        (_, Some(since)) => (StorageState::Slow, Some(since)),
-        _ => (StorageState::Ok, None),
+/// The state of a node's reads or of its writes.
+struct Condition {
+    state: StorageState,
+    since: Option<u64>,
+}
+
+impl Condition {
+    fn of(operations: &OperationsReport) -> Self {
+        if operations.down_since.is_some() {
+            Self { state: StorageState::Down, since: operations.down_since }
+        } else if is_failing(&operations.recent) {
+            Self { state: StorageState::Failing, since: None }
+        } else if operations.slow_since.is_some() {
+            Self { state: StorageState::Slow, since: operations.slow_since }
+        } else {
+            Self { state: StorageState::Ok, since: None }
+        }
     }
 }

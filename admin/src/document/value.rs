@@ -8,24 +8,33 @@ use serde_json::{Value, json};
 
 pub(super) use self::key::key_text;
 
+struct Decoded {
+    format: &'static str,
+    /// `null` if the format has no structure.
+    value: Value,
+    text: String,
+}
+
 pub(super) fn value(Excerpt { data, size }: &Excerpt) -> Value {
     let is_truncated = (data.len() as u64) < *size;
     let decoded = if is_truncated { None } else { as_json(data).or_else(|| as_protobuf(data)) };
-    let (format, value, text) = decoded.unwrap_or_else(|| match as_text(data, is_truncated) {
-        Some(text) => ("text", Value::Null, text.into()),
-        None => ("bytes", Value::Null, hex(data)),
+    let Decoded { format, value, text } = decoded.unwrap_or_else(|| match as_text(data, is_truncated) {
+        Some(text) => Decoded { format: "text", value: Value::Null, text: text.into() },
+        None => Decoded { format: "bytes", value: Value::Null, text: hex(data) },
     });
     json!({ "format": format, "value": value, "text": text, "bytes": size, "is_truncated": is_truncated })
 }
 
 /// A grain that migrates from prost puts a zero byte before its JSON. Leading whitespace is a protobuf field tag.
-fn as_json(data: &[u8]) -> Option<(&'static str, Value, String)> {
+fn as_json(data: &[u8]) -> Option<Decoded> {
     let text = str::from_utf8(data.strip_prefix(&[0]).unwrap_or(data)).ok().filter(|text| text.trim() == *text)?;
-    Some(("json", serde_json::from_str(text).ok()?, indented(text)))
+    let value = serde_json::from_str(text).ok()?;
+    Some(Decoded { format: "json", value, text: indented(text) })
 }
 
-fn as_protobuf(data: &[u8]) -> Option<(&'static str, Value, String)> {
-    protobuf::decode(data).map(|message| ("protobuf", message.clone(), format!("{message:#}")))
+fn as_protobuf(data: &[u8]) -> Option<Decoded> {
+    let value = protobuf::decode(data)?;
+    Some(Decoded { format: "protobuf", text: format!("{value:#}"), value })
 }
 
 fn as_text(data: &[u8], is_truncated: bool) -> Option<&str> {

@@ -16,13 +16,18 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     let age = |since: Option<u64>| since.map_or(0.0, |since| report.at.saturating_sub(since) as f64 / 1e3);
     served(out, methods)?;
     grains(out, diagnostics)?;
+
     let calls = &diagnostics.durable_calls;
     let largest = calls.summary.backlogs.iter().map(|backlog| backlog.count).max().unwrap_or_default();
     let help = "Waiting durable calls of the grain that has the most, in the slots of this member.";
     single(out, "durable_calls_largest_backlog", Gauge, help, largest as f64)?;
     let help = "Time since the durable calls in the slots of this member were last counted.";
     single(out, "durable_calls_count_age_seconds", Gauge, help, age(calls.at))?;
-    diagnostics.storage.as_ref().map_or(Ok(()), |report| storage(out, report, age))
+
+    if let Some(report) = &diagnostics.storage {
+        storage(out, report, age)?;
+    }
+    Ok(())
 }
 
 fn served(out: &mut DescriptorEncoder<'_>, methods: &[MethodCalls]) -> fmt::Result {
@@ -35,6 +40,7 @@ fn served(out: &mut DescriptorEncoder<'_>, methods: &[MethodCalls]) -> fmt::Resu
             counters.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
         }
     }
+
     let help = "Run time of the calls that this member has run.";
     let mut times = out.encode_descriptor("served_call_duration_seconds", help, None, Histogram)?;
     for MethodCalls { kind, method, calls } in methods {
@@ -56,12 +62,15 @@ fn grains(out: &mut DescriptorEncoder<'_>, diagnostics: &Diagnostics) -> fmt::Re
     for (kind, calls) in kinds {
         hottest.encode_family(&[("kind", kind)])?.encode_gauge(&diagnostics.rate(calls))?;
     }
-    let longest = |is_step: bool| {
-        let running = diagnostics.running.iter().filter(|it| it.step.is_some() == is_step);
-        running.map(|it| it.milliseconds).max().unwrap_or_default() as f64 / 1e3
-    };
-    single(out, "longest_running_call_seconds", Gauge, "Age of the oldest call that is running.", longest(false))?;
-    single(out, "longest_running_step_seconds", Gauge, "Age of the oldest job step that is running.", longest(true))
+
+    let mut longest_call = 0.0;
+    let mut longest_step = 0.0;
+    for running in &diagnostics.running {
+        let longest = if running.step.is_some() { &mut longest_step } else { &mut longest_call };
+        *longest = f64::max(*longest, running.milliseconds as f64 / 1e3);
+    }
+    single(out, "longest_running_call_seconds", Gauge, "Age of the oldest call that is running.", longest_call)?;
+    single(out, "longest_running_step_seconds", Gauge, "Age of the oldest job step that is running.", longest_step)
 }
 
 fn storage(out: &mut DescriptorEncoder<'_>, report: &StorageReport, age: impl Fn(Option<u64>) -> f64) -> fmt::Result {
@@ -75,16 +84,19 @@ fn storage(out: &mut DescriptorEncoder<'_>, report: &StorageReport, age: impl Fn
             counters.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
         }
     }
+
     let help = "Latency of the storage backend, including the wait for a connection.";
     let mut times = out.encode_descriptor("storage_operation_duration_seconds", help, None, Histogram)?;
     for (name, operations) in types {
         histogram(times.encode_family(&[("type", name)])?, &operations.totals, |_| true)?;
     }
+
     let help = "Time for which all storage operations of a type have failed or hung.";
     let mut outages = out.encode_descriptor("storage_outage_seconds", help, None, Gauge)?;
     for (name, operations) in types {
         outages.encode_family(&[("type", name)])?.encode_gauge(&age(operations.down_since))?;
     }
+
     if report.connection_limit == 0 {
         return Ok(());
     }

@@ -31,7 +31,9 @@ pub(super) fn histogram(
     for (bound, calls) in counts.buckets() {
         pending += calls;
         if bound.is_none_or(exported) {
-            buckets.push((bound.map_or(f64::INFINITY, |it| it.as_secs_f64()), std::mem::take(&mut pending)));
+            let seconds = bound.map_or(f64::INFINITY, |it| it.as_secs_f64());
+            buckets.push((seconds, pending));
+            pending = 0;
         }
     }
     let count = buckets.iter().map(|(_, calls)| calls).sum();

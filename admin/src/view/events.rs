@@ -31,6 +31,7 @@ impl Events {
         if note.about.is_empty() {
             note.about = node.into();
         }
+
         let from = self.0.partition_point(|it| it.note.at + MERGE_WINDOW < note.at);
         let near = self.0.range_mut(from..).take_while(|it| it.note.at <= note.at + MERGE_WINDOW);
         let same =
@@ -38,14 +39,15 @@ impl Events {
         if let Some(event) = same.min_by_key(|it| it.note.at.abs_diff(note.at)) {
             event.reporters.push(run);
             if note.at < event.first {
-                (event.first, event.note.why) = (note.at, note.why);
+                event.first = note.at;
+                event.note.why = note.why;
             }
             return;
         }
+
+        let position = self.0.partition_point(|it| it.note.at <= note.at);
         let id = format!("{run:016x}-{}", note.number);
-        let first = note.at;
-        self.0
-            .insert(self.0.partition_point(|it| it.note.at <= first), Event { id, note, reporters: vec![run], first });
+        self.0.insert(position, Event { id, first: note.at, note, reporters: vec![run] });
         if self.0.len() > MAX_EVENTS {
             self.0.pop_front();
         }
@@ -63,7 +65,10 @@ mod tests {
             [(1, 50, "heard"), (1, 900, "again"), (2, 40, "seen"), (2, 950, "heard"), (3, 99_000, "late")]
         {
             let mut note = Note::default();
-            (note.at, note.about, note.text, note.why) = (at, "a:1".into(), "is dead".into(), why.into());
+            note.at = at;
+            note.about = "a:1".into();
+            note.text = "is dead".into();
+            note.why = why.into();
             events.add("b:1", run, note);
         }
         assert!(events.newest_first().map(|it| &it.note.why).eq(["late", "again", "seen"]));

@@ -1,5 +1,6 @@
 use std::mem::take;
 
+use gristmill::report::internal::Diagnostics;
 use gristmill::report::{CallCounts, Minute, NodeReport, Note, ReportError, Wanted};
 
 use super::ByKind;
@@ -20,39 +21,64 @@ pub(crate) struct Node {
     /// True if the last poll included this node.
     pub(crate) is_polled: bool,
     pub(crate) polled_at: u64,
-    /// The time at which the node stopped responding, and the error.
-    pub(crate) unresponsive: Option<(u64, ReportError)>,
+    pub(crate) unresponsive: Option<Outage>,
     /// The latest report, without its events and history.
     pub(crate) report: NodeReport,
-    /// The report at the start of the window, and the one that will replace it.
-    earlier: [NodeReport; 2],
+    /// The report at the start of the window.
+    baseline: NodeReport,
+    /// The report that will replace `baseline`.
+    next_baseline: NodeReport,
     last_note: u64,
     /// The counts already seen for the latest minute, which may have been incomplete.
     last_minute: Minute,
+}
+
+/// Since when a node has not responded, and the latest error.
+#[derive(Debug)]
+pub(crate) struct Outage {
+    pub(crate) since: u64,
+    pub(crate) error: ReportError,
+}
+
+/// The diagnostics of a node, with the report that contains them.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeDiagnostics<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) report: &'a NodeReport,
+    pub(crate) diagnostics: &'a Diagnostics,
 }
 
 /// The data that earlier reports did not contain.
 #[derive(Default)]
 pub(super) struct ReportDelta {
     pub(super) notes: Vec<Note>,
-    /// Call counts, each with its minute and kind.
-    pub(super) calls: Vec<(u64, String, CallCounts)>,
+    pub(super) calls: Vec<NewCalls>,
+}
+
+pub(super) struct NewCalls {
+    pub(super) minute: u64,
+    pub(super) kind: String,
+    pub(super) calls: CallCounts,
 }
 
 impl Node {
     /// The length of the window, or `None` if there is only one report.
     pub(crate) fn seconds(&self) -> Option<f64> {
-        Some(self.report.at.saturating_sub(self.earlier[0].at) as f64 / 1e3).filter(|seconds| *seconds > 0.0)
+        Some(self.report.at.saturating_sub(self.baseline.at) as f64 / 1e3).filter(|seconds| *seconds > 0.0)
     }
 
     /// The calls made in the window.
     pub(crate) fn calls(&self) -> ByKind {
-        since(&self.report.calls, &self.earlier[0].calls)
+        since(&self.report.calls, &self.baseline.calls)
     }
 
     /// The fraction of the window in which the node's worker threads were busy.
     pub(crate) fn load(&self) -> Option<f64> {
-        Some((self.report.busy.saturating_sub(self.earlier[0].busy) as f64 / 1e3 / self.seconds()?).min(1.0))
+        Some((self.report.busy.saturating_sub(self.baseline.busy) as f64 / 1e3 / self.seconds()?).min(1.0))
+    }
+
+    pub(crate) fn diagnostics<'a>(&'a self, name: &'a str) -> Option<NodeDiagnostics<'a>> {
+        Some(NodeDiagnostics { name, report: &self.report, diagnostics: self.report.diagnostics.as_deref()? })
     }
 
     pub(super) fn wanted(&self) -> Wanted {
@@ -60,38 +86,53 @@ impl Node {
     }
 
     pub(super) fn update(&mut self, response: Result<NodeReport, ReportError>, now: u64) -> ReportDelta {
-        let silent_since = self.unresponsive.take().map(|(since, _)| since);
-        (self.is_polled, self.polled_at) = (true, now);
+        let silent_since = self.unresponsive.take().map(|outage| outage.since);
+        self.is_polled = true;
+        self.polled_at = now;
         let mut report = match response {
             Ok(report) => report,
             Err(error) => {
-                self.unresponsive = Some((silent_since.unwrap_or(now), error));
+                self.unresponsive = Some(Outage { since: silent_since.unwrap_or(now), error });
                 return ReportDelta::default();
             }
         };
+
         let notes = take(&mut report.notes);
         let minutes = take(&mut report.minutes);
         let has_restarted = self.report.at > 0 && self.report.run != report.run;
         if has_restarted || report.at.abs_diff(self.report.at) > STALE_AFTER {
-            self.earlier = [report.clone(), report.clone()];
-        } else if report.at >= self.earlier[1].at + WINDOW {
-            self.earlier = [take(&mut self.earlier[1]), report.clone()];
+            self.baseline = report.clone();
+            self.next_baseline = report.clone();
+        } else if report.at >= self.next_baseline.at + WINDOW {
+            self.baseline = take(&mut self.next_baseline);
+            self.next_baseline = report.clone();
         }
         self.report = report;
+
         if has_restarted {
             // The request used the event cursor of the previous process. Reset it, so that the next poll fetches
             // everything.
-            (self.last_note, self.last_minute) = Default::default();
+            self.last_note = 0;
+            self.last_minute = Minute::default();
             return ReportDelta::default();
         }
-        self.last_note = notes.last().map_or(self.last_note, |note| note.number);
-        let mut calls = Vec::new();
+        if let Some(note) = notes.last() {
+            self.last_note = note.number;
+        }
+        ReportDelta { notes, calls: self.new_calls(minutes) }
+    }
+
+    /// Returns the calls that no earlier report has counted.
+    fn new_calls(&mut self, minutes: Vec<Minute>) -> Vec<NewCalls> {
+        let mut new = Vec::new();
         for minute in minutes {
             let counted = if minute.at == self.last_minute.at { &self.last_minute.calls } else { &ByKind::new() };
-            calls.extend(since(&minute.calls, counted).into_iter().map(|(kind, calls)| (minute.at, kind, calls)));
+            for (kind, calls) in since(&minute.calls, counted) {
+                new.push(NewCalls { minute: minute.at, kind, calls });
+            }
             self.last_minute = minute;
         }
-        ReportDelta { notes, calls }
+        new
     }
 }
 

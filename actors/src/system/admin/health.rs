@@ -87,14 +87,22 @@ impl Health {
 }
 
 pub(crate) fn warnings(node: &Node) -> Vec<String> {
-    let (view, others) = (node.view.load(), node.other_settings.load());
-    let warning = |(id, differences)| Some(format!("{}: {differences}", view.topology().member(id)?.address));
-    let settings = others.iter().filter_map(|(id, differences)| warning((*id, differences)));
-    let storage = node.storage_warnings.load();
+    let view = node.view.load();
+    let other_settings = node.other_settings.load();
+    let mut warnings = node.storage_warnings.load().to_vec();
+
     let outage = node.witness_outage.load_full();
-    let outage =
-        outage.map(|reason| format!("the witness is unavailable, so a failure would pause all members: {reason}"));
-    let withdrawal = node.withdrawal.load_full().map(|it| Unhealthy::Withdrawn(it.reason.clone()).to_string());
-    let certificate = node.peers.local().certificate_problem();
-    storage.iter().cloned().chain(withdrawal.or(outage)).chain(settings).chain(certificate).collect()
+    if let Some(withdrawal) = node.withdrawal.load_full() {
+        warnings.push(Unhealthy::Withdrawn(withdrawal.reason.clone()).to_string());
+    } else if let Some(reason) = outage {
+        warnings.push(format!("the witness is unavailable, so a failure would pause all members: {reason}"));
+    }
+
+    for (id, differences) in other_settings.iter() {
+        if let Some(member) = view.topology().member(*id) {
+            warnings.push(format!("{}: {differences}", member.address));
+        }
+    }
+    warnings.extend(node.peers.local().certificate_problem());
+    warnings
 }

@@ -124,10 +124,12 @@ impl Operator {
         let topology = self.cluster.topology();
         let member = self.member(member)?;
         may_drain(&topology, &member).map_err(refused)?;
+
         let grains = self.cluster.report_of(member.id, Wanted::default()).await?.grains.values().sum();
         let takes_over =
             |other: &&Member| other.id != member.id && kinds(&member).any(|kind| other.kinds.contains(kind));
         let takers = topology.members().iter().filter(takes_over).map(|other| other.address.clone()).collect();
+
         let timing = &self.cluster.node().config.timing.membership;
         let deactivation = Duration::from_secs_f64(grains as f64 / GRAINS_PER_SECOND).min(self.grace);
         Ok(DrainPlan {
@@ -147,7 +149,13 @@ impl Operator {
     /// # Errors
     /// See [`OperatorError`].
     pub async fn drain(&self, member: MemberId) -> Result<Returned, OperatorError> {
-        self.change(member, false).await
+        let member = self.member(member)?;
+        let id = self.rejoin(&member, Hosting::Drained).await?;
+
+        // The other hosts may have left during the drain.
+        may_drain(&self.cluster.topology(), &member).map_err(refused)?;
+        let report = self.cluster.report_of(id, Wanted::default()).await?;
+        Ok(Returned { id, cut_off: report.cut_off })
     }
 
     /// Makes a drained member rejoin with its kinds and resume hosting. Returns its new id once it has rejoined.
@@ -155,7 +163,9 @@ impl Operator {
     /// # Errors
     /// See [`OperatorError`].
     pub async fn host(&self, member: MemberId) -> Result<Returned, OperatorError> {
-        self.change(member, true).await
+        let member = self.member(member)?;
+        let id = self.rejoin(&member, Hosting::Active).await?;
+        Ok(Returned { id, cut_off: 0 })
     }
 
     /// Deactivates a grain, like [`GrainRef::deactivate`](crate::GrainRef::deactivate).
@@ -168,12 +178,14 @@ impl Operator {
         self.send(owner(self.cluster.node(), &grain)?, CommandAction::Deactivate(grain)).await
     }
 
-    async fn change(&self, id: MemberId, hosts: bool) -> Result<Returned, OperatorError> {
-        let member = self.member(id)?;
+    /// Makes a member rejoin in the wanted state, unless it is in that state. Returns its id afterwards.
+    async fn rejoin(&self, member: &Member, wanted: Hosting) -> Result<MemberId, OperatorError> {
+        let hosts = wanted == Hosting::Active;
         let is_done = |it: &&Member| it.address == member.address && is_drained(it) != hosts;
-        if !is_done(&&member) {
-            self.send(id, CommandAction::Host(hosts)).await?;
+        if !is_done(&member) {
+            self.send(member.id, CommandAction::Host(hosts)).await?;
         }
+
         let rejoined = async {
             loop {
                 if let Some(rejoined) = self.cluster.topology().members().iter().find(is_done) {
@@ -183,21 +195,21 @@ impl Operator {
             }
         };
         let limit = self.grace.saturating_add(self.cluster.node().config.timing.membership.join_timeout * 3);
-        let id = timeout(limit, rejoined).await.map_err(|_| OperatorError::NotBack(limit))?;
-        if hosts {
-            return Ok(Returned { id, cut_off: 0 });
-        }
-        may_drain(&self.cluster.topology(), &member).map_err(refused)?;
-        Ok(Returned { id, cut_off: self.cluster.report_of(id, Wanted::default()).await?.cut_off })
+        timeout(limit, rejoined).await.map_err(|_| OperatorError::NotBack(limit))
     }
 
     async fn send(&self, member: MemberId, action: CommandAction) -> Result<(), OperatorError> {
-        let user = self.user.clone();
-        let reason = self.reason.clone();
-        let grace = milliseconds(self.grace);
-        let command =
-            AdminRequest::new(AdminRequestBody::Command(OperatorCommand { user, reason, grace, action: Some(action) }));
-        ask(self.cluster.node(), member, command).await?.refusal.map_or(Ok(()), |why| Err(refused(why)))
+        let command = OperatorCommand {
+            user: self.user.clone(),
+            reason: self.reason.clone(),
+            grace: milliseconds(self.grace),
+            action: Some(action),
+        };
+        let response = ask(self.cluster.node(), member, AdminRequest::new(AdminRequestBody::Command(command))).await?;
+        match response.refusal {
+            Some(refusal) => Err(refused(refusal)),
+            None => Ok(()),
+        }
     }
 
     fn member(&self, id: MemberId) -> Result<Member, OperatorError> {
@@ -207,6 +219,12 @@ impl Operator {
         }
         Ok(topology.member(id).ok_or(ReportError::NoMember(id))?.clone())
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hosting {
+    Active,
+    Drained,
 }
 
 fn refused(CommandRefusal { sole_host_of: kinds }: CommandRefusal) -> OperatorError {

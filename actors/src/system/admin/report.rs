@@ -47,7 +47,8 @@ impl ClusterContext {
     /// # Errors
     /// See [`ReportError`].
     pub async fn report_of(&self, member: MemberId, wanted: Wanted) -> Result<NodeReport, ReportError> {
-        Ok(ask(self.node(), member, AdminRequest::new(AdminRequestBody::Node(wanted))).await?.node.unwrap_or_default())
+        let response = ask(self.node(), member, AdminRequest::new(AdminRequestBody::Node(wanted))).await?;
+        Ok(response.node.unwrap_or_default())
     }
 
     /// Requests, through a member, the report of a node that this one does not know: one of the member's
@@ -63,7 +64,8 @@ impl ClusterContext {
     ) -> Result<NodeReport, ReportError> {
         let admin_request =
             AdminRequest { client: node.to_string(), ..AdminRequest::new(AdminRequestBody::Node(wanted)) };
-        Ok(ask(self.node(), member, admin_request).await?.node.unwrap_or_default())
+        let response = ask(self.node(), member, admin_request).await?;
+        Ok(response.node.unwrap_or_default())
     }
 
     /// Requests the report on a grain from its owner. The grain is neither activated nor called.
@@ -74,7 +76,8 @@ impl ClusterContext {
         let node = self.node();
         let grain = grain.into();
         let owner = request::owner(node, &grain)?;
-        Ok(ask(node, owner, AdminRequest::new(AdminRequestBody::Grain(grain))).await?.grain.unwrap_or_default())
+        let response = ask(node, owner, AdminRequest::new(AdminRequestBody::Grain(grain))).await?;
+        Ok(response.grain.unwrap_or_default())
     }
 }
 

@@ -117,7 +117,10 @@ pub(crate) async fn ask(
 
 /// Answers a peer in a task. The request holds its inbox slot until then, which bounds the number of these tasks.
 pub(crate) fn serve(node: &Arc<Node>, request: PeerRequest) {
-    let Ok(admin_request) = request.decode() else { return refuse_unknown(node, request) };
+    let Ok(admin_request) = request.decode() else {
+        refuse_unknown(node, request);
+        return;
+    };
     let node = Arc::clone(node);
     tokio::spawn(async move {
         match answer(&node, admin_request).await {
@@ -153,7 +156,8 @@ async fn ask_peer(
     // The control lane avoids queueing behind the calls to an overloaded member.
     let lane = Lane::Control;
     let deadline = deadline_in(node.config.request_timeout);
-    if peer.connection(lane, deadline).await.map_err(unanswered)?.peer().version < MIN_PROTOCOL {
+    let version = peer.connection(lane, deadline).await.map_err(unanswered)?.peer().version;
+    if version < MIN_PROTOCOL {
         return Err(ReportError::OlderVersion);
     }
     node.peers.ask_peer(peer, lane, SystemActor::Placement, admin_request, deadline).await.map_err(unanswered)

@@ -24,9 +24,11 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let Some(summary) = facts.calls.map(|calls| &calls.summary) else { return Vec::new() };
     let mut all = Vec::from_iter(by_kind(summary, Status::Refused).filter_map(|groups| dead_letters(&groups)));
     all.extend(by_kind(summary, Status::Failing).filter_map(|groups| failing(&groups)));
+
     let backlogs = Vec::from_iter(summary.backlogs.iter().filter(|it| has_large_share(summary, it)).take(MAX_BACKLOGS));
     all.extend(backlogs.iter().map(|it| backlog(facts, it)));
     all.extend(by_kind(summary, Status::Waiting).filter_map(|groups| delayed(facts, &groups, &backlogs)));
+
     if !summary.groups.iter().any(|group| matches!(group.status(), Status::Waiting | Status::Failing)) {
         all.extend(uncounted(facts));
     }
@@ -36,8 +38,9 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
 /// The groups of each kind, the largest first. Those that did not fit into the summary have an empty kind.
 fn by_kind(summary: &Summary, status: Status) -> impl Iterator<Item = Vec<&Group>> {
     let mut kinds = BTreeMap::<&str, Vec<_>>::new();
-    let groups = summary.groups.iter().filter(|group| group.status() == status);
-    groups.for_each(|group| kinds.entry(&group.grain.kind).or_default().push(group));
+    for group in summary.groups.iter().filter(|group| group.status() == status) {
+        kinds.entry(&group.grain.kind).or_default().push(group);
+    }
     kinds.into_values()
 }
 
@@ -62,7 +65,10 @@ fn dead_letters(groups: &[&Group]) -> Option<Problem> {
 }
 
 fn failing(groups: &[&Group]) -> Option<Problem> {
-    groups.iter().find(|group| group.attempts >= MAX_ATTEMPTS || group.waited >= LONG_WAIT)?;
+    if !groups.iter().any(|group| group.attempts >= MAX_ATTEMPTS || group.waited >= LONG_WAIT) {
+        return None;
+    }
+
     let noun = if groups.iter().all(|group| group.is_job) { "failing job" } else { "failing durable call" };
     let attempts = count(groups.iter().map(|group| group.attempts).max()?.into(), "time");
     let effect = format!("They have failed up to {attempts}, and are retried with a backoff. {}", main_error(groups)?);
@@ -100,6 +106,7 @@ fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) 
         Some(it) => format!(" The grain has been running {} for {}.", it.call.method, duration(it.call.milliseconds)),
         None => cause(facts, &grain.kind).into(),
     };
+
     let text = count(backlog.count, "durable call");
     let age = duration(facts.view.at.saturating_sub(*since));
     Problem::new(Level::Warning, "backlog", About::Grain(grain), format!("has a backlog of {text}"))
@@ -116,6 +123,7 @@ fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<P
     if !(has_backlog || oldest.waited >= LONG_WAIT && is_unnamed(&oldest.grain)) {
         return None;
     }
+
     let age = duration(facts.view.at.saturating_sub(oldest.since));
     let cause = cause(facts, &oldest.grain.kind);
     let effect = format!("The oldest has waited for {age}. No call is lost.{cause}");
@@ -130,13 +138,19 @@ fn cause(facts: &Facts<'_>, kind: &str) -> &'static str {
 /// The sweepers see the oldest call of each inbox even where the counts are deferred, or a member is too old to count.
 fn uncounted(facts: &Facts<'_>) -> Option<Problem> {
     let (_, node) = facts.view.reports().max_by_key(|(_, node)| node.report.stored_calls_wait)?;
-    let wait = Some(node.report.stored_calls_wait).filter(|wait| *wait > LONG_WAIT)?;
+    let wait = node.report.stored_calls_wait;
+    if wait <= LONG_WAIT {
+        return None;
+    }
     let since = node.report.at.saturating_sub(wait);
-    // Otherwise the calls have run since the sweeper saw them.
-    facts.calls?.at.is_none_or(|counted| counted < since + LONG_WAIT).then(|| {
-        Problem::new(Level::Warning, "delayed_calls", About::Storage, "has delayed durable calls")
-            .since(since)
-            .effect("No call is lost. They run once their grains can activate and the storage backend responds.")
-            .filter(json!({ "status": "waiting" }))
-    })
+    if facts.calls?.at.is_some_and(|counted| counted >= since + LONG_WAIT) {
+        // The calls have run since the sweeper saw them.
+        return None;
+    }
+
+    let problem = Problem::new(Level::Warning, "delayed_calls", About::Storage, "has delayed durable calls")
+        .since(since)
+        .effect("No call is lost. They run once their grains can activate and the storage backend responds.")
+        .filter(json!({ "status": "waiting" }));
+    Some(problem)
 }

@@ -23,19 +23,25 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let versions = facts.versions.iter().filter_map(|version| failing_version(facts, version));
     let stuck = facts.running.iter().filter_map(|running| stuck(facts, running));
     let kinds = facts.kinds.iter().filter_map(|kind| failing_kind(facts, kind));
-    versions.chain(stuck).chain(kinds).chain(facts.hottest.iter().filter_map(|grain| hot(facts, grain))).collect()
+    let hot = facts.hottest.iter().filter_map(|grain| hot(facts, grain));
+    versions.chain(stuck).chain(kinds).chain(hot).collect()
 }
 
 /// One failing grain makes its member fail too, so a member is blamed only if its version sets it apart.
 fn failing_version(facts: &Facts<'_>, version: &Version<'_>) -> Option<Problem> {
-    let share = Some(&version.served.calls).filter(|calls| is_failing(calls)).map(error_rate)?;
+    if !is_failing(&version.served.calls) {
+        return None;
+    }
+    let share = error_rate(&version.served.calls);
     let is_better = |it: &&Version<'_>| it.served.calls.total() > 0 && 10.0 * error_rate(&it.served.calls) < share;
     let other = facts.versions.iter().find(is_better)?;
     let (worst, worst_share) = *version.members.first()?;
+
     let is_own = |member: &str| version.members.iter().any(|(name, _)| *name == member);
     let failures = facts.kinds.iter().flat_map(|kind| &kind.failures);
     let failures = Vec::from_iter(failures.filter(|(member, it)| is_own(member) && is_recent(facts.view, member, it)));
     let last = failures.iter().max_by_key(|(_, it)| it.at);
+
     let text = format!("fails {:.0} % of the calls that it runs, with {}", worst_share * 100.0, named(version.name));
     let effect = format!(
         "Members with {} fail {:.0} % of their calls, compared with {:.0} % for {}. Roll it back, or drain them.{}",
@@ -61,6 +67,7 @@ fn failing_kind(facts: &Facts<'_>, kind: &Kind<'_>) -> Option<Problem> {
         _ if recent.is_empty() => return None,
         _ => (Problem::new(Level::Warning, "recent_errors", about, "has recent errors"), None),
     };
+
     let last = recent.first().map(|(node, last)| {
         let version = view.nodes.get(*node).map(|it| &*it.report.version).filter(|version| !version.is_empty());
         let version = version.map(|version| format!(" with version {version}")).unwrap_or_default();
@@ -100,13 +107,16 @@ fn stuck(facts: &Facts<'_>, Running { call, member, since }: &Running<'_>) -> Op
 /// The only grain of a kind is meant to get all its calls.
 fn hot(facts: &Facts<'_>, Hot { grain, member, per_second, share }: &Hot<'_>) -> Option<Problem> {
     let has_others = facts.kinds.iter().any(|kind| kind.name == grain.kind && kind.grains > 1);
-    (has_others && *per_second >= HOT_RATE && *share >= HOT_SHARE).then(|| {
-        let text = format!("gets {per_second:.0} calls per second, {:.0} % of the calls to its kind", share * 100.0);
-        let effect = format!(
-            "It runs one change at a time, on {member}, so more members do not help. Find its callers, or split it."
-        );
-        Problem::new(Level::Warning, "hot_grain", About::Grain(grain), text).effect(effect)
-    })
+    let is_hot = has_others && *per_second >= HOT_RATE && *share >= HOT_SHARE;
+    if !is_hot {
+        return None;
+    }
+
+    let text = format!("gets {per_second:.0} calls per second, {:.0} % of the calls to its kind", share * 100.0);
+    let effect = format!(
+        "It runs one change at a time, on {member}, so more members do not help. Find its callers, or split it."
+    );
+    Some(Problem::new(Level::Warning, "hot_grain", About::Grain(grain), text).effect(effect))
 }
 
 fn named(version: &str) -> String {
@@ -128,5 +138,8 @@ fn failing_since(view: &ClusterView, kind: &str) -> Option<u64> {
     let current = view.at - view.at % MINUTE;
     let run = (0..view.at / MINUTE).rev().map(|minute| minute * MINUTE).take_while(has_failed).last();
     let first = view.reports().filter_map(|(_, node)| node.report.diagnostics.as_ref()?.failing_since.get(kind)).min();
-    first.map(|first| run.unwrap_or(current).max(*first)).or(run.map(|start| start + MINUTE))
+    match first {
+        Some(first) => Some(run.unwrap_or(current).max(*first)),
+        None => run.map(|start| start + MINUTE),
+    }
 }

@@ -78,9 +78,10 @@ fn cluster_stops(facts: &Facts<'_>) -> Option<&'static str> {
             "The witness is unavailable too, so no member can take over: all of them pause until one of the two is back."
         });
     }
+
     let oldest = all.iter().map(|member| member.id).min();
     let is_majority = 2 * left > all.len() || 2 * left == all.len() && survivors.any(|it| Some(it.id) == oldest);
-    let needs_majority = facts.view.diagnostics().all(|(.., member)| member.needs_majority);
+    let needs_majority = facts.view.diagnostics().all(|member| member.diagnostics.needs_majority);
     (needs_majority && !is_majority).then_some(
         "The members that respond are not a majority, so they cannot take over. Unless it responds within seconds they \
          stop too, and all calls fail until the members are started again. A witness prevents this.",
@@ -96,26 +97,36 @@ fn takeover(facts: &Facts<'_>, lost: &Row<'_>) -> String {
         hosts => format!("the {}", count(hosts.len() as u64, "other member")),
     };
     let hosted = lost.node.map(|node| &*node.kinds).unwrap_or_default();
-    let orphans = hosted.iter().map(String::as_str).filter(|kind| !hosts.iter().any(|it| it.kinds.contains(*kind)));
-    match (Vec::from_iter(orphans), hosted.len()) {
-        (_, 0) => format!("Its grains activate on {others}, unless it was the only host of their kind."),
-        (orphans, _) if orphans.is_empty() => format!("Its grains activate on {others}."),
-        (orphans, _) => format!("No other member hosts {}, so these calls fail until one starts.", orphans.join(", ")),
+    if hosted.is_empty() {
+        return format!("Its grains activate on {others}, unless it was the only host of their kind.");
+    }
+
+    let has_host = |kind: &str| hosts.iter().any(|member| member.kinds.contains(kind));
+    let orphans: Vec<_> = hosted.iter().map(String::as_str).filter(|kind| !has_host(kind)).collect();
+    if orphans.is_empty() {
+        format!("Its grains activate on {others}.")
+    } else {
+        format!("No other member hosts {}, so these calls fail until one starts.", orphans.join(", "))
     }
 }
 
 /// A dead member is forgotten after its quarantine, but the loss of all redundancy stays a problem.
 fn last_member(facts: &Facts<'_>) -> Option<Problem> {
     let mut members = facts.members.iter().filter(|row| !row.is_client());
-    let only = members.next().filter(|only| only.state == NodeState::Up && members.next().is_none())?;
+    let only = members.next()?;
+    if only.state != NodeState::Up || members.next().is_some() {
+        return None;
+    }
+
     let mut changes = facts.view.events.newest_first().map(|event| &event.note);
     let last = changes.find(|note| [event_text::DEAD, event_text::JOINED].contains(&&*note.text))?;
-    (last.text == event_text::DEAD && last.at > only.since? + REPLACEMENT_WINDOW).then(|| {
-        let effect = format!("{} has died and was not replaced. If this member fails too, all calls fail.", last.about);
-        Problem::new(Level::Warning, "last_member", About::Member(only.name), "is the only member left")
-            .since(last.at)
-            .effect(effect)
-    })
+    if last.text != event_text::DEAD || last.at <= only.since? + REPLACEMENT_WINDOW {
+        return None;
+    }
+
+    let effect = format!("{} has died and was not replaced. If this member fails too, all calls fail.", last.about);
+    let problem = Problem::new(Level::Warning, "last_member", About::Member(only.name), "is the only member left");
+    Some(problem.since(last.at).effect(effect))
 }
 
 fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> {
@@ -123,10 +134,12 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
     let mut add = |level, condition, text: &str, since: Option<u64>, effect: &str| {
         all.push(Problem::new(level, condition, About::Member(who), text).since(since).effect(effect));
     };
+
     if let Some(why) = &report.isolated {
         let effect = format!("Its calls fail, but the rest of the cluster may be healthy: {why}.");
         add(Level::Error, "isolated", "is isolated", view.logged_at(who, event_text::ISOLATED), &effect);
     }
+
     let mut warnings = report.warnings.clone();
     if let Some(Withdrawal { address, since, reason }) = withdrawal(report) {
         let effect = format!(
@@ -140,11 +153,13 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
     if !warnings.is_empty() {
         add(Level::Warning, "configuration", "has a configuration warning", None, &warnings.join("; "));
     }
+
     if report.held > 0 {
         let effect = format!("{} cannot activate until the previous owner has finished.", count(report.held, "grain"));
         let since = view.logged_at(who, event_text::HANDOVER_PENDING);
         add(Level::Warning, "handover", "is waiting for a grain handover", since, &effect);
     }
+
     let pause = report.pauses;
     if pause.last >= LONG_PAUSE && report.at < pause.at + RECENT_WINDOW {
         let effect = "Its calls were delayed. Check its CPU limit, and look for code that blocks its threads.";

@@ -3,43 +3,46 @@
 use gristmill::report::Level;
 
 use super::problem::{About, Facts, Problem};
-use crate::document::format::{Rate, duration, error_rate, milliseconds};
+use crate::document::format::{duration, error_rate, milliseconds};
 use crate::document::storage::{Storage, StorageState};
 
+const DOWN: &str = "Grains cannot activate or save, and durable calls wait. Nothing that was committed is lost.";
+
+const WRITES_DOWN: &str = "Calls that change state fail or time out, and durable calls wait. Reads work, so check its \
+                           disk, locks, and synchronous standby.";
+
 pub(super) fn problem(facts: &Facts<'_>) -> Option<Problem> {
-    let storage @ Storage { reads, writes, affects_only_writes, .. } = facts.storage?;
-    let (level, condition, text, effect) = match storage.state {
+    let storage = facts.storage?;
+    let new = |level, condition, text| Problem::new(level, condition, About::Storage, text).since(storage.since);
+    let (problem, effect) = match storage.state {
         StorageState::Ok => return None,
-        StorageState::Down if *affects_only_writes => (
-            Level::Error,
-            "storage_down",
-            "does not complete writes",
-            "Calls that change state fail or time out, and durable calls wait. Reads work, so check its disk, locks, \
-             and synchronous standby."
-                .into(),
-        ),
-        StorageState::Down => (
-            Level::Error,
-            "storage_down",
-            "is down",
-            "Grains cannot activate or save, and durable calls wait. Nothing that was committed is lost.".into(),
-        ),
-        StorageState::Failing => {
-            let reads = error_rate(&reads.calls) * 100.0;
-            let writes = error_rate(&writes.calls) * 100.0;
-            let effect = format!("{reads:.0} % of reads and {writes:.0} % of writes fail.");
-            (Level::Error, "storage_failing", "has errors", effect)
+        StorageState::Down if storage.affects_only_writes => {
+            (new(Level::Error, "storage_down", "does not complete writes"), WRITES_DOWN.into())
         }
-        StorageState::Slow => {
-            let median = |(name, rate): (_, &Rate)| {
-                milliseconds(&rate.calls, 0.5).map(|median| format!("{} for {name}", duration(median as u64)))
-            };
-            let medians: Vec<_> = [("reads", reads), ("writes", writes)].into_iter().filter_map(median).collect();
-            let effect = format!("Activations and changes wait for it. Median latency: {}.", medians.join(", "));
-            (Level::Warning, "storage_slow", "is slow", effect)
-        }
+        StorageState::Down => (new(Level::Error, "storage_down", "is down"), DOWN.into()),
+        StorageState::Failing => (new(Level::Error, "storage_failing", "has errors"), error_rates(storage)),
+        StorageState::Slow => (new(Level::Warning, "storage_slow", "is slow"), latencies(storage)),
     };
-    let mut effect: String = effect;
+    Some(problem.effect(with_details(effect, storage)))
+}
+
+fn error_rates(storage: &Storage<'_>) -> String {
+    let reads = error_rate(&storage.reads.calls) * 100.0;
+    let writes = error_rate(&storage.writes.calls) * 100.0;
+    format!("{reads:.0} % of reads and {writes:.0} % of writes fail.")
+}
+
+fn latencies(storage: &Storage<'_>) -> String {
+    let mut medians = Vec::new();
+    for (name, rate) in [("reads", &storage.reads), ("writes", &storage.writes)] {
+        if let Some(median) = milliseconds(&rate.calls, 0.5) {
+            medians.push(format!("{} for {name}", duration(median as u64)));
+        }
+    }
+    format!("Activations and changes wait for it. Median latency: {}.", medians.join(", "))
+}
+
+fn with_details(mut effect: String, storage: &Storage<'_>) -> String {
     if storage.affected.len() < storage.nodes {
         effect += &format!(" So far this affects only {}.", storage.affected.join(", "));
     }
@@ -49,5 +52,5 @@ pub(super) fn problem(facts: &Facts<'_>) -> Option<Problem> {
     if let Some(error) = storage.error {
         effect += &format!(" Last error: {error}");
     }
-    Some(Problem::new(level, condition, About::Storage, text).since(storage.since).effect(effect))
+    effect
 }

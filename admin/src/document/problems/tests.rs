@@ -14,7 +14,7 @@ use prost::Message as _;
 use prost::encoding::{string, uint64};
 
 use crate::document::cluster;
-use crate::view::{ClusterView, MINUTE, Node};
+use crate::view::{ClusterView, MINUTE, Node, Outage};
 
 const NOW: u64 = 1_000 * MINUTE;
 const STORAGE_KIND: &str = "gristmill/watcher";
@@ -34,13 +34,18 @@ impl Cluster {
         let members = Vec::from_iter((0..members).map(member));
         for member in &members {
             let mut diagnostics = Diagnostics { window: 10_000, has_metrics: true, ..Diagnostics::default() };
-            (diagnostics.needs_majority, diagnostics.durable_calls.slots) = (true, CountedCalls::ALL_SLOTS);
+            diagnostics.needs_majority = true;
+            diagnostics.durable_calls.slots = CountedCalls::ALL_SLOTS;
             diagnostics.storage.get_or_insert_default().reads.recent = counts(1_000, 0);
             let node = view.nodes.entry(member.address.to_string()).or_default();
-            (node.id, node.is_polled, node.polled_at) = (member.id.to_string(), true, NOW);
-            (node.report.at, node.report.diagnostics) = (NOW, Some(diagnostics.into()));
+            node.id = member.id.to_string();
+            node.is_polled = true;
+            node.polled_at = NOW;
+            node.report.at = NOW;
+            node.report.diagnostics = Some(diagnostics.into());
         }
-        (view.at, view.seen_by) = (NOW, "m0:1".into());
+        view.at = NOW;
+        view.seen_by = "m0:1".into();
         view.topology = Arc::new(Topology::new(TopologyVersion::default(), members, Vec::new()));
         Self(view)
     }
@@ -62,12 +67,15 @@ impl Cluster {
     }
 
     fn silence(&mut self, number: usize) {
-        self.node(number).unresponsive = Some((NOW, ReportError::Unanswered("timed out".into())));
+        self.node(number).unresponsive =
+            Some(Outage { since: NOW, error: ReportError::Unanswered("timed out".into()) });
     }
 
     fn log(&mut self, about: &str, text: &str, at: u64) {
         let mut note = Note::default();
-        (note.about, note.text, note.at) = (about.into(), text.into(), at);
+        note.about = about.into();
+        note.text = text.into();
+        note.at = at;
         self.0.events.add("m0:1", 1, note);
     }
 
@@ -88,8 +96,11 @@ impl Cluster {
     fn group(&mut self, status: Status, grain: ClusterIdentity, count: u64, waited: u64) -> &mut Group {
         let mut group = Group::default();
         group.set_status(status);
-        (group.method, group.grain) = (grain.identity.clone(), grain);
-        (group.count, group.waited, group.since) = (count, waited, NOW - waited);
+        group.method = grain.identity.clone();
+        group.grain = grain;
+        group.count = count;
+        group.waited = waited;
+        group.since = NOW - waited;
         let groups = &mut self.diagnostics().durable_calls.summary.groups;
         groups.push(group);
         groups.last_mut().unwrap()
@@ -99,7 +110,9 @@ impl Cluster {
         self.group(Status::Waiting, account(name), count, 0);
         let backlogs = &mut self.diagnostics().durable_calls.summary.backlogs;
         backlogs.insert(0, Default::default());
-        (backlogs[0].grain, backlogs[0].count, backlogs[0].since) = (account(name), count, NOW);
+        backlogs[0].grain = account(name);
+        backlogs[0].count = count;
+        backlogs[0].since = NOW;
     }
 
     /// One line for each problem, and for what is unchecked.
@@ -122,14 +135,16 @@ fn account(name: &str) -> ClusterIdentity {
 fn counts(succeeded: u64, failed: u64) -> CallCounts {
     let mut outcomes = [0; Outcome::ALL.len()];
     let mut bytes = Vec::new();
-    (outcomes[Outcome::Ok as usize], outcomes[Outcome::Failed as usize]) = (succeeded, failed);
+    outcomes[Outcome::Ok as usize] = succeeded;
+    outcomes[Outcome::Failed as usize] = failed;
     uint64::encode_packed(1, &outcomes, &mut bytes);
     CallCounts::decode(&*bytes).unwrap()
 }
 
 fn dead(address: &str) -> Sighting {
     let mut bytes = Vec::new();
-    [(2, address), (3, "dead")].into_iter().for_each(|(tag, text)| string::encode(tag, &text.into(), &mut bytes));
+    string::encode(2, &address.into(), &mut bytes);
+    string::encode(3, &"dead".into(), &mut bytes);
     Sighting::decode(&*bytes).unwrap()
 }
 
@@ -194,7 +209,10 @@ impl Cases {
         });
         self.check(&[("handover", "2 grains")], |it| it.report().held = 2);
         for (pause, ago, expected) in [(1_000, 0, &[("stalled", "1.0 s")][..]), (999, 0, &[]), (1_000, 30_000, &[])] {
-            self.check(expected, |it| (it.report().pauses.last, it.report().pauses.at) = (pause, NOW - ago));
+            self.check(expected, |it| {
+                it.report().pauses.last = pause;
+                it.report().pauses.at = NOW - ago;
+            });
         }
     }
 
@@ -218,7 +236,8 @@ impl Cases {
         });
         for (ago, expected) in [(29_999, &[("recent_errors", "account/alice")][..]), (30_000, &[])] {
             let mut failure = Failure::default();
-            (failure.grain, failure.at) = (account("alice"), NOW - ago);
+            failure.grain = account("alice");
+            failure.at = NOW - ago;
             self.check(expected, |it| it.report().failures.push(failure));
         }
         let hot = &[("hot_grain", "100 calls per second")][..];
@@ -253,14 +272,17 @@ impl Cases {
             assert!(cluster.findings()[0].trim_end_matches(" for 5 s.").ends_with(ending));
         }
         self.check(&[("delayed_calls", "account has 5,000 waiting")], |it| {
-            ["a", "b", "c", "d", "e"].into_iter().for_each(|name| it.backlog(name, 1_000));
+            for name in ["a", "b", "c", "d", "e"] {
+                it.backlog(name, 1_000);
+            }
         });
         for (waited, expected) in [(29_999, &[][..]), (30_000, &[("delayed_calls", "No member hosts this kind")])] {
             self.check(expected, |it| it.group(Status::Waiting, ("cart", "a").into(), 1, waited).attempts = 0);
         }
         for (counted, expected) in [(0, &[][..]), (MINUTE, &[("delayed_calls", "has delayed durable calls")])] {
             self.check(expected, |it| {
-                (it.report().stored_calls_wait, it.diagnostics().durable_calls.at) = (MINUTE, Some(NOW - counted));
+                it.report().stored_calls_wait = MINUTE;
+                it.diagnostics().durable_calls.at = Some(NOW - counted);
             });
         }
     }
@@ -269,7 +291,10 @@ impl Cases {
 #[test]
 fn each_documented_condition_is_reported_at_its_threshold() {
     let mut cases = Cases::default();
-    [Cases::storage, Cases::members, Cases::grains, Cases::durable_calls].into_iter().for_each(|run| run(&mut cases));
+    cases.storage();
+    cases.members();
+    cases.grains();
+    cases.durable_calls();
 
     let read =
         |path| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(path)).unwrap();

@@ -51,8 +51,8 @@ fn float(number: f64) -> Option<Value> {
 fn delimited(data: &[u8], depth: usize) -> Value {
     match str::from_utf8(data) {
         Ok(text) if !text.contains(char::is_control) => text.into(),
-        text => message(data, depth)
-            .unwrap_or_else(|| text.map_or_else(|_| format!("0x{}", hex(data)), String::from).into()),
+        Ok(text) => message(data, depth).unwrap_or_else(|| text.into()),
+        Err(_) => message(data, depth).unwrap_or_else(|| format!("0x{}", hex(data)).into()),
     }
 }
 

@@ -43,10 +43,11 @@ pub(crate) struct CommandRefusal {
 impl OperatorCommand {
     /// Starts the command, or refuses it.
     pub(super) fn execute(self, node: &Arc<Node>) -> Result<(), CommandRefusal> {
-        let parts = node
-            .parts()
-            .filter(|_| node.role == Role::Member && !node.is_stopping())
-            .ok_or_else(CommandRefusal::default)?;
+        let parts = node.parts().ok_or_else(CommandRefusal::default)?;
+        if node.role != Role::Member || node.is_stopping() {
+            return Err(CommandRefusal::default());
+        }
+
         let user = truncated(self.user);
         let reason = truncated(self.reason);
         let record = |operation| node.telemetry.event(ClusterEvent::Ordered { operation, user, reason });
@@ -72,8 +73,8 @@ pub(crate) fn may_drain(topology: &Topology, member: &Member) -> Result<(), Comm
     let is_last = |kind: &&str| !topology.members().iter().any(|it| it.id != member.id && it.kinds.contains(*kind));
     let mut last = member.kinds.iter().map(KindName::as_str).filter(is_last);
     let mut sole_host_of: Vec<_> = last.clone().filter(|kind| !is_reserved(kind)).map(String::from).collect();
-    if sole_host_of.is_empty() {
-        sole_host_of.extend(last.find(|kind| *kind == TOPIC_KIND).map(String::from));
+    if sole_host_of.is_empty() && last.any(|kind| kind == TOPIC_KIND) {
+        sole_host_of.push(TOPIC_KIND.into());
     }
     if sole_host_of.is_empty() { Ok(()) } else { Err(CommandRefusal { sole_host_of }) }
 }

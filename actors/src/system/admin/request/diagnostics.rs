@@ -62,8 +62,8 @@ impl Diagnostics {
     pub(super) fn of(node: &Node) -> Self {
         let telemetry = &node.telemetry;
         let statistics = &node.telemetry.statistics;
-        let (durable_calls, topology_since) =
-            (lock(&telemetry.durable_calls).clone(), lock(&statistics.views).back().map(|(since, _)| *since));
+        let durable_calls = lock(&telemetry.durable_calls).clone();
+        let topology_since = lock(&statistics.views).back().map(|(since, _)| *since);
         Self {
             window: milliseconds(statistics.window()),
             methods: statistics.served.recent(),

@@ -161,6 +161,7 @@ fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
     let owned = views.iter().rev().take_while(|(_, view)| is_owner(view)).count();
     let mut older = views.iter().rev().skip(owned.checked_sub(1)?);
     let (until, first) = older.next().map(|(at, view)| (*at, view.topology()))?;
+
     let owner = match older.next() {
         Some((_, before)) if before.topology().member(node.me.id).is_some() => before.owner(grain)?.clone(),
         None if views.len() == MAX_VIEWS => return None,
@@ -170,6 +171,7 @@ fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
             Rendezvous::new(Arc::new(Topology::new(first.version(), others, Vec::new()))).owner(grain)?.clone()
         }
     };
+
     let has_gone = first.member(owner.id).is_none();
     let has_died = first.is_blocked(owner.id);
     Some(FormerOwner { address: owner.address.to_string(), until, has_gone, has_died })
@@ -178,9 +180,8 @@ fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
 async fn stored(storage: &Store, grain: &ClusterIdentity) -> Result<Stored, StorageError> {
     let mut stored = Stored { reminders: empty_if_unsupported(storage.reminders(grain).await)?, ..Stored::default() };
     for table in [Table::Inbox, Table::Schedule, Table::DeadLetters] {
-        for Entry { call, .. } in
-            Entry::all(empty_if_unsupported(storage.first_rows(table.of_grain(grain), MAX_ENTRIES).await)?)
-        {
+        let rows = empty_if_unsupported(storage.first_rows(table.of_grain(grain), MAX_ENTRIES).await)?;
+        for Entry { call, .. } in Entry::all(rows) {
             let grain = call.target();
             let due = call.next.max(call.sent);
             let refusal = (call.refused > 0).then(|| truncated(&call.refusal));

@@ -164,15 +164,21 @@ impl NodeReport {
 }
 
 pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
-    let grains = async { node.parts()?.placement.ask(PlacementMessage::Count).await }.await.unwrap_or_default();
+    let grains = match node.parts() {
+        Some(parts) => parts.placement.ask(PlacementMessage::Count).await.unwrap_or_default(),
+        None => Default::default(),
+    };
     let grains = grains.into_iter().filter(|(kind, _)| !is_reserved(kind.as_str()));
     let sightings =
         if node.role == Role::Member { sightings(&ClusterContext::new(Arc::clone(node))).await } else { Vec::new() };
+
     let statistics = &node.telemetry.statistics;
     let metrics = node.telemetry.metrics.snapshot().unwrap_or_default();
     let runtime = node.runtime.metrics();
     let busy: Duration = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
-    let (at, pauses) = (time_of_day(), *lock(&statistics.pauses));
+    let at = time_of_day();
+    let pauses = *lock(&statistics.pauses);
+
     NodeReport {
         run: *statistics.run.get_or_init(rand::random),
         at,
@@ -214,10 +220,13 @@ async fn sightings(context: &ClusterContext) -> Vec<Sighting> {
             _ => (None, String::new()),
         };
         let since = first.map(|first| time_of_day().saturating_sub(milliseconds(context.now().since(first.at))));
-        let id = member.id.to_string();
-        let address = member.address.to_string();
-        let status = status.to_string();
-        sightings.push(Sighting { id, address, status, since, why });
+        sightings.push(Sighting {
+            id: member.id.to_string(),
+            address: member.address.to_string(),
+            status: status.to_string(),
+            since,
+            why,
+        });
     }
     sightings
 }
