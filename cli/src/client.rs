@@ -29,6 +29,13 @@ const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 /// The byte order mark, with which some editors begin a file.
 const BOM: char = '\u{feff}';
 
+/// How repeated events are listed.
+#[derive(Clone, Copy)]
+pub(crate) enum Repeats {
+    Folded,
+    Separate,
+}
+
 pub(crate) struct AdminClient {
     agent: Agent,
     /// The base URL, with a scheme and without a trailing slash.
@@ -70,9 +77,13 @@ impl AdminClient {
     }
 
     /// Fetches the events, oldest first.
-    pub(crate) fn events(&self, fold: bool) -> Result<Vec<Value>, CommandError> {
-        let path = if fold { "events?fold=true" } else { "events" };
-        Ok(list(&self.get(path, "events")?["events"]).iter().rev().cloned().collect())
+    pub(crate) fn events(&self, repeats: Repeats) -> Result<Vec<Value>, CommandError> {
+        let path = match repeats {
+            Repeats::Folded => "events?fold=true",
+            Repeats::Separate => "events",
+        };
+        let document = self.get(path, "events")?;
+        Ok(list(&document["events"]).iter().rev().cloned().collect())
     }
 
     /// Fetches the CSRF token. Fails if the user lacks a right that the command needs.
@@ -91,14 +102,14 @@ impl AdminClient {
         let request =
             self.agent.post(format!("{}/api/{path}", self.url)).config().timeout_global(Some(timeout)).build();
         let request = self.authenticate(request, Some(format!("{TOKEN}={token}"))).header(TOKEN, token);
-        self.read(request.content_type("application/json").send(body.to_string()), "text").map_err(
-            |error| match error {
-                CommandError::NoResponse { why, .. } | CommandError::Unavailable(why) | CommandError::Timeout(why) => {
-                    CommandError::UnknownOutcome(why)
-                }
-                error => error,
-            },
-        )
+        let response = request.content_type("application/json").send(body.to_string());
+
+        match self.read(response, "text") {
+            Err(CommandError::NoResponse { why, .. } | CommandError::Unavailable(why) | CommandError::Timeout(why)) => {
+                Err(CommandError::UnknownOutcome(why))
+            }
+            result => result,
+        }
     }
 
     /// Adds the configured headers. All cookies go into one header, because proxies may drop a second one.
@@ -120,6 +131,7 @@ impl AdminClient {
         let (head, mut body) = response.map_err(broken)?.into_parts();
         let body = body.with_config().limit(MAX_RESPONSE_BYTES).read_to_vec().map_err(broken)?;
         let document: Value = serde_json::from_slice(&body).unwrap_or_default();
+
         let location = head.headers.get(LOCATION).and_then(|it| it.to_str().ok()).unwrap_or("another address");
         Err(match (head.status.as_u16(), document["error"].as_str().map(str::to_owned)) {
             (200, _) if document.get(expected).is_some() => return Ok(document),
@@ -151,19 +163,21 @@ fn trim(text: &str) -> &str {
 /// Error messages omit the URL, which may contain a password.
 fn parse_url(text: &str) -> Result<Uri, CommandError> {
     let url = if text.contains("://") { text.parse() } else { format!("http://{text}").parse() };
-    let is_usable = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
-    let url = url.ok().filter(is_usable).filter(|url| {
-        // A non-numeric port would silently become the default port.
-        url.authority()
-            .is_some_and(|it| !it.host().is_empty() && (it.port().is_some() || it.as_str().ends_with(it.host())))
-    });
-    match url {
-        None => Err(CommandError::Usage("--url or GRISTMILL_URL must be HOST:PORT or https://HOST/PATH")),
-        Some(url) if url.authority().is_some_and(|it| it.as_str().contains('@')) => {
-            Err(CommandError::Usage("remove the credentials from the URL, and use --user and GRISTMILL_PASSWORD"))
-        }
-        Some(url) => Ok(url),
+    let Some(url) = url.ok().filter(is_usable) else {
+        return Err(CommandError::Usage("--url or GRISTMILL_URL must be HOST:PORT or https://HOST/PATH"));
+    };
+    if url.authority().is_some_and(|it| it.as_str().contains('@')) {
+        return Err(CommandError::Usage("remove the credentials from the URL, and use --user and GRISTMILL_PASSWORD"));
     }
+    Ok(url)
+}
+
+fn is_usable(url: &Uri) -> bool {
+    let Some(authority) = url.authority() else { return false };
+    let is_http = matches!(url.scheme_str(), Some("http" | "https"));
+    // A non-numeric port would silently become the default port.
+    let has_valid_port = authority.port().is_some() || authority.as_str().ends_with(authority.host());
+    is_http && url.query().is_none() && !authority.host().is_empty() && has_valid_port
 }
 
 fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::client::AdminClient;
+use crate::client::{AdminClient, Repeats};
 use crate::error::CommandError;
 use crate::format::text;
 use crate::output::{Output, print_stderr};
@@ -21,11 +21,13 @@ const MAX_SEEN_IDS: usize = 10_000;
 /// Runs until the output is closed. The first request is not retried, so that a wrong URL is an error.
 pub(crate) fn follow(client: &AdminClient, out: &mut Output) -> Result<(), CommandError> {
     let id = |event: &Value| text(&event["id"]);
-    let mut events = client.events(false)?;
+    let mut events = client.events(Repeats::Separate)?;
     let mut printed = HashSet::new();
     loop {
-        for event in events.iter().filter(|event| printed.insert(id(event))) {
-            out.print(event, render::event)?;
+        for event in &events {
+            if printed.insert(id(event)) {
+                out.print(event, render::event)?;
+            }
         }
         if out.is_closed() {
             return Ok(());
@@ -41,7 +43,7 @@ fn next(client: &AdminClient) -> Result<Vec<Value>, CommandError> {
     let mut is_unreachable = false;
     loop {
         sleep(POLL_INTERVAL);
-        match client.events(false) {
+        match client.events(Repeats::Separate) {
             Err(CommandError::NoResponse { why, .. } | CommandError::Unavailable(why)) => {
                 if !is_unreachable {
                     print_stderr(&format!("No response: {why}. Retrying every second."));

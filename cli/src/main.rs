@@ -21,7 +21,7 @@ use clap::Parser as _;
 use serde_json::{Value, json};
 
 use crate::arguments::{Arguments, Command, Page};
-use crate::client::AdminClient;
+use crate::client::{AdminClient, Repeats};
 use crate::error::CommandError;
 use crate::format::{list, query, segment};
 use crate::operation::Operation;
@@ -39,19 +39,9 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
     let client = &AdminClient::new(connection)?;
     let out = &mut Output::new(json);
     match command {
-        Command::Status => {
-            let cluster = client.get("cluster", "level")?;
-            out.print(&cluster, render::status)?;
-            return Ok(ExitCode::from(u8::from(cluster["level"] != "well")));
-        }
-        Command::Members => {
-            out.print(&select(&client.get("cluster", "members")?, &["members", "clients", "versions"]), render::members)
-        }
-        Command::Errors => {
-            let cluster = client.get("cluster", "kinds")?;
-            let failures: Vec<_> = list(&cluster["kinds"]).iter().flat_map(|it| list(&it["failures"])).collect();
-            out.print(&json!({ "at": cluster["at"], "failures": failures }), render::errors)
-        }
+        Command::Status => return status(client, out),
+        Command::Members => out.print(&members(&client.get("cluster", "members")?), render::members),
+        Command::Errors => out.print(&errors(&client.get("cluster", "kinds")?), render::errors),
         Command::Top => out.print(&top(&client.cluster_with("hottest")?), render::top),
         Command::Storage => out.print(&storage(&client.cluster_with("storage")?), render::storage),
         Command::Calls { filter, page: Page { limit: None, after: None } } if filter.query().is_empty() => {
@@ -79,9 +69,10 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
         }
         Command::Events { follow: true, .. } => follow::follow(client, out),
         Command::Events { follow: false, no_fold } => {
-            out.print(&json!({ "events": client.events(!no_fold && !json)? }), render::events)
+            let repeats = if no_fold || json { Repeats::Separate } else { Repeats::Folded };
+            out.print(&json!({ "events": client.events(repeats)? }), render::events)
         }
-        Command::Drain { member, grace, options } => Operation::Drain(member, grace).execute(client, out, &options),
+        Command::Drain { member, grace, options } => Operation::Drain { member, grace }.execute(client, out, &options),
         Command::Host { member, options } => Operation::Host(member).execute(client, out, &options),
         Command::End { grain, options } => Operation::End(grain).execute(client, out, &options),
         Command::Retry { calls, options } => Operation::Retry(calls.filter).execute(client, out, &options),
@@ -91,20 +82,38 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
     Ok(ExitCode::SUCCESS)
 }
 
+/// The exit code is 1 if the cluster has problems.
+fn status(client: &AdminClient, out: &mut Output) -> Result<ExitCode, CommandError> {
+    let cluster = client.get("cluster", "level")?;
+    out.print(&cluster, render::status)?;
+    Ok(if cluster["level"] == "well" { ExitCode::SUCCESS } else { ExitCode::from(1) })
+}
+
 /// Returns some fields of the cluster document, and its time.
 fn select(cluster: &Value, fields: &[&str]) -> Value {
     ["at"].iter().chain(fields).filter_map(|field| Some((*field, cluster.get(field)?.clone()))).collect()
 }
 
+fn members(cluster: &Value) -> Value {
+    select(cluster, &["members", "clients", "versions"])
+}
+
+fn errors(cluster: &Value) -> Value {
+    let failures: Vec<_> = list(&cluster["kinds"]).iter().flat_map(|it| list(&it["failures"])).collect();
+    json!({ "at": cluster["at"], "failures": failures })
+}
+
 fn top(cluster: &Value) -> Value {
-    let methods = list(&cluster["kinds"]).iter().flat_map(|kind| {
-        list(&kind["methods"]).iter().filter_map(Value::as_object).cloned().map(|mut method| {
+    let mut methods = Vec::new();
+    for kind in list(&cluster["kinds"]) {
+        for mut method in list(&kind["methods"]).iter().filter_map(Value::as_object).cloned() {
             method.insert("kind".into(), kind["name"].clone());
-            method
-        })
-    });
+            methods.push(method);
+        }
+    }
+
     let mut top = select(cluster, &["hottest", "slowest", "running"]);
-    top["methods"] = methods.collect();
+    top["methods"] = methods.into();
     top
 }
 

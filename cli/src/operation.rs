@@ -17,8 +17,11 @@ use crate::render;
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) enum Operation {
-    /// The member, and the grace period in seconds.
-    Drain(String, Option<u32>),
+    Drain {
+        member: String,
+        /// The grace period, in seconds.
+        grace: Option<u32>,
+    },
     Host(String),
     End(OneGrain),
     Erase(OneGrain),
@@ -33,33 +36,28 @@ impl Operation {
         out: &mut Output,
         options: &OperationOptions,
     ) -> Result<(), CommandError> {
-        let grace = if let Self::Drain(_, grace) = self { grace } else { None };
+        let grace = if let Self::Drain { grace, .. } = self { grace } else { None };
         let query = grace.map(|seconds| format!("?grace={seconds}")).unwrap_or_default();
         let plan = client.get(&format!("{}{query}", self.path()), "text")?;
         if options.dry_run {
             return out.print(&plan, render::plan);
         }
-        let token = client.token(matches!(self, Self::Erase(_) | Self::Discard(_)))?;
-        let prompts = !options.yes && stdin().is_terminal() && stderr().is_terminal();
-        // Use stderr if stdout must be a single JSON document, or if it is redirected and the user must see the plan.
-        if out.is_json() || (prompts && !stdout().is_terminal()) {
-            render_stderr(&plan, render::plan);
-        } else {
-            out.print(&plan, render::plan)?;
-        }
-        if !(options.yes || (prompts && is_confirmed())) {
-            return Err(CommandError::NotConfirmed);
-        }
+
+        let needs_data_access = matches!(self, Self::Erase(_) | Self::Discard(_));
+        let token = client.token(needs_data_access)?;
+        confirm(&plan, out, options)?;
+
         self.limit_to(&plan);
         let body = json!({ "why": options.why.as_deref().unwrap_or_default(), "grace": grace });
         let expected = grace.map(u64::from).max(plan["seconds"].as_u64()).unwrap_or_default();
         let timeout = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(expected));
-        out.print(&client.post(&self.path(), &token, &body, timeout)?, render::message)
+        let result = client.post(&self.path(), &token, &body, timeout)?;
+        out.print(&result, render::message)
     }
 
     fn path(&self) -> String {
         match self {
-            Self::Drain(member, _) => format!("members/{}/drain", segment(member)),
+            Self::Drain { member, .. } => format!("members/{}/drain", segment(member)),
             Self::Host(member) => format!("members/{}/host", segment(member)),
             Self::End(grain) => format!("{}/end", grain.path()),
             Self::Erase(grain) => format!("{}/erase", grain.path()),
@@ -74,6 +72,19 @@ impl Operation {
             filter.limit_to(timestamp(&plan["until"]));
         }
     }
+}
+
+/// Shows the plan, and fails unless the user confirms it.
+fn confirm(plan: &Value, out: &mut Output, options: &OperationOptions) -> Result<(), CommandError> {
+    let prompts = !options.yes && stdin().is_terminal() && stderr().is_terminal();
+    // Use stderr if stdout must be a single JSON document, or if it is redirected and the user must see the plan.
+    if out.is_json() || (prompts && !stdout().is_terminal()) {
+        render_stderr(plan, render::plan);
+    } else {
+        out.print(plan, render::plan)?;
+    }
+
+    if options.yes || (prompts && is_confirmed()) { Ok(()) } else { Err(CommandError::NotConfirmed) }
 }
 
 fn is_confirmed() -> bool {

@@ -38,14 +38,14 @@ pub(crate) struct TextBuffer {
 
 /// Prints a line to standard error.
 pub(crate) fn print_stderr(text: &str) {
-    drop(writeln!(stderr(), "{}", escape(text)));
+    let _ = writeln!(stderr(), "{}", escape(text));
 }
 
 /// Prints a document as text to standard error.
 pub(crate) fn render_stderr(document: &Value, render: fn(&mut TextBuffer, &Value)) {
     let mut buffer = TextBuffer { text: String::new(), has_colours: false };
     render(&mut buffer, document);
-    drop(stderr().write_all(buffer.text.as_bytes()));
+    let _ = stderr().write_all(buffer.text.as_bytes());
 }
 
 /// Whether a character could control the terminal, start a line or change the text direction.
@@ -91,11 +91,12 @@ impl Output {
 impl TextBuffer {
     pub(crate) fn line(&mut self, style: Style, text: &str) {
         let text = escape(text.trim_end_matches(' '));
-        self.text += &if self.has_colours && style != Style::Plain {
-            format!("\x1b[{}m{text}\x1b[0m\n", style as u8)
+        if self.has_colours && style != Style::Plain {
+            self.text += &format!("\x1b[{}m{text}\x1b[0m", style as u8);
         } else {
-            text + "\n"
-        };
+            self.text += &text;
+        }
+        self.text.push('\n');
     }
 
     /// Adds a line, preceded by a blank one.
@@ -116,11 +117,15 @@ impl TextBuffer {
         if rows.is_empty() {
             return;
         }
+
         let headings = columns.map(|(Column::Left(heading) | Column::Right(heading))| heading.to_owned());
         let mut widths = headings.each_ref().map(String::len);
         for (_, cells) in &rows {
-            widths.iter_mut().zip(cells).for_each(|(width, cell)| *width = cell.chars().count().max(*width));
+            for (width, cell) in widths.iter_mut().zip(cells) {
+                *width = cell.chars().count().max(*width);
+            }
         }
+
         let align = |cells: &[String; N]| -> String {
             let cells = cells.iter().zip(widths).zip(columns).map(|((cell, width), column)| {
                 let padding = " ".repeat(width - cell.chars().count());
@@ -132,7 +137,9 @@ impl TextBuffer {
             cells.collect()
         };
         self.paragraph(Style::Heading, &align(&headings));
-        rows.iter().for_each(|(style, cells)| self.line(*style, &align(cells)));
+        for (style, cells) in &rows {
+            self.line(*style, &align(cells));
+        }
     }
 }
 

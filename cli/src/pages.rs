@@ -33,6 +33,7 @@ impl List<'_> {
     ) -> Result<(), CommandError> {
         let Self { path, filter, field, default_limit } = self;
         let limit = page.limit.unwrap_or(default_limit) as usize;
+
         let mut after = page.after;
         let mut items = Vec::new();
         let mut last = loop {
@@ -45,9 +46,12 @@ impl List<'_> {
                 break page;
             }
         };
+
         last[field] = items.into();
         out.print(&last, render)?;
-        if let Some(next) = after.filter(|_| !out.is_json()) {
+        if let Some(next) = after
+            && !out.is_json()
+        {
             print_stderr(&format!("There may be more. Raise --limit, or continue with --after {}", quoted(&next)));
         }
         Ok(())

@@ -97,7 +97,8 @@ impl Builder {
     /// See [`Error`]. Nothing was written, unless it is [`Error::NotWritten`].
     pub fn compile(self, files: &[impl AsRef<Path>]) -> Result<(), Error> {
         let sources = Sources::read(files, &self.includes)?;
-        cargo::report(&sources.paths, &self.generate(&sources)?);
+        let warnings = self.generate(&sources)?;
+        cargo::report(&sources.paths, &warnings);
         Ok(())
     }
 

@@ -30,9 +30,8 @@ impl Comments {
     pub(crate) fn restore(&self, code: &str) -> String {
         let documentation = |line: &str| {
             let (before, number) = line.split_once(MARKER)?;
-            let lines = self.0.get(number.parse::<usize>().ok()?)?.iter();
+            let lines = self.0.get(number.parse::<usize>().ok()?)?;
             let indent = " ".repeat(before.len() - before.trim_start().len());
-            let lines: Vec<_> = lines.map(String::as_str).collect();
             Some(format!("{before}{}", lines.join(&format!("\n{indent}/// "))))
         };
         code.lines().map(|line| documentation(line).unwrap_or_else(|| line.into()) + "\n").collect()
@@ -98,5 +97,13 @@ fn escape_word(word: &str) -> String {
         let (address, after) = rest.split_at(address.trim_end_matches(['.', ',', ';', ':']).len());
         return format!("{}<{address}>{}", escape_word(before), escape_word(after));
     }
-    word.chars().flat_map(|c| "\\[]<>`*".contains(c).then_some('\\').into_iter().chain([c])).collect()
+
+    let mut escaped = String::new();
+    for character in word.chars() {
+        if "\\[]<>`*".contains(character) {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
 }

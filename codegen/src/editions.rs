@@ -41,47 +41,57 @@ fn after_comments(mut text: &str) -> &str {
     }
 }
 
+/// The feature `field_presence`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    Explicit,
+    Implicit,
+}
+
 fn lower_file(file: &mut FileDescriptorProto) -> Result<(), String> {
-    let is_explicit = take_features(file.options.as_mut().map(|options| &mut options.uninterpreted_option), true)?;
+    let options = file.options.as_mut().map(|options| &mut options.uninterpreted_option);
+    let presence = take_features(options, Presence::Explicit)?;
     file.enum_type.iter_mut().try_for_each(lower_enum)?;
-    file.message_type.iter_mut().try_for_each(|message| lower_message(message, is_explicit))
+    file.message_type.iter_mut().try_for_each(|message| lower_message(message, presence))
 }
 
 fn lower_enum(of: &mut EnumDescriptorProto) -> Result<(), String> {
-    take_features(of.options.as_mut().map(|options| &mut options.uninterpreted_option), true).map(drop)
+    take_features(of.options.as_mut().map(|options| &mut options.uninterpreted_option), Presence::Explicit)?;
+    Ok(())
 }
 
-fn lower_message(message: &mut DescriptorProto, is_explicit: bool) -> Result<(), String> {
+fn lower_message(message: &mut DescriptorProto, presence: Presence) -> Result<(), String> {
     if message.options.as_ref().is_some_and(|options| options.map_entry()) {
         return Ok(());
     }
-    take_features(message.options.as_mut().map(|options| &mut options.uninterpreted_option), is_explicit)?;
+    take_features(message.options.as_mut().map(|options| &mut options.uninterpreted_option), presence)?;
     for field in &mut message.field {
         let options = field.options.as_mut().map(|options| &mut options.uninterpreted_option);
-        if take_features(options, is_explicit)? && field.label() != Label::Repeated && field.oneof_index.is_none() {
+        let field_presence = take_features(options, presence)?;
+        if field_presence == Presence::Explicit && field.label() != Label::Repeated && field.oneof_index.is_none() {
             field.proto3_optional = Some(true);
             field.oneof_index = i32::try_from(message.oneof_decl.len()).ok();
             message.oneof_decl.push(OneofDescriptorProto { name: Some(format!("_{}", field.name())), options: None });
         }
     }
     message.enum_type.iter_mut().try_for_each(lower_enum)?;
-    message.nested_type.iter_mut().try_for_each(|nested| lower_message(nested, is_explicit))
+    message.nested_type.iter_mut().try_for_each(|nested| lower_message(nested, presence))
 }
 
-/// Removes the features, and returns whether presence is explicit with them, or the feature that is not supported.
-fn take_features(options: Option<&mut Vec<UninterpretedOption>>, mut is_explicit: bool) -> Result<bool, String> {
-    let Some(options) = options else { return Ok(is_explicit) };
+/// Removes the features, and returns the presence that results from them, or the feature that is not supported.
+fn take_features(options: Option<&mut Vec<UninterpretedOption>>, mut presence: Presence) -> Result<Presence, String> {
+    let Some(options) = options else { return Ok(presence) };
     let is_feature = |option: &mut UninterpretedOption| {
         option.name.first().is_some_and(|part| part.name_part == "features" && !part.is_extension)
     };
     for feature in options.extract_if(.., is_feature) {
         match feature.identifier_value() {
-            "EXPLICIT" => is_explicit = true,
-            "IMPLICIT" => is_explicit = false,
+            "EXPLICIT" => presence = Presence::Explicit,
+            "IMPLICIT" => presence = Presence::Implicit,
             value @ ("DELIMITED" | "LEGACY_REQUIRED") => return Err(value.into()),
             "" => return Err("`features = { … }`".into()),
             _ => {}
         }
     }
-    Ok(is_explicit)
+    Ok(presence)
 }

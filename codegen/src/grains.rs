@@ -53,17 +53,18 @@ pub(crate) fn plan(pool: &DescriptorPool, choices: &Choices, warnings: &mut Vec<
     };
     // Name the traits first, so that a service `AccountClient` keeps its name when there is also an `Account`.
     let names: Vec<_> = pool.services().map(|of| claim(&of, type_name(of.name()), "Service", "")).collect();
-    let grains = pool.services().zip(names).map(|(service, name)| {
-        let chosen = choices.kinds.get(service.full_name()).cloned();
-        Ok(Grain {
-            service: service.full_name().into(),
-            client: claim(&service, name.clone(), "Grain", "Client"),
-            name,
-            kind: chosen.unwrap_or_else(|| type_name(service.name()).to_snake_case()),
-            calls: calls(&service, choices, warnings)?,
-        })
-    });
-    grains.collect()
+
+    let mut grains = Vec::new();
+    for (service, name) in pool.services().zip(names) {
+        let client = claim(&service, name.clone(), "Grain", "Client");
+        let kind = match choices.kinds.get(service.full_name()) {
+            Some(chosen) => chosen.clone(),
+            None => type_name(service.name()).to_snake_case(),
+        };
+        let calls = calls(&service, choices, warnings)?;
+        grains.push(Grain { service: service.full_name().into(), name, client, kind, calls });
+    }
+    Ok(grains)
 }
 
 pub(crate) fn reject_streaming_only(sources: &Sources) -> Result<(), Error> {
@@ -92,6 +93,7 @@ fn calls(
         if is_reenterable(&method) == Some(true) {
             warnings.push(format!("{full} is `reenterable`, which is ignored: a grain handles one call at a time"));
         }
+
         // This is the only public access to prost-build's snake case conversion, which escapes keywords.
         let mut name = Module::from_protobuf_package_name(method.name()).to_string();
         if RESERVED.contains(&name.as_str()) {
@@ -101,6 +103,7 @@ fn calls(
             let problem = format!("{full} and {other} are both `{name}` in Rust");
             return Err(Error::Unsupported { problem, remedy: "rename one of them" });
         }
+
         let takes_turn = is_chosen(&method, &choices.turns) && !streams(&method);
         calls.insert(method.name().into(), Call { name, takes_turn });
     }
@@ -141,11 +144,15 @@ fn is_chosen(method: &MethodDescriptor, names: &BTreeSet<String>) -> bool {
 /// Rejects unknown names: a misspelt service would silently keep its default kind.
 fn check_choices(pool: &DescriptorPool, choices: &Choices) -> Result<(), Error> {
     let mut known: Vec<String> = pool.services().map(|service| service.full_name().into()).collect();
-    let unknown = choices.kinds.keys().find(|name| !known.contains(name)).or_else(|| {
-        known.extend(methods(pool).map(|method| method.full_name().into()));
-        choices.turns.iter().chain(&choices.streams).find(|name| !known.contains(name))
-    });
-    unknown.map_or(Ok(()), |name| Err(Error::Unknown { name: name.clone(), known }))
+    if let Some(name) = choices.kinds.keys().find(|name| !known.contains(name)) {
+        return Err(Error::Unknown { name: name.clone(), known });
+    }
+
+    known.extend(methods(pool).map(|method| method.full_name().into()));
+    if let Some(name) = choices.turns.iter().chain(&choices.streams).find(|name| !known.contains(name)) {
+        return Err(Error::Unknown { name: name.clone(), known });
+    }
+    Ok(())
 }
 
 /// The package and the Rust name of each message and enum that is not nested.

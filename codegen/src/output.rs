@@ -34,10 +34,8 @@ impl<'a> Output<'a> {
 
     /// The path of the descriptors, as an expression for the generated code.
     pub(crate) fn descriptors(&self) -> String {
-        match self.is_out_dir {
-            true => format!("concat!(env!(\"OUT_DIR\"), \"/{}\")", self.descriptors_name()),
-            false => format!("{:?}", self.descriptors_name()),
-        }
+        let name = self.descriptors_name();
+        if self.is_out_dir { format!("concat!(env!(\"OUT_DIR\"), \"/{name}\")") } else { format!("{name:?}") }
     }
 
     pub(crate) fn write(
@@ -48,7 +46,10 @@ impl<'a> Output<'a> {
     ) -> io::Result<()> {
         let mut written = WRITTEN.lock().unwrap_or_else(PoisonError::into_inner);
         let written = written.entry(self.folder.clone()).or_default();
-        warnings.extend(grains.iter().filter_map(|grain| written.add_kind(grain)));
+        for grain in grains {
+            warnings.extend(written.add_kind(grain));
+        }
+
         for (module, code) in packages {
             self.write_file(&module.to_file_name_or("_"), code.as_bytes())?;
             warnings.extend(written.add_package(module, self.sources));
@@ -107,7 +108,8 @@ impl Written {
             }
         }
         let file = module.to_file_name_or("_");
-        let lost = self.packages.insert(module, items.clone())?.into_iter().find(|item| !items.contains(item))?;
+        let previous = self.packages.insert(module, items.clone())?;
+        let lost = previous.difference(&items).next()?;
         Some(format!("{file} is overwritten, which drops {lost}: compile all files of a package in one call"))
     }
 

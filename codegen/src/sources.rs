@@ -43,30 +43,43 @@ impl Sources {
             .iter()
             .filter(|root| !root.is_dir())
             .map(|root| format!("the import root {root:?} is not a directory"));
-        let link = |nearest_first| {
+        let link = |order| {
             Reader {
                 includes,
                 folders: &folders,
-                nearest_first,
-                names: BTreeMap::new(),
+                order,
+                files: BTreeMap::new(),
                 parsed: Parsed::default(),
                 warnings: missing.clone().collect(),
             }
             .link(&files)
         };
         // Files named `common.proto` in two folders may be copies, of which only one must be read, or different files.
-        link(false).or_else(|_| link(true))
+        link(SearchOrder::GivenFirst).or_else(|_| link(SearchOrder::ImporterFirst))
     }
+}
+
+/// Which is searched first for an import: the folders of the given files, or that of the importing file.
+#[derive(Clone, Copy)]
+enum SearchOrder {
+    GivenFirst,
+    ImporterFirst,
+}
+
+struct SourceFile {
+    /// Its name in the pool.
+    name: String,
+    /// The path by which it was found.
+    path: PathBuf,
 }
 
 struct Reader<'a> {
     includes: &'a [PathBuf],
     /// The folders of the given files.
     folders: &'a BTreeSet<&'a Path>,
-    /// Whether the folder of the importing file is searched before `folders`.
-    nearest_first: bool,
-    /// The name of each canonical path, and the path by which it was found.
-    names: BTreeMap<PathBuf, (String, PathBuf)>,
+    order: SearchOrder,
+    /// Keyed by canonical path.
+    files: BTreeMap<PathBuf, SourceFile>,
     parsed: Parsed,
     warnings: Vec<String>,
 }
@@ -76,7 +89,7 @@ impl Reader<'_> {
         let given = files.iter().map(|file| self.read_given(file)).collect::<Result<Vec<_>, _>>()?;
         let mut compiler = Compiler::with_file_resolver(self.parsed);
         compiler.include_imports(true).open_files(&given)?;
-        let paths = self.names.into_values().map(|(_, path)| path).collect();
+        let paths = self.files.into_values().map(|file| file.path).collect();
         Ok(Sources {
             pool: compiler.descriptor_pool(),
             given,
@@ -97,35 +110,29 @@ impl Reader<'_> {
 
     /// Reads a file and its imports, and returns its name. That is `name`, unless the file already has one or `name` is
     /// taken.
-    fn read(&mut self, path: &Path, mut name: String) -> Result<String, Error> {
+    fn read(&mut self, path: &Path, name: String) -> Result<String, Error> {
         let unreadable = |error: io::Error| {
             let text = format!("{}: {error}: make the file readable", path.display());
             protox::Error::from(io::Error::new(error.kind(), text))
         };
         let canonical = path.canonicalize().map_err(unreadable)?;
-        if let Some((name, _)) = self.names.get(&canonical) {
-            return Ok(name.clone());
+        if let Some(known) = self.files.get(&canonical) {
+            return Ok(known.name.clone());
         }
-        let mut above = canonical.iter().skip(1).collect::<Vec<_>>().into_iter().rev().skip(name.split('/').count());
-        while self.names.values().any(|(other, _)| *other == name) {
-            name = format!("{}/{name}", above.next().map_or("_".into(), |folder| folder.to_string_lossy()));
-        }
-        self.names.insert(canonical.clone(), (name.clone(), path.into()));
+        let name = self.unique_name(name, &canonical);
+        self.files.insert(canonical, SourceFile { name: name.clone(), path: path.into() });
 
         let text = decode(&fs::read(path).map_err(unreadable)?);
         if let Some(index) = text.lines().position(hides_a_line) {
             let problem = "a comment continues after a carriage return: save the file with LF or CRLF line ends";
             self.warnings.push(format!("{}:{}: {problem}", path.display(), index + 1));
         }
+
         let mut file = editions::parse(&name, text.trim_start_matches('\u{feff}'))?;
         for import in &mut file.dependency {
             // The compiler resolves the remaining imports from its built-in files, or reports them as missing.
             if let Some(found) = self.find_import(import, path) {
-                let beside = path.with_file_name(&*import);
-                if self.includes.is_empty() && fs::read(&beside).is_ok_and(|it| fs::read(&found).ok() != Some(it)) {
-                    let remedy = "import it by its path from a root, see `Builder::include`";
-                    self.warnings.push(format!("{path:?} imports {found:?} and not {beside:?}: {remedy}"));
-                }
+                self.warn_if_shadowed(import, path, &found);
                 *import = self.read(&found, import.clone())?;
             }
         }
@@ -133,9 +140,33 @@ impl Reader<'_> {
         Ok(name)
     }
 
+    /// Prepends the folders of a file to its name, until no other file has that name.
+    fn unique_name(&self, mut name: String, canonical: &Path) -> String {
+        let components: Vec<_> = canonical.iter().skip(1).collect();
+        let mut above = components.into_iter().rev().skip(name.split('/').count());
+        while self.files.values().any(|other| other.name == name) {
+            let folder = above.next().map_or("_".into(), |folder| folder.to_string_lossy());
+            name = format!("{folder}/{name}");
+        }
+        name
+    }
+
+    /// Warns if a different file with the name of an import is next to the importing one.
+    fn warn_if_shadowed(&mut self, import: &str, importer: &Path, found: &Path) {
+        let sibling = importer.with_file_name(import);
+        if self.includes.is_empty() && fs::read(&sibling).is_ok_and(|it| fs::read(found).ok() != Some(it)) {
+            let remedy = "import it by its path from a root, see `Builder::include`";
+            self.warnings.push(format!("{importer:?} imports {found:?} and not {sibling:?}: {remedy}"));
+        }
+    }
+
     fn find_import(&self, import: &str, importer: &Path) -> Option<PathBuf> {
         let above = importer.ancestors().skip(1).filter(|_| !import.starts_with("google/protobuf/"));
-        find(Path::new(import), self.roots(importer.parent().filter(|_| self.nearest_first)).chain(above))
+        let nearest = match self.order {
+            SearchOrder::GivenFirst => None,
+            SearchOrder::ImporterFirst => importer.parent(),
+        };
+        find(Path::new(import), self.roots(nearest).chain(above))
     }
 
     fn roots<'a>(&'a self, nearest: Option<&'a Path>) -> impl Iterator<Item = &'a Path> {
@@ -153,9 +184,10 @@ impl FileResolver for Parsed {
 }
 
 fn built_in(name: &str) -> Result<File, protox::Error> {
-    match name.ends_with(GRAIN_OPTIONS) {
-        true => File::from_source(name, GRAIN_OPTIONS_STUB),
-        false => GoogleFileResolver::new().open_file(name),
+    if name.ends_with(GRAIN_OPTIONS) {
+        File::from_source(name, GRAIN_OPTIONS_STUB)
+    } else {
+        GoogleFileResolver::new().open_file(name)
     }
 }
 

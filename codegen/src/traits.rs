@@ -24,6 +24,7 @@ impl ServiceGenerator for Traits {
         // Method names such as `FromJson` come from the file, and a program may use only the client.
         code.push_str("#[allow(dead_code, clippy::wrong_self_convention)]\n");
         code.push_str(&format!("#[::gristmill::grain{}]\npub trait {name} {{\n", arguments(grain)));
+
         let mut methods = String::new();
         let mut streams = String::new();
         for method in &service.methods {
@@ -46,10 +47,8 @@ impl ServiceGenerator for Traits {
 }
 
 fn arguments(Grain { name, client, kind, .. }: &Grain) -> String {
-    match *kind == name.to_snake_case() && *client == format!("{name}Client") {
-        true => String::new(),
-        false => format!("(kind = {kind:?}, client = {client})"),
-    }
+    let has_default_names = *kind == name.to_snake_case() && *client == format!("{name}Client");
+    if has_default_names { String::new() } else { format!("(kind = {kind:?}, client = {client})") }
 }
 
 fn declare(method: &Method, Call { name, takes_turn }: &Call, code: &mut String) {
@@ -58,12 +57,14 @@ fn declare(method: &Method, Call { name, takes_turn }: &Call, code: &mut String)
     if is_idempotent(method) {
         code.push_str("#[call(idempotent)]");
     }
+
     let message = if input_type == "()" { String::new() } else { format!("message: {input_type}, ") };
     let context = if *takes_turn { "turn: &::gristmill::Turn" } else { "context: &::gristmill::GrainContext" };
     let result = |success: &str| format!("::core::result::Result<{success}, ::gristmill::GrainError>");
-    let output = match method.server_streaming {
-        true => result(&format!("impl ::gristmill::generated::Stream<Item = {}>", result(output_type))),
-        false => result(output_type),
+    let output = if method.server_streaming {
+        result(&format!("impl ::gristmill::generated::Stream<Item = {}>", result(output_type)))
+    } else {
+        result(output_type)
     };
     code.push_str(&format!("async fn {name}(&mut self, {message}{context}) -> {output};\n"));
 }

@@ -12,11 +12,24 @@ use crate::shell;
 pub(crate) fn call_counts(buffer: &mut TextBuffer, document: &Value) {
     let counts = &document["durable_calls"];
     let now = &document["at"];
+    if counts.is_null() {
+        buffer.line(Plain, NO_STORAGE);
+        return;
+    }
+
     match &counts["at"] {
-        _ if counts.is_null() => return buffer.line(Plain, NO_STORAGE),
         Value::Null => buffer.line(Warning, "The count is incomplete. A filter, such as --status, lists the calls."),
         at => buffer.line(Heading, &format!("{}; counted {}", totals(counts), relative(at, now))),
     }
+    groups(buffer, counts, now);
+    backlogs(buffer, counts, now);
+    if let [first, ..] = list(&counts["groups"]) {
+        let filter = shell::filter(&first["filter"]);
+        buffer.paragraph(Plain, &format!("To list the first group: gristmill calls {filter}"));
+    }
+}
+
+fn groups(buffer: &mut TextBuffer, counts: &Value, now: &Value) {
     let row = |it: &Value| {
         let [status, count, kind, method] = texts(it, ["status", "count", "kind", "method"]);
         let [attempts, error] = texts(it, ["attempts", "error"]);
@@ -33,7 +46,9 @@ pub(crate) fn call_counts(buffer: &mut TextBuffer, document: &Value) {
         Left("ERROR"),
     ];
     buffer.table(columns, list(&counts["groups"]).iter().map(row));
+}
 
+fn backlogs(buffer: &mut TextBuffer, counts: &Value, now: &Value) {
     let row = |it: &Value| {
         let [count, trend] = texts(it, ["count", "trend"]);
         let change =
@@ -42,23 +57,24 @@ pub(crate) fn call_counts(buffer: &mut TextBuffer, document: &Value) {
     };
     let columns = [Left("BACKLOG OF"), Right("WAITING"), Left("OLDEST"), Left("TREND"), Right("CHANGE/S")];
     buffer.table(columns, list(&counts["backlogs"]).iter().map(row));
-    if let [first, ..] = list(&counts["groups"]) {
-        buffer
-            .paragraph(Plain, &format!("To list the first group: gristmill calls {}", shell::filter(&first["filter"])));
-    }
 }
 
 pub(crate) fn calls(buffer: &mut TextBuffer, page: &Value) {
-    match list(&page["calls"]) {
-        [] => buffer.line(Plain, "No durable call or job matches."),
-        calls => calls.iter().for_each(|it| call(buffer, it, &page["at"])),
+    let calls = list(&page["calls"]);
+    if calls.is_empty() {
+        buffer.line(Plain, "No durable call or job matches.");
+    }
+    for item in calls {
+        call(buffer, item, &page["at"]);
     }
 }
 
 /// Renders the dry run of an operation. The summary comes last, next to the prompt.
 pub(crate) fn plan(buffer: &mut TextBuffer, plan: &Value) {
     let now = plan.get("at").unwrap_or(&plan["until"]);
-    list(&plan["calls"]).iter().for_each(|it| call(buffer, it, now));
+    for example in list(&plan["calls"]) {
+        call(buffer, example, now);
+    }
     buffer.paragraph(Plain, &text(&plan["text"]));
 }
 

@@ -12,11 +12,18 @@ use crate::output::TextBuffer;
 use crate::shell;
 
 pub(crate) fn status(buffer: &mut TextBuffer, cluster: &Value) {
+    summary(buffer, cluster);
+    problems(buffer, cluster);
+    kinds(buffer, cluster);
+}
+
+fn summary(buffer: &mut TextBuffer, cluster: &Value) {
     let [headline, name, seen_by] = texts(cluster, ["headline", "cluster", "seen_by"]);
     let members = list(&cluster["members"]);
     let up = members.iter().filter(|member| member["state"] == "up" || member["state"] == "drained").count();
     buffer.line(style(&cluster["level"]), &headline);
     buffer.line(Plain, &format!("{name}: {up} of {} members up, as seen by {seen_by}", members.len()));
+
     if let storage @ Value::Object(_) = &cluster["storage"] {
         buffer.line(style(&storage["state"]), &format!("storage: {}", storage_summary(storage)));
     }
@@ -25,13 +32,23 @@ pub(crate) fn status(buffer: &mut TextBuffer, cluster: &Value) {
         let age = relative(counted, &cluster["at"]);
         buffer.line(Plain, &format!("durable calls: {totals}; counted {age}"));
     }
-    list(&cluster["unchecked"]).iter().for_each(|it| buffer.line(Warning, &format!("unchecked: {}", text(it))));
+    for unchecked in list(&cluster["unchecked"]) {
+        buffer.line(Warning, &format!("unchecked: {}", text(unchecked)));
+    }
+}
+
+fn problems(buffer: &mut TextBuffer, cluster: &Value) {
     for problem in list(&cluster["problems"]) {
         buffer.paragraph(style(&problem["level"]), &texts(problem, ["who", "text"]).join(" "));
         time_field(buffer, "since", &problem["since"], &cluster["at"]);
         field(buffer, "impact", &text(&problem["effect"]));
-        next_commands(problem).for_each(|command| field(buffer, "see", &format!("gristmill {command}")));
+        for command in next_commands(problem) {
+            field(buffer, "see", &format!("gristmill {command}"));
+        }
     }
+}
+
+fn kinds(buffer: &mut TextBuffer, cluster: &Value) {
     let columns =
         [Left("KIND"), Right("HOSTS"), Right("GRAINS"), Right("CALLS/S"), Right("ERRORS"), Right("P50"), Right("P99")];
     let row = |kind: &Value| {
@@ -61,11 +78,14 @@ pub(crate) fn members(buffer: &mut TextBuffer, cluster: &Value) {
         let [name, state, version, grains, why] = texts(node, ["name", "state", "version", "grains", "why"]);
         let since = relative(&node["since"], &cluster["at"]);
         let load = percent(&node["load"]);
-        let [(served, failed), (calls, errors)] =
-            [&node["served"], node].map(|it| (rate(&it["calls"]), percent(&it["errors"])));
+        let served = rate(&node["served"]["calls"]);
+        let failed = percent(&node["served"]["errors"]);
+        let calls = rate(&node["calls"]);
+        let errors = percent(&node["errors"]);
         (style(&node["state"]), [name, state, since, version, grains, load, served, failed, calls, errors, why])
     };
     buffer.table(columns, list(&cluster["members"]).iter().chain(list(&cluster["clients"])).map(row));
+
     if let versions @ [_, _, ..] = list(&cluster["versions"]) {
         let row = |it: &Value| {
             (Plain, [text(&it["version"]), text(&it["members"]), rate(&it["calls"]), percent(&it["errors"])])

@@ -18,19 +18,26 @@ pub(crate) fn data(buffer: &mut TextBuffer, data: &Value) {
     if let state @ Value::Object(_) = &data["state"] {
         let [format, bytes, schema] = texts(state, ["format", "bytes", "schema"]);
         buffer.line(Heading, &format!("state of {grain}: {format}, {bytes} bytes, schema {schema}"));
-        stored_lines(state).iter().for_each(|line| buffer.line(Plain, &format!("  {line}")));
+        for line in stored_lines(state) {
+            buffer.line(Plain, &format!("  {line}"));
+        }
     } else {
         buffer.line(Heading, &format!("{grain} has no stored state."));
     }
+
     collections(buffer, data);
     if data["more_collections"] == true {
         buffer.paragraph(Plain, "There are more collections. --collection NAME shows one.");
     }
+
     let counts = ["waiting", "scheduled", "refused", "jobs", "replies", "reminders"];
     let counts = counts.map(|name| format!("{name} {}", text(&data["counts"][name])));
     buffer.paragraph(Heading, &format!("counts: {}", counts.join(", ")));
+
     let calls = list(&data["calls"]);
-    calls.iter().take(MAX_CALLS).for_each(|it| call(buffer, it, &data["at"]));
+    for item in calls.iter().take(MAX_CALLS) {
+        call(buffer, item, &data["at"]);
+    }
     if data["more_calls"] == true || calls.len() > MAX_CALLS {
         buffer.paragraph(Plain, &format!("More calls: gristmill calls {grain} --limit 1000"));
     }
@@ -55,10 +62,11 @@ pub(crate) fn collections(buffer: &mut TextBuffer, data: &Value) {
 
 /// Lists grains in the form that other commands take.
 pub(crate) fn names(buffer: &mut TextBuffer, kind: &str, page: &Value) {
-    match list(&page["names"]) {
-        [] => buffer.line(Plain, "No stored grains."),
-        names => {
-            names.iter().for_each(|name| buffer.line(Plain, &shell::grain(&json!({ "kind": kind, "name": name }))))
-        }
+    let names = list(&page["names"]);
+    if names.is_empty() {
+        buffer.line(Plain, "No stored grains.");
+    }
+    for name in names {
+        buffer.line(Plain, &shell::grain(&json!({ "kind": kind, "name": name })));
     }
 }

@@ -7,7 +7,9 @@ use crate::format::{list, time};
 use crate::output::TextBuffer;
 
 pub(crate) fn events(buffer: &mut TextBuffer, document: &Value) {
-    list(&document["events"]).iter().for_each(|it| event(buffer, it));
+    for item in list(&document["events"]) {
+        event(buffer, item);
+    }
 }
 
 pub(crate) fn event(buffer: &mut TextBuffer, event: &Value) {

@@ -22,6 +22,7 @@ pub(crate) fn grain(buffer: &mut TextBuffer, grain: &Value) {
         None if activation["busy"] == true => buffer.line(Heading, &format!("{name} is active and busy.")),
         None => buffer.line(Heading, &format!("{name} is active.")),
     }
+
     field(buffer, "member", &text(&grain["member"]));
     field(buffer, "reason", &text(&grain["why"]));
     if let before @ Value::Object(_) = &grain["before"] {
@@ -36,6 +37,7 @@ pub(crate) fn grain(buffer: &mut TextBuffer, grain: &Value) {
         field(buffer, "running", &format!("{} for {}", text(&running["method"]), milliseconds(&running["ms"])));
         field(buffer, "abort", &format!("gristmill end {}", shell::grain(grain)));
     }
+
     for failure in list(&grain["failures"]) {
         let [method, outcome, what, times, seen_by] = texts(failure, ["method", "outcome", "text", "times", "seen_by"]);
         buffer.paragraph(Warning, &format!("{method} ({outcome}): {what}"));
@@ -49,6 +51,7 @@ fn stored(buffer: &mut TextBuffer, grain: &Value) {
     let due = |it: &Value| relative(&it["due"], &grain["at"]);
     let reminder = |it: &Value| (Plain, [text(&it["method"]), due(it), milliseconds(&it["every_ms"])]);
     buffer.table([Left("REMINDER"), Left("DUE"), Right("EVERY")], list(&grain["reminders"]).iter().map(reminder));
+
     let call = |it: &Value| {
         let [method, failures, refusal] = texts(it, ["method", "failures", "refusal"]);
         let (status, failures) = match it["refusal"] {
@@ -60,6 +63,7 @@ fn stored(buffer: &mut TextBuffer, grain: &Value) {
     };
     let columns = [Left("DURABLE CALL"), Left("GRAIN"), Left("STATUS"), Right("FAILURES"), Left("REJECTION")];
     buffer.table(columns, list(&grain["stored_calls"]).iter().map(call));
+
     if list(&grain["stored_calls"]).len() >= MAX_STORED_CALLS {
         buffer.paragraph(Plain, &format!("There may be more: gristmill calls {}", shell::grain(grain)));
     }

@@ -12,7 +12,8 @@ use crate::shell;
 pub(crate) fn top(buffer: &mut TextBuffer, document: &Value) {
     let lists = ["hottest", "slowest", "running", "methods"].map(|name| list(&document[name]));
     if lists.iter().all(|list| list.is_empty()) {
-        return buffer.line(Plain, "No recent calls.");
+        buffer.line(Plain, "No recent calls.");
+        return;
     }
     let [hottest, slowest, running, methods] = lists.map(<[_]>::iter);
 
@@ -44,8 +45,10 @@ pub(crate) fn top(buffer: &mut TextBuffer, document: &Value) {
 pub(crate) fn storage(buffer: &mut TextBuffer, document: &Value) {
     let all = &document["storage"];
     if all.is_null() {
-        return buffer.line(Plain, NO_STORAGE);
+        buffer.line(Plain, NO_STORAGE);
+        return;
     }
+
     buffer.line(style(&all["state"]), &format!("storage: {}", storage_summary(all)));
     if all["state"] != "ok" {
         time_field(buffer, "since", &all["since"], &document["at"]);
@@ -53,6 +56,10 @@ pub(crate) fn storage(buffer: &mut TextBuffer, document: &Value) {
     if let Some(error) = all["error"].as_str() {
         field(buffer, "error", error);
     }
+    storage_by_node(buffer, document);
+}
+
+fn storage_by_node(buffer: &mut TextBuffer, document: &Value) {
     let nodes = list(&document["members"]).iter().chain(list(&document["clients"]));
     let rows = nodes.filter(|node| node["storage"].is_object()).flat_map(|node| {
         ["reads", "writes"].map(|operations| {
@@ -78,12 +85,17 @@ pub(crate) fn storage(buffer: &mut TextBuffer, document: &Value) {
 }
 
 pub(super) fn storage_summary(storage: &Value) -> String {
-    let operations = ["reads", "writes"].into_iter().filter(|it| storage[it]["p50"].is_number()).map(|operations| {
-        let [_, errors, p50, _] = statistics(&storage[operations]);
-        format!("{operations} take {p50} and {errors} fail")
-    });
-    let connections = connections(storage).map(|connections| format!("{connections} connections in use"));
-    [text(&storage["state"])].into_iter().chain(operations).chain(connections).collect::<Vec<_>>().join("; ")
+    let mut parts = vec![text(&storage["state"])];
+    for operations in ["reads", "writes"] {
+        if storage[operations]["p50"].is_number() {
+            let [_, errors, p50, _] = statistics(&storage[operations]);
+            parts.push(format!("{operations} take {p50} and {errors} fail"));
+        }
+    }
+    if let Some(connections) = connections(storage) {
+        parts.push(format!("{connections} connections in use"));
+    }
+    parts.join("; ")
 }
 
 fn connections(storage: &Value) -> Option<String> {
