@@ -11,7 +11,7 @@ use gristmill::{
 use gristmill::{GrainStorage as _, Sql, SqlRow, SqliteStorage};
 use tokio::time::Instant;
 
-use crate::node::TestNode;
+use crate::node::{Role, TestNode};
 use crate::storage::FaultyStorage;
 use crate::wire::Wire;
 
@@ -102,23 +102,23 @@ impl TestClusterBuilder {
     /// If a script for the tables fails, a member fails to start, or the members do not agree in time.
     pub async fn start(self) -> TestCluster {
         let members = self.members;
-        let network = MemoryNetwork::new();
-        let registry = MemoryProvider::new();
         let mut cluster = TestCluster {
             settings: self,
             storage: FaultyStorage::new(MemoryStorage::new()),
             #[cfg(feature = "sqlite")]
             database: None,
-            network,
-            registry,
+            network: MemoryNetwork::new(),
+            registry: MemoryProvider::new(),
             nodes: Vec::new(),
         };
         #[cfg(feature = "sqlite")]
         if !cluster.settings.scripts.is_empty() {
             let database = SqliteStorage::in_memory(&cluster.settings.scripts);
             let database = database.unwrap_or_else(|error| panic!("cannot create the tables: {error}"));
-            (cluster.storage, cluster.database) = (FaultyStorage::new(database.clone()), Some(database));
+            cluster.storage = FaultyStorage::new(database.clone());
+            cluster.database = Some(database);
         }
+
         for _ in 0..members {
             cluster.add_member().await;
         }
@@ -204,7 +204,7 @@ impl TestCluster {
         configure: impl FnOnce(ClusterConfigBuilder) -> ClusterConfigBuilder,
     ) -> usize {
         let host = self.next_host();
-        let node = self.start(false, &host, &format!("{host}:0"), configure).await;
+        let node = self.start(Role::Member, &host, &format!("{host}:0"), configure).await;
         self.nodes.push(node);
         self.nodes.len() - 1
     }
@@ -215,7 +215,7 @@ impl TestCluster {
     /// If the client fails to start.
     pub async fn add_client(&mut self) -> usize {
         let host = self.next_host();
-        let node = self.start(true, &host, &format!("{host}:0"), |builder| builder).await;
+        let node = self.start(Role::Client, &host, &format!("{host}:0"), |builder| builder).await;
         self.nodes.push(node);
         self.nodes.len() - 1
     }
@@ -228,7 +228,7 @@ impl TestCluster {
     pub async fn restart(&mut self, node: usize) {
         self.crash(node).await;
         let old = self.member(node);
-        let started = self.start(false, &old.host, old.context().address().as_str(), |builder| builder).await;
+        let started = self.start(Role::Member, &old.host, old.context().address().as_str(), |builder| builder).await;
         *self.node(node) = started;
     }
 
@@ -238,7 +238,7 @@ impl TestCluster {
 
     async fn start(
         &self,
-        client: bool,
+        role: Role,
         host: &str,
         listen: &str,
         configure: impl FnOnce(ClusterConfigBuilder) -> ClusterConfigBuilder,
@@ -250,13 +250,16 @@ impl TestCluster {
             .provider(self.registry.node())
             .timing(self.settings.timing.clone())
             .event_buffer(NonZeroUsize::MIN.saturating_add(1 << 16));
-        let (kinds, builder) = match client {
-            true => (Vec::new(), builder),
-            false => (self.settings.kinds.clone(), builder.storage(self.storage.clone())),
+        let builder = match role {
+            Role::Client => (self.settings.configure)(builder),
+            Role::Member => {
+                let builder = (self.settings.configure)(builder.storage(self.storage.clone()));
+                self.settings.kinds.iter().cloned().fold(builder, ClusterConfigBuilder::kind)
+            }
         };
-        let builder = kinds.into_iter().fold((self.settings.configure)(builder), ClusterConfigBuilder::kind);
+
         let started = match configure(builder).build() {
-            Ok(config) => TestNode::start(config, host.to_owned(), wire, client).await,
+            Ok(config) => TestNode::start(config, host.to_owned(), wire, role).await,
             Err(error) => Err(error.into()),
         };
         started.unwrap_or_else(|error| panic!("a node did not start: {error}\n{}", self.describe()))
@@ -275,7 +278,7 @@ impl TestCluster {
         self.member(node).wire.unplug();
         self.network.crash(&self.member(node).host);
         // The node is disconnected, so no other node sees the shutdown.
-        drop(self.node(node).stop(Shutdown::immediate()).await);
+        let _ = self.node(node).stop(Shutdown::immediate()).await;
     }
 
     /// Partitions the nodes in `these` from the nodes in `those`, in both directions.
@@ -319,7 +322,7 @@ impl TestCluster {
     /// Whether every running node's topology consists of exactly the running members.
     #[must_use]
     pub fn all_agree(&self) -> bool {
-        let mut members: Vec<_> = self.running().filter(|node| !node.client).map(TestNode::id).collect();
+        let mut members: Vec<_> = self.running().filter(|node| node.role == Role::Member).map(TestNode::id).collect();
         members.sort_unstable();
         let agrees =
             |topology: &Topology| topology.members().iter().map(|member| member.id).eq(members.iter().copied());
@@ -331,7 +334,7 @@ impl TestCluster {
     /// # Panics
     /// After 30 seconds, which also happens if metrics are disabled.
     pub async fn settled(&self) {
-        let members = || self.running().filter(|node| !node.client);
+        let members = || self.running().filter(|node| node.role == Role::Member);
         let count = |node: &TestNode| node.context().metrics().map(|metrics| metrics.settled_members);
         let all = members().count() as u64;
         self.eventually("all have settled", |_| members().all(|node| count(node) == Ok(all))).await;

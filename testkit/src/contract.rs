@@ -162,11 +162,8 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     if accepts.is_none() && !["", "record"].contains(&setting) {
         return Err(format!("{VARIABLE} is `{setting}`, but must be `record` or `accept:{shown}`"));
     }
-    let mut records = match fs::read(path) {
-        Ok(bytes) => file::parse(&bytes).map_err(|error| format!("{shown} is not a valid contract file: {error}"))?,
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(format!("cannot read {shown}: {error}")),
-    };
+
+    let mut records = read(path)?;
     let same = records.first().filter(|last| last.version.reproducible() == version.reproducible());
     if same.is_some_and(|last| last.version.details == version.details) {
         return Ok(());
@@ -178,19 +175,10 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     }
     if accepts != Some(true) {
         if !findings.is_empty() {
-            let list: String = findings.iter().map(|finding| format!("- {finding}\n")).collect();
-            let command = command(&format!("accept:{shown}"));
-            return Err(format!(
-                "`{grain}` breaks its contract in {shown}:\n\n{list}\nIf this is deliberate, run:\n\n    {command}\n"
-            ));
+            return Err(broken_message(grain, path, &findings));
         }
         if setting != "record" {
-            let state =
-                if records.is_empty() { "is not recorded" } else { "has a compatible change that is not recorded" };
-            return Err(format!(
-                "`{grain}` {state} in {shown}. Run this, and commit the file:\n\n    {}\n",
-                command("record")
-            ));
+            return Err(unrecorded_message(grain, path, &records));
         }
     }
 
@@ -198,6 +186,19 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     let accepted = findings.iter().map(|finding| format!("{}: {}", finding.path, finding.problem)).collect();
     records.insert(0, Record { number, accepted, version });
     write(path, &records).map_err(|error| format!("cannot write {shown}: {error}"))
+}
+
+fn broken_message(grain: &str, path: &Path, findings: &[Finding]) -> String {
+    let shown = path.display();
+    let list: String = findings.iter().map(|finding| format!("- {finding}\n")).collect();
+    let command = command(&format!("accept:{shown}"));
+    format!("`{grain}` breaks its contract in {shown}:\n\n{list}\nIf this is deliberate, run:\n\n    {command}\n")
+}
+
+fn unrecorded_message(grain: &str, path: &Path, records: &[Record]) -> String {
+    let shown = path.display();
+    let state = if records.is_empty() { "is not recorded" } else { "has a compatible change that is not recorded" };
+    format!("`{grain}` {state} in {shown}. Run this, and commit the file:\n\n    {}\n", command("record"))
 }
 
 /// The findings that the last version does not already have, with itself or with the versions before it.
@@ -215,8 +216,20 @@ fn new_findings(grain: &str, version: &Version, records: &[Record]) -> Vec<Findi
     findings
 }
 
+/// A missing file has no records.
+fn read(path: &Path) -> Result<Vec<Record>, String> {
+    let shown = path.display();
+    match fs::read(path) {
+        Ok(bytes) => file::parse(&bytes).map_err(|error| format!("{shown} is not a valid contract file: {error}")),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(format!("cannot read {shown}: {error}")),
+    }
+}
+
 fn write(path: &Path, records: &[Record]) -> std::io::Result<()> {
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder)?;
+    }
     fs::write(path, file::format(records)?)
 }
 

@@ -12,10 +12,16 @@ use crate::wire::Wire;
 pub struct TestNode {
     pub(crate) host: String,
     pub(crate) wire: Arc<Wire>,
-    pub(crate) client: bool,
+    pub(crate) role: Role,
     cluster: Option<Cluster>,
     context: ClusterContext,
     events: Arc<Mutex<Vec<ClusterEvent>>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Member,
+    Client,
 }
 
 impl TestNode {
@@ -23,12 +29,14 @@ impl TestNode {
         config: ClusterConfig,
         host: String,
         wire: Arc<Wire>,
-        client: bool,
+        role: Role,
     ) -> Result<Self, StartError> {
         let events = record(config.events());
-        let (cluster, context) =
-            if client { ClusterActor::start_client(config).await? } else { ClusterActor::start_member(config).await? };
-        Ok(Self { host, wire, client, cluster: Some(cluster), context, events })
+        let (cluster, context) = match role {
+            Role::Member => ClusterActor::start_member(config).await?,
+            Role::Client => ClusterActor::start_client(config).await?,
+        };
+        Ok(Self { host, wire, role, cluster: Some(cluster), context, events })
     }
 
     /// The node's context. After a shutdown or crash every call fails.
@@ -110,7 +118,7 @@ impl TestNode {
         let topology = self.context.topology();
         let members: Vec<_> = topology.members().iter().map(|member| member.address.as_str()).collect();
         let state = if self.is_running() { "running" } else { "stopped" };
-        let role = if self.client { "client" } else { "member" };
+        let role = if self.role == Role::Client { "client" } else { "member" };
         let events = self.events();
         let last = events.iter().rev().take(5).rev().map(|event| format!("\n    … {event:?}")).collect::<String>();
         format!(

@@ -86,30 +86,23 @@ impl ProcessCluster {
         let before = Instant::now();
         thread::sleep(Duration::from_millis(1));
         assert!(Instant::now() > before, "a ProcessCluster needs real time: remove `start_paused`");
-        // A unique cluster name keeps out members of other tests that reuse the port of a killed member.
-        let config = |folder: &Path| {
-            ClusterConfig::builder(folder.file_name().unwrap_or_default().to_string_lossy()).timing(Timing::fast_lan())
-        };
-        if let [listen, seeds, folder] =
-            env::var(MEMBER_VARIABLE).unwrap_or_default().splitn(3, '\n').collect::<Vec<_>>()[..]
-        {
-            let config = configure(config(folder.as_ref()).listen(listen).seeds([seeds]), folder.as_ref()).await;
-            run_member(config, async |context| beside(context, folder.as_ref()).await).await;
+
+        let variable = env::var(MEMBER_VARIABLE).unwrap_or_default();
+        if let [listen, seeds, folder] = variable.splitn(3, '\n').collect::<Vec<_>>()[..] {
+            let folder = Path::new(folder);
+            let config = configure(base_config(folder).listen(listen).seeds([seeds]), folder).await;
+            run_member(config, async |context| beside(context, folder).await).await;
         }
+
         let mut members = Members::new(members);
-        (0..members.addresses.len()).for_each(|member| members.spawn(member));
-        let config =
-            config(&members.folder).seeds(members.addresses.clone()).build().expect("the configuration is valid");
-        let started = async {
-            loop {
-                match ClusterActor::start_client(config.clone()).await {
-                    Ok(started) => return started,
-                    Err(_) => sleep(Duration::from_secs(1)).await,
-                }
-            }
-        };
+        for member in 0..members.addresses.len() {
+            members.spawn(member);
+        }
+
+        let config = base_config(&members.folder).seeds(members.addresses.clone());
+        let config = config.build().expect("the configuration is valid");
         let (client, context) = tokio::select! {
-            started = started => started,
+            started = start_client(config) => started,
             () = members.until("a member responds", None, || false) => unreachable!("the wait panics"),
         };
         let all = members.addresses.len();
@@ -150,7 +143,9 @@ impl ProcessCluster {
 
     /// Kills all members at once, as in a power cut.
     pub fn kill_all(&mut self) {
-        (0..self.members.addresses.len()).for_each(|member| self.members.kill(member));
+        for member in 0..self.members.addresses.len() {
+            self.members.kill(member);
+        }
     }
 
     /// Shuts a member down gracefully, with 10 s for its grains to drain.
@@ -240,7 +235,8 @@ impl Members {
 
     fn kill(&mut self, member: usize) {
         if let Some(mut process) = self.processes[member].take() {
-            drop((process.kill(), process.wait()));
+            let _ = process.kill();
+            let _ = process.wait();
         }
     }
 
@@ -269,8 +265,25 @@ impl Members {
 
 impl Drop for Members {
     fn drop(&mut self) {
-        (0..self.processes.len()).for_each(|member| self.kill(member));
-        drop(fs::remove_dir_all(&self.folder));
+        for member in 0..self.processes.len() {
+            self.kill(member);
+        }
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+/// A unique cluster name keeps out members of other tests that reuse the port of a killed member.
+fn base_config(folder: &Path) -> ClusterConfigBuilder {
+    ClusterConfig::builder(folder.file_name().unwrap_or_default().to_string_lossy()).timing(Timing::fast_lan())
+}
+
+/// Retries until a member responds.
+async fn start_client(config: ClusterConfig) -> (Cluster, ClusterContext) {
+    loop {
+        match ClusterActor::start_client(config.clone()).await {
+            Ok(started) => return started,
+            Err(_) => sleep(Duration::from_secs(1)).await,
+        }
     }
 }
 
@@ -282,10 +295,12 @@ fn id_at(context: &ClusterContext, address: &str) -> Option<MemberId> {
 async fn run_member(config: ClusterConfigBuilder, beside: impl AsyncFnOnce(ClusterContext)) -> ! {
     let (close, closed) = oneshot::channel::<()>();
     thread::spawn(|| {
-        drop((io::copy(&mut io::stdin(), &mut io::sink()), close));
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        drop(close);
         thread::sleep(SHUTDOWN_TIMEOUT * 2);
         exit(1)
     });
+
     let started = ClusterActor::start_member(config.build().expect("the configuration is invalid")).await;
     let (cluster, context) = started.expect("the member did not start");
     let ending = async {
@@ -293,8 +308,11 @@ async fn run_member(config: ClusterConfigBuilder, beside: impl AsyncFnOnce(Clust
             _ = closed => {}
             _ = cluster.ended() => {}
         }
-        let ended = cluster.shutdown(Shutdown::graceful(SHUTDOWN_TIMEOUT)).await;
-        exit(ended.inspect_err(|error| eprintln!("a member has stopped: {error}")).map_or(1, |()| 0))
+        if let Err(error) = cluster.shutdown(Shutdown::graceful(SHUTDOWN_TIMEOUT)).await {
+            eprintln!("a member has stopped: {error}");
+            exit(1);
+        }
+        exit(0)
     };
     let ((), ()) = tokio::join!(beside(context), ending);
     unreachable!("the process has exited")

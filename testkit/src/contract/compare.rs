@@ -15,7 +15,14 @@ pub(super) struct Mismatch {
     pub(super) path: Vec<String>,
     pub(super) cause: Cause,
     /// Identifies the mismatch on all paths that lead to it.
-    origin: Option<(Pair, usize)>,
+    origin: Option<Origin>,
+}
+
+/// The innermost pair of cases that has a mismatch, and its position among those of that pair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Origin {
+    pair: Pair,
+    index: usize,
 }
 
 impl Mismatch {
@@ -112,11 +119,16 @@ impl<'a> Comparison<'a> {
             let candidates = readers.iter().filter(|reader| is_candidate(case, reader));
             let attempts =
                 candidates.map(|reader| Attempt { reader, mismatches: compare(self, case, reader) }).collect();
-            let best = self.choose(case, &cases, attempts);
-            let found = best.unwrap_or_else(|| {
-                here(unknown_variant(case, &readers).unwrap_or_else(|| self.other_type(written, read, overlaps)))
-            });
-            mismatches.extend(found);
+            if let Some(found) = self.choose(case, &cases, attempts) {
+                mismatches.extend(found);
+                continue;
+            }
+            let cause = match unknown_variant(case, &readers) {
+                Some(cause) => cause,
+                None if overlaps => self.narrower_type(written, read),
+                None => self.unrelated_type(written, read),
+            };
+            mismatches.push(Mismatch::new(cause));
         }
         mismatches.dedup();
         mismatches
@@ -140,10 +152,14 @@ impl<'a> Comparison<'a> {
         }
         self.known.insert(pair, Vec::new());
         let mut mismatches = self.case(written, read);
+
         // Keep only the shortest path to each mismatch: a recursive type has exponentially many.
         mismatches.sort_by_key(|mismatch| mismatch.path.len());
         let mut origins = HashSet::new();
-        mismatches.retain_mut(|mismatch| origins.insert(*mismatch.origin.get_or_insert((pair, origins.len()))));
+        mismatches.retain_mut(|mismatch| {
+            let origin = *mismatch.origin.get_or_insert(Origin { pair, index: origins.len() });
+            origins.insert(origin)
+        });
         self.known.insert(pair, mismatches.clone());
         mismatches
     }
@@ -171,11 +187,11 @@ impl<'a> Comparison<'a> {
                     let mut mismatches = self.nested("[]", w, r);
                     // A set loses the order and the duplicates of a list.
                     if matches!(written, Shape::List(_)) && !matches!(read, Shape::List(_)) {
-                        mismatches.push(Mismatch::new(self.other_type(written, read, true)));
+                        mismatches.push(Mismatch::new(self.narrower_type(written, read)));
                     }
                     mismatches
                 }
-                _ => here(self.other_type(written, read, true)),
+                _ => here(self.narrower_type(written, read)),
             },
         }
     }
@@ -185,45 +201,60 @@ impl<'a> Comparison<'a> {
         let mut provided = Vec::new();
         for (name, field) in written.fields(Side::Written) {
             let step = field.step(name);
-            let is_optional = field.written == Presence::Optional;
-            let cause = if let Some((own, reader)) = read.reader_of(name) {
+            if let Some((own, reader)) = read.reader_of(name) {
                 if provided.contains(&own) {
                     mismatches.extend(within(&step, here(Cause::DuplicateField(own.clone()))));
                 }
                 provided.push(own);
                 mismatches.extend(self.nested(&step, &field.shape, &reader.shape));
-                (is_optional && reader.read == Presence::Required).then_some(Cause::MissingField { sometimes: true })
+                if field.written == Presence::Optional && reader.read == Presence::Required {
+                    mismatches.extend(within(&step, here(Cause::MissingField { sometimes: true })));
+                }
             } else if let Some((own, _)) = field.aliases.iter().find_map(|alias| read.reader_of(alias)) {
                 provided.push(own);
-                Some(Cause::Renamed { written: name.clone(), read: own.clone() })
+                mismatches.extend(within(&step, here(Cause::Renamed { written: name.clone(), read: own.clone() })));
             } else {
-                match &read.others {
-                    Others::Map { key, value } if self.reads_key(key, name) => {
-                        mismatches.extend(self.nested(&step, &field.shape, value));
-                        None
-                    }
-                    // The writer does not read the field either.
-                    Others::Ignored if field.read == Presence::Skipped => renamed_for_writing(name, written, read),
-                    Others::Ignored if read.fields.contains_key(name) => Some(Cause::UnreadField),
-                    Others::Ignored => Some(Cause::DroppedField { optional: is_optional }),
-                    _ => Some(Cause::DeniedField { optional: is_optional }),
-                }
-            };
-            mismatches.extend(cause.into_iter().flat_map(|cause| within(&step, here(cause))));
-        }
-        for (name, field) in read.fields(Side::Read).filter(|(name, _)| !provided.contains(name)) {
-            if field.read == Presence::Required {
-                mismatches.extend(within(&format!(".{name}"), here(Cause::MissingField { sometimes: false })));
-            } else if let Others::Map { key, value } = &written.others
-                && **key == Shape::STRING
-            {
-                mismatches.extend(self.nested(&format!(".{name}"), value, &field.shape));
+                mismatches.extend(self.unknown_field(name, field, written, read));
             }
+        }
+
+        for (name, field) in read.fields(Side::Read).filter(|(name, _)| !provided.contains(name)) {
+            mismatches.extend(self.unwritten_field(name, field, written));
         }
         if let Others::Map { key, value } = &written.others {
             mismatches.extend(self.entries(key, value, &read.others));
         }
         mismatches
+    }
+
+    /// Checks a written field for which the reader has no field.
+    fn unknown_field(&mut self, name: &str, field: &'a Field, written: &Object, read: &'a Object) -> Vec<Mismatch> {
+        let step = field.step(name);
+        let optional = field.written == Presence::Optional;
+        let cause = match &read.others {
+            Others::Map { key, value } if self.reads_key(key, name) => return self.nested(&step, &field.shape, value),
+            // The writer does not read the field either.
+            Others::Ignored if field.read == Presence::Skipped => match renamed_for_writing(name, written, read) {
+                Some(cause) => cause,
+                None => return Vec::new(),
+            },
+            Others::Ignored if read.fields.contains_key(name) => Cause::UnreadField,
+            Others::Ignored => Cause::DroppedField { optional },
+            _ => Cause::DeniedField { optional },
+        };
+        within(&step, here(cause))
+    }
+
+    /// Checks a field of the reader that no written field provides.
+    fn unwritten_field(&mut self, name: &str, field: &'a Field, written: &'a Object) -> Vec<Mismatch> {
+        let step = format!(".{name}");
+        if field.read == Presence::Required {
+            return within(&step, here(Cause::MissingField { sometimes: false }));
+        }
+        match &written.others {
+            Others::Map { key, value } if **key == Shape::STRING => self.nested(&step, value, &field.shape),
+            _ => Vec::new(),
+        }
     }
 
     fn entries(&mut self, key: &'a Shape, value: &'a Shape, read: &'a Others) -> Vec<Mismatch> {
@@ -245,10 +276,16 @@ impl<'a> Comparison<'a> {
         self.reader.cases(key, Side::Read).iter().any(|case| is_candidate(&name, case))
     }
 
-    fn other_type(&self, written: &Shape, read: &Shape, overlaps: bool) -> Cause {
+    fn narrower_type(&self, written: &Shape, read: &Shape) -> Cause {
         let written = self.writer.summary(written, Side::Written);
         let read = self.reader.summary(read, Side::Read);
-        if overlaps { Cause::Range { written, read } } else { Cause::Type { written, read } }
+        Cause::Range { written, read }
+    }
+
+    fn unrelated_type(&self, written: &Shape, read: &Shape) -> Cause {
+        let written = self.writer.summary(written, Side::Written);
+        let read = self.reader.summary(read, Side::Read);
+        Cause::Type { written, read }
     }
 }
 
@@ -357,6 +394,8 @@ fn here(cause: Cause) -> Vec<Mismatch> {
 }
 
 fn within(step: &str, mut mismatches: Vec<Mismatch>) -> Vec<Mismatch> {
-    mismatches.iter_mut().for_each(|mismatch| mismatch.path.insert(0, step.to_owned()));
+    for mismatch in &mut mismatches {
+        mismatch.path.insert(0, step.to_owned());
+    }
     mismatches
 }

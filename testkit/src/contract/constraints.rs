@@ -80,7 +80,9 @@ impl Search<'_> {
             self.found.entry(path.to_owned()).or_default();
         }
         for keyword in LOWER_BOUNDS.into_iter().chain(UPPER_BOUNDS).chain(OTHERS) {
-            if let Some(value) = schema.get(keyword).filter(|_| !describes_number_type(schema, keyword)) {
+            if let Some(value) = schema.get(keyword)
+                && !describes_number_type(schema, keyword)
+            {
                 self.found.entry(path.to_owned()).or_default().insert(keyword.to_owned(), value.clone());
             }
         }

@@ -101,7 +101,9 @@ impl Describer {
             if shapes.iter().all(Option::is_some) {
                 self.complete.insert(name.clone());
             }
-            self.version.types.0.extend(shapes.into_iter().flatten().reduce(merge).map(|shape| (name.clone(), shape)));
+            if let Some(shape) = shapes.into_iter().flatten().reduce(merge) {
+                self.version.types.0.insert(name.clone(), shape);
+            }
         }
     }
 }
@@ -138,8 +140,8 @@ impl Visitor for Describer {
         };
         self.constraints.clear();
         let result = self.probed::<T>(&result_path(name));
-        let refusal = Shape::NEVER;
-        self.version.methods.insert(name.to_owned(), Method { access, arguments: BTreeMap::new(), result, refusal });
+        let method = Method { access, arguments: BTreeMap::new(), result, refusal: Shape::NEVER };
+        self.version.methods.insert(name.to_owned(), method);
     }
 
     fn argument<T: Described>(&mut self, method: &str, name: &str) {

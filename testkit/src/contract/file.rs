@@ -71,7 +71,10 @@ fn patch(from: &Value, to: &Value) -> Value {
 }
 
 fn apply(target: &mut Value, patch: Value) {
-    let Value::Object(patch) = patch else { return *target = patch };
+    let Value::Object(patch) = patch else {
+        *target = patch;
+        return;
+    };
     let mut members = if let Value::Object(members) = target.take() { members } else { Map::new() };
     for (key, value) in patch {
         if value.is_null() {

@@ -64,7 +64,9 @@ impl Converter<'_> {
             return Shape::NEVER;
         }
         let mut parts = Vec::from_iter(self.own(schema));
-        parts.extend(schema["$ref"].as_str().map(|reference| Shape::Ref(definition_name(reference))));
+        if let Some(reference) = schema["$ref"].as_str() {
+            parts.push(Shape::Ref(definition_name(reference)));
+        }
         for keyword in ["oneOf", "anyOf"] {
             if let Some(cases) = schema[keyword].as_array() {
                 parts.push(one_of(cases.iter().map(|case| self.case(case, keyword == "oneOf")).collect()));
@@ -81,7 +83,9 @@ impl Converter<'_> {
             && fields.len() == 1
             && (is_exclusive || *others == Others::Denied)
         {
-            fields.values_mut().for_each(|field| field.tag = field.read == Presence::Required);
+            for field in fields.values_mut() {
+                field.tag = field.read == Presence::Required;
+            }
         }
         shape
     }
@@ -119,12 +123,7 @@ impl Converter<'_> {
                 nonzero: schema["minimum"] == 1 || schema.pointer("/not/const").is_some_and(|value| *value == 0),
             },
             "number" => Scalar::Float { bits: if format == Some("float") { 32 } else { 64 } },
-            "string" => {
-                let char = (schema["minLength"] == 1 && schema["maxLength"] == 1).then_some("char");
-                Scalar::String {
-                    format: format.or(char).or(schema.get("pattern").and(Some("pattern"))).map(Into::into),
-                }
-            }
+            "string" => Scalar::String { format: format.or_else(|| implied_format(schema)).map(Into::into) },
             _ => Scalar::Any,
         })
     }
@@ -154,6 +153,7 @@ impl Converter<'_> {
             let field = Field { shape, written: presence, read: presence, tag, aliases: BTreeSet::new() };
             object.fields.insert(name.clone(), field);
         }
+
         let pattern = schema["patternProperties"].as_object().and_then(|patterns| patterns.iter().next());
         object.others = match (pattern, schema.get("additionalProperties").or(schema.get("unevaluatedProperties"))) {
             (Some((pattern, value)), _) => Others::Map { key: key(pattern).into(), value: self.shape(value).into() },
@@ -192,6 +192,17 @@ impl Converter<'_> {
     }
 }
 
+/// The format of a string whose schema restricts it without naming one.
+fn implied_format(schema: &Value) -> Option<&'static str> {
+    if schema["minLength"] == 1 && schema["maxLength"] == 1 {
+        Some("char")
+    } else if schema.get("pattern").is_some() {
+        Some("pattern")
+    } else {
+        None
+    }
+}
+
 /// Removes nesting and sorts unit variants, since in schemars both depend on which variants have documentation.
 fn one_of(cases: Vec<Shape>) -> Shape {
     let flatten = |case| if let Shape::OneOf(cases) = case { cases } else { vec![case] };
@@ -219,7 +230,10 @@ pub(super) fn definition_name(reference: &str) -> String {
     let mut pieces = reference.rsplit('/').next().unwrap_or_default().split('%');
     let mut bytes = Vec::from(pieces.next().unwrap_or_default());
     for (hex, rest) in pieces.filter_map(|piece| piece.split_at_checked(2)) {
-        bytes.extend(u8::from_str_radix(hex, 16).into_iter().chain(rest.bytes()));
+        if let Ok(byte) = u8::from_str_radix(hex, 16) {
+            bytes.push(byte);
+        }
+        bytes.extend(rest.bytes());
     }
     String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
 }

@@ -11,9 +11,15 @@ pub(super) struct Place<'a> {
     /// Has the form of the path of a finding, and does not depend on the names of Rust types.
     pub(super) path: String,
     pub(super) cases: Vec<&'a Shape>,
-    /// The index of the place that contains this one, and where it does.
-    pub(super) parent: Option<(usize, Position<'a>)>,
+    pub(super) parent: Option<Parent<'a>>,
     enclosing: Vec<&'a Shape>,
+}
+
+/// The place that contains another one, and where it does.
+#[derive(Clone, Copy)]
+pub(super) struct Parent<'a> {
+    pub(super) index: usize,
+    pub(super) position: Position<'a>,
 }
 
 #[derive(Clone, Copy)]
@@ -27,7 +33,7 @@ pub(super) enum Position<'a> {
 impl<'a> Place<'a> {
     pub(super) const fn field(&self) -> Option<&'a Field> {
         match self.parent {
-            Some((_, Position::Field { field, .. })) => Some(field),
+            Some(Parent { position: Position::Field { field, .. }, .. }) => Some(field),
             _ => None,
         }
     }
@@ -38,7 +44,9 @@ pub(super) fn places<'a>(types: &'a Types, shape: &'a Shape, path: &str, side: S
     let root = Place { path: path.to_owned(), cases: types.cases(shape, side), parent: None, enclosing: Vec::new() };
     let mut places = vec![root];
     let mut index = 0;
-    while let Some(parent) = places.get(index).filter(|_| places.len() < MAX_PLACES) {
+    while let Some(parent) = places.get(index)
+        && places.len() < MAX_PLACES
+    {
         let mut children = Vec::new();
         for &case in &parent.cases {
             if parent.enclosing.iter().any(|outer| std::ptr::eq(*outer, case)) {
@@ -49,7 +57,7 @@ pub(super) fn places<'a>(types: &'a Types, shape: &'a Shape, path: &str, side: S
             children.extend(parts(case, side).into_iter().map(|(position, part)| Place {
                 path: format!("{}{}", parent.path, position.step()),
                 cases: types.cases(part, side),
-                parent: Some((index, position)),
+                parent: Some(Parent { index, position }),
                 enclosing: enclosing.clone(),
             }));
         }

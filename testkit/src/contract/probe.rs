@@ -84,13 +84,20 @@ impl Probe<'_> {
         match shape {
             Shape::Scalar(_) => {}
             Shape::Ref(name) => {
-                if let Some(mut named) = self.types.0.get(name).filter(|_| self.seen.insert(name.clone())).cloned() {
+                if let Some(named) = self.types.0.get(name)
+                    && self.seen.insert(name.clone())
+                {
+                    let mut named = named.clone();
                     self.shape(&mut named, site);
                     self.types.0.insert(name.clone(), named);
                 }
             }
             Shape::Asymmetric { read, .. } => self.shape(read, site),
-            Shape::OneOf(cases) => cases.iter_mut().for_each(|case| self.shape(case, site)),
+            Shape::OneOf(cases) => {
+                for case in cases {
+                    self.shape(case, site);
+                }
+            }
             Shape::Literal(literal) => {
                 let name = literal.value.as_str().unwrap_or_default();
                 literal.aliases.extend(self.variant_aliases(site, name, |name| json!(name)));
@@ -129,6 +136,7 @@ impl Probe<'_> {
                 field.aliases.extend(self.variant_aliases(site, name, variant));
                 continue;
             }
+
             others.insert(name.clone(), value.clone());
             let is_duplicate = |alias: &str| {
                 let outcome = self.rewrite(site, with_member(&others, alias, value.clone()));
@@ -167,6 +175,7 @@ impl Probe<'_> {
             let key = Shape::OneOf(names.into_iter().map(|name| Shape::literal(name.into())).collect());
             *object = Object { others: Others::Map { key: key.into(), value: value.into() }, ..Object::default() };
         }
+
         let Others::Map { key, value } = &mut object.others else { return };
         if !matches!(**key, Shape::OneOf(_))
             && let Some((_, scalar)) = key_types().find(|(key, _)| self.rewrite(site, entry(key)).is_ok())

@@ -21,6 +21,7 @@ pub(super) fn check(grain: &str, new: &Version, recorded: &[(u32, &Version)]) ->
     let mut own = Check { new, old: new, number: None, findings: &mut findings };
     own.own_data();
     own.unordered_arguments();
+
     for (index, (number, old)) in recorded.iter().enumerate() {
         let mut check = Check { new, old, number: Some(*number), findings: &mut findings };
         check.stored();
@@ -37,6 +38,7 @@ pub(super) fn check(grain: &str, new: &Version, recorded: &[(u32, &Version)]) ->
             check.behaviour(last);
         }
     }
+
     for finding in &mut findings {
         finding.path = finding.path.replacen(STATE, grain, 1);
     }
@@ -74,7 +76,12 @@ impl<'a> Check<'a> {
             self.report(STATE, problem, format!("Write `#[grain(kind = {:?})]`", old.kind));
         }
         self.stored_names();
-        match (&old.state, &new.state) {
+        self.stored_state();
+        self.stored_collections();
+    }
+
+    fn stored_state(&mut self) {
+        match (&self.old.state, &self.new.state) {
             (Some(_), None) => self.report(STATE, "the stored state is no longer loaded", "Remove `memory`"),
             (Some(old), Some(new)) => {
                 if old.schema > new.reads_schema {
@@ -88,6 +95,10 @@ impl<'a> Check<'a> {
             }
             (None, _) => {}
         }
+    }
+
+    fn stored_collections(&mut self) {
+        let Self { old, new, .. } = *self;
         for (name, before) in &old.collections {
             let path = collection_path(name);
             let Some(now) = new.collections.get(name) else {
@@ -117,6 +128,7 @@ impl<'a> Check<'a> {
             self.renamed_fields(STATE, &old.shape, &new.shape);
             self.fields_moved_to_collections(&old.shape, &new.shape);
         }
+
         if !self.has_finding(NAME) {
             self.flow(NAME, &old.name, &new.name, Direction::Forward, Tolerate::Nothing);
         }
@@ -149,11 +161,10 @@ impl<'a> Check<'a> {
     }
 
     fn mismatches(&self, path: &str, old: &Shape, new: &Shape, direction: Direction) -> Vec<Mismatch> {
-        let mut sides = [(self.old, old), (self.new, new)];
-        if direction == Direction::Forward {
-            sides.reverse();
-        }
-        let [(writer, written), (reader, read)] = sides;
+        let (writer, reader) =
+            if direction == Direction::Forward { (self.new, self.old) } else { (self.old, self.new) };
+        let (written, read) = if direction == Direction::Forward { (new, old) } else { (old, new) };
+
         let mut mismatches = compare((&writer.types, written), (&reader.types, read));
         mismatches.retain(|mismatch| {
             !matches!(mismatch.cause, Cause::Format { .. })
@@ -182,9 +193,8 @@ impl<'a> Check<'a> {
     }
 
     fn report(&mut self, path: &str, problem: impl Into<String>, remedy: impl Into<String>) {
-        let problem = problem.into();
-        let remedy = remedy.into();
-        let finding = Finding { path: path.to_owned(), problem, remedy, version: self.number };
+        let finding =
+            Finding { path: path.to_owned(), problem: problem.into(), remedy: remedy.into(), version: self.number };
         if !self.findings.iter().any(|known| known.is_same(&finding)) {
             self.findings.push(finding);
         }

@@ -117,7 +117,13 @@ impl Types {
         let mut seen = BTreeSet::new();
         while let Some(shape) = pending.pop() {
             match shape {
-                Shape::Ref(name) => pending.extend(self.0.get(name).filter(|_| seen.insert(name))),
+                Shape::Ref(name) => {
+                    if let Some(named) = self.0.get(name)
+                        && seen.insert(name)
+                    {
+                        pending.push(named);
+                    }
+                }
                 Shape::OneOf(alternatives) => pending.extend(alternatives.iter().rev()),
                 Shape::Asymmetric { written, read } => pending.push(if side == Side::Read { read } else { written }),
                 _ => cases.push(shape),

@@ -74,7 +74,7 @@ pub(super) struct Behaviour {
     pub(super) defaults: BTreeMap<String, DefaultValue>,
     /// The values that are not written as they were read.
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) conversions: BTreeMap<String, BTreeMap<String, Outcome>>,
+    pub(super) conversions: BTreeMap<String, BTreeMap<String, Conversion>>,
     /// The places that accept none of the values, so that nothing is known about their parts.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) rejected: BTreeSet<String>,
@@ -92,7 +92,7 @@ pub(super) enum DefaultValue {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
+pub(super) enum Conversion {
     Rejected,
     Becomes(String),
 }
@@ -145,7 +145,9 @@ impl Version {
     pub(super) fn roots(&self) -> Vec<Root<'_>> {
         let stored = |path, shape| Root { path, shape, is_stored: true };
         let mut roots = vec![stored(NAME.to_owned(), &self.name)];
-        roots.extend(self.state.as_ref().map(|state| stored(STATE.to_owned(), &state.shape)));
+        if let Some(state) = &self.state {
+            roots.push(stored(STATE.to_owned(), &state.shape));
+        }
         roots.extend(self.collections.iter().map(|(name, it)| stored(collection_path(name), &it.row)));
         for (name, method) in &self.methods {
             let is_stored = method.access.is_stored();
@@ -155,7 +157,9 @@ impl Version {
             roots.push(Root { path: result_path(name), shape: &method.result, is_stored: false });
             roots.push(Root { path: refusal_path(name), shape: &method.refusal, is_stored: false });
         }
-        roots.extend(self.details.iter().flat_map(Details::roots));
+        if let Some(details) = &self.details {
+            roots.extend(details.roots());
+        }
         roots
     }
 
@@ -173,7 +177,9 @@ impl Details {
         roots.extend(self.metadata.iter().map(|(name, shape)| stored(metadata_path(name), shape)));
         for (job, steps) in &self.steps {
             for (name, step) in steps {
-                roots.extend(step.result.as_ref().map(|result| stored(step_path(job, name), result)));
+                if let Some(result) = &step.result {
+                    roots.push(stored(step_path(job, name), result));
+                }
             }
         }
         roots
@@ -181,7 +187,7 @@ impl Details {
 }
 
 impl Behaviour {
-    pub(super) fn outcome(&self, path: &str, input: &Value) -> Option<&Outcome> {
+    pub(super) fn conversion(&self, path: &str, input: &Value) -> Option<&Conversion> {
         self.conversions.get(path)?.get(&input.to_string())
     }
 }

@@ -111,12 +111,19 @@ fn campaign(options: &Options, random: fn(u64, usize) -> Trial) -> bool {
         "{}: {failures} of {} histories from seed {} violated a rule",
         options.scenario, options.trials, options.seed
     );
+    print_statistics(&outcomes, &random(0, options.nodes));
+    failures == 0
+}
+
+/// `example` is a trial of the same scenario.
+fn print_statistics(outcomes: &[Outcome], example: &Trial) {
     let times = |of: fn(&Outcome) -> Duration| {
         let all: Vec<_> = outcomes.iter().map(of).collect();
         [0.5, 0.99, 1.0].map(|part| percentile(&all, part))
     };
     println!("membership converges after the last fault, p50, p99, max: {:?}", times(|outcome| outcome.settled_after));
-    if random(0, options.nodes).grains {
+
+    if example.grains {
         let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>();
         println!("every grain replies after that: {:?}", times(|outcome| outcome.answered_after));
         println!("longest time without a reply from a grain: {:?}", times(|outcome| outcome.grains.silence));
@@ -133,7 +140,6 @@ fn campaign(options: &Options, random: fn(u64, usize) -> Trial) -> bool {
         println!("values converge after that: {:?}", times(|outcome| outcome.shared_after));
         println!("P2 was checked in {} histories", outcomes.iter().filter(|outcome| outcome.armed > 0).count());
     }
-    failures == 0
 }
 
 /// Runs random plans of the witness, and prints the history of each one that violates a rule.
@@ -143,7 +149,9 @@ fn witness(options: &Options) -> bool {
         for plan in Family::ALL.map(|family| Plan::random(family, seed)) {
             if let Err(violation) = plan.run(None) {
                 failures += 1;
-                plan.shrink(None).log(None).iter().for_each(|line| println!("{line}"));
+                for line in plan.shrink(None).log(None) {
+                    println!("{line}");
+                }
                 println!("failed: --scenario witness --trials 1 --seed {seed}: {:?}: {violation}", plan.family);
             }
         }
@@ -156,18 +164,25 @@ fn witness(options: &Options) -> bool {
 /// Runs random histories of the transaction state machines, and prints each seed that violates a rule.
 fn transactions(options: &Options) -> bool {
     let mut failures = 0;
-    let mut totals = [0; 4];
+    let mut turns = 0;
+    let mut calls = 0;
+    let mut crashes = 0;
+    let mut late = 0;
     for seed in options.seed..options.seed + options.trials {
         let report = gristmill_testkit::simulation::transactions::run(seed, None, options.trials == 1);
-        report.log.iter().for_each(|line| println!("{line}"));
+        for line in &report.log {
+            println!("{line}");
+        }
         if let Some(violation) = &report.violation {
             failures += 1;
             println!("failed: --scenario transactions --trials 1 --seed {seed}: {violation}");
         }
-        let counts = [report.turns, report.calls, report.crashes, report.late_commits];
-        totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+        turns += report.turns;
+        calls += report.calls;
+        crashes += report.crashes;
+        late += report.late_commits;
     }
-    let [turns, calls, crashes, late] = totals;
+
     println!("transactions: {failures} of {} histories from seed {} violated a rule", options.trials, options.seed);
     println!(
         "{turns} turns, {calls} durable calls, {crashes} crashes, {late} commits applied after they were abandoned"
@@ -178,11 +193,11 @@ fn transactions(options: &Options) -> bool {
 fn replay(options: &Options, path: &str) -> Result<bool, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let schedule = text.parse::<Schedule>()?;
-    let seed = options.seed;
-    let hosts = options.nodes;
-    let downing = options.downing;
-    let grains = options.grains;
+    let Options { seed, nodes: hosts, downing, grains, .. } = *options;
     let trial = Trial { schedule, hosts, downing, grains, ..Trial::random(seed, hosts) };
-    trial.log().iter().for_each(|line| println!("{line}"));
+
+    for line in trial.log() {
+        println!("{line}");
+    }
     Ok(trial.run().violation.is_none())
 }

@@ -37,7 +37,9 @@ pub(crate) fn measure(name: &str, quick: bool) -> Result<bool, String> {
     }
     let mut table = Measurements { quick, is_met: true };
     println!("| measurement | result | target | met |\n| --- | --- | --- | --- |");
-    groups.into_iter().for_each(|(_, measure)| measure(&mut table));
+    for (_, measure) in groups {
+        measure(&mut table);
+    }
     Ok(table.is_met)
 }
 
@@ -50,7 +52,7 @@ impl Measurements {
     /// Measures how soon all members learn of a death, leave or join.
     fn spread(&mut self, config: &SimulationConfig, trials: u64, kind: Kind, target: Duration) {
         let found = spread(config, if self.quick { trials.div_ceil(10) } else { trials }, kind);
-        let is_met = (found.incomplete, found.false_deaths, &found.violation) == (0, 0, &None);
+        let is_met = found.incomplete == 0 && found.false_deaths == 0 && found.violation.is_none();
         let is_fast = config.membership.probe_interval < Config::lan().probe_interval;
         let name =
             format!("{kind:?}, {} nodes{}: known to all, p99", config.hosts, if is_fast { ", fast" } else { "" });
@@ -92,6 +94,7 @@ fn changed(table: &mut Measurements) {
         let rounds = (0.7 * (nodes as f64).log2()).ceil() as u32 + 2;
         table.spread(&config, trials, Kind::Restart, config.membership.gossip_interval * rounds);
     }
+
     let fault = |milliseconds: usize, kind, host| {
         (Timestamp::from_millis(milliseconds as u64), Fault::new(kind, [Host(host)], Duration::ZERO))
     };
@@ -121,9 +124,12 @@ fn stalled(table: &mut Measurements) {
     let config = SimulationConfig::new(128, 1);
     let once = some(&config, 8, Kind::Stall, Duration::from_secs(16));
     table.disturbed("8 of 128 stalled for 16 s", &config, &once);
-    let again =
-        |time| move |(at, fault): &(Timestamp, Fault)| (*at + Duration::from_millis(16_001) * time, fault.clone());
-    let schedule = Schedule((0..19).flat_map(|time| once.0.iter().map(again(time))).collect());
+
+    let mut schedule = Schedule(Vec::new());
+    for round in 0..19 {
+        let offset = Duration::from_millis(16_001) * round;
+        schedule.0.extend(once.0.iter().map(|(at, fault)| (*at + offset, fault.clone())));
+    }
     table.disturbed("8 of 128 stalled repeatedly for 5 min", &config, &schedule);
 }
 
@@ -142,15 +148,20 @@ fn cut(table: &mut Measurements) {
         let is_met = serving_sides == 1 && fenced.is_some() && fenced < taken && found.violation.is_none();
         let times = format!("{:.2?}, {:.2?}", fenced.unwrap_or_default(), taken.unwrap_or_default());
         table.row(&format!("{name}: last fenced, first keys taken over"), &times, "in this order, 1 side", is_met);
+
         let healed = found.healed_after.unwrap_or(Duration::MAX);
         let is_met = healed <= Duration::from_secs(30);
         table.row(&format!("{name}: convergence after healing"), &format!("{healed:.2?}"), "30 s", is_met);
     }
+
     let config = SimulationConfig::new(100, 1);
     table.disturbed("1 of 100 receives nothing for 1 min", &config, &some(&config, 1, Kind::Deaf, MINUTE));
+
     let config = SimulationConfig::new(200, 1);
     let mut schedule = some(&config, 2, Kind::Bad, MINUTE * 5);
-    schedule.0.iter_mut().for_each(|(_, fault)| fault.amount = 80);
+    for (_, fault) in &mut schedule.0 {
+        fault.amount = 80;
+    }
     table.disturbed("2 of 200 lose 80 % of outgoing messages for 5 min", &config, &schedule);
 }
 

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::sample::{members, sample};
 use super::{RoundTrip, Site, key_text};
-use crate::contract::place::{Place, Position, by_path, places};
+use crate::contract::place::{Parent, Place, Position, by_path, places};
 use crate::contract::shape::{Presence, Scalar, Shape, Side, Types};
-use crate::contract::version::{Behaviour, DefaultValue, Outcome};
+use crate::contract::version::{Behaviour, Conversion, DefaultValue};
 
 /// No format allows this text, and most normalizations change it.
 const FREE_TEXT: &str = " Any Text ";
@@ -38,9 +38,10 @@ pub(in crate::contract) fn observe(
             sites.push(None);
             continue;
         }
+
         for input in inputs(types, place) {
-            if let Some(outcome) = observer.outcome(&site, &input) {
-                to.conversions.entry(place.path.clone()).or_default().insert(input.to_string(), outcome);
+            if let Some(conversion) = observer.conversion(&site, &input) {
+                to.conversions.entry(place.path.clone()).or_default().insert(input.to_string(), conversion);
             }
         }
         if let Some(default) = observer.default(place, &site) {
@@ -60,14 +61,20 @@ pub(in crate::contract) fn inputs(types: &Types, place: &Place<'_>) -> Vec<Value
             Scalar::Bool => inputs.extend([json!(false), json!(true)]),
             Scalar::Integer { signed, bits, .. } => {
                 inputs.extend([json!(0), json!(1), json!(127)]);
-                inputs.extend(signed.then(|| json!(-1)));
-                inputs.extend((*bits >= 32).then(|| json!(1_234_567)));
+                if *signed {
+                    inputs.push(json!(-1));
+                }
+                if *bits >= 32 {
+                    inputs.push(json!(1_234_567));
+                }
             }
             Scalar::Float { .. } => inputs.extend([json!(-0.125), json!(0.125), json!(1234.5)]),
             Scalar::String { format } => {
                 inputs.push(json!(FREE_TEXT));
                 inputs.extend(sample(types, case, 0));
-                inputs.extend(format.is_none().then(|| json!("")));
+                if format.is_none() {
+                    inputs.push(json!(""));
+                }
             }
         }
     }
@@ -99,8 +106,8 @@ struct Observer<'a> {
 impl Observer<'_> {
     /// `None` if the parent has no site.
     fn site(&self, place: &Place<'_>, sites: &[Option<Site>]) -> Option<Site> {
-        let Some((parent, position)) = place.parent else { return Some(Site::default()) };
-        let parent = sites.get(parent)?.as_ref()?;
+        let Some(Parent { index, position }) = place.parent else { return Some(Site::default()) };
+        let parent = sites.get(index)?.as_ref()?;
         Some(match position {
             Position::Element => parent.child(json!([null]), "0"),
             Position::Item { items, index } => {
@@ -119,18 +126,19 @@ impl Observer<'_> {
     }
 
     /// `None` if the value is unchanged or omitted, or if the result varies.
-    fn outcome(&self, site: &Site, input: &Value) -> Option<Outcome> {
+    fn conversion(&self, site: &Site, input: &Value) -> Option<Conversion> {
         let document = site.with(input.clone());
-        let Ok(written) = (self.round_trip)(&document) else { return Some(Outcome::Rejected) };
+        let Ok(written) = (self.round_trip)(&document) else { return Some(Conversion::Rejected) };
         let output = written.pointer(&site.pointer).filter(|output| !is_same_value(output, input))?;
-        self.constant(&document, site, output).map(Outcome::Becomes)
+        self.constant(&document, site, output).map(Conversion::Becomes)
     }
 
     fn default(&self, place: &Place<'_>, site: &Site) -> Option<DefaultValue> {
-        let (_, Position::Field { name, field, .. }) = place.parent? else { return None };
+        let Position::Field { name, field, .. } = place.parent?.position else { return None };
         if field.read != Presence::Optional || field.written == Presence::Skipped {
             return None;
         }
+
         let (parent, _) = site.pointer.rsplit_once('/')?;
         let mut document = site.document.clone();
         document.pointer_mut(parent)?.as_object_mut()?.remove(name);
@@ -139,7 +147,11 @@ impl Observer<'_> {
             return Some(self.constant(&document, site, default).map_or(DefaultValue::Varies, DefaultValue::Json));
         }
         written.pointer(parent)?;
+        Some(self.omitted_default(place, site))
+    }
 
+    /// Searches for the default of a field that does not write it.
+    fn omitted_default(&self, place: &Place<'_>, site: &Site) -> DefaultValue {
         let is_omitted = |value: &Value| {
             (self.round_trip)(&site.with(value.clone())).is_ok_and(|written| written.pointer(&site.pointer).is_none())
         };
@@ -147,11 +159,11 @@ impl Observer<'_> {
         if let [Shape::Object(object)] = place.cases.as_slice()
             && !object.fields.is_empty()
         {
-            return Some(DefaultValue::Uncommon);
+            return DefaultValue::Uncommon;
         }
         let variants = place.cases.iter().filter_map(|case| sample(self.types, case, 0));
         let omitted = common_defaults().chain(variants).find(is_omitted);
-        Some(omitted.map_or(DefaultValue::Uncommon, |value| DefaultValue::Json(value.to_string())))
+        omitted.map_or(DefaultValue::Uncommon, |value| DefaultValue::Json(value.to_string()))
     }
 
     /// The JSON of `output`, if a later run can be expected to get it from `document` too.

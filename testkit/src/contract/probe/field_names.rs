@@ -13,8 +13,9 @@ pub(in crate::contract) type Names = &'static [&'static str];
 /// buffer, which it does for `flatten` and for enums that are not externally tagged.
 pub(in crate::contract) fn field_names<T: DeserializeOwned>(document: &Value, pointer: &str) -> Option<Names> {
     let names = Cell::new(None);
+    let recorder = Recorder { value: document, target: document.pointer(pointer)?, names: &names };
     // The names are valid even if a later part of the document is rejected.
-    drop(T::deserialize(Recorder { value: document, target: document.pointer(pointer)?, names: &names }));
+    let _ = T::deserialize(recorder);
     names.get()
 }
 

@@ -12,7 +12,7 @@ use crate::contract::place::{Place, by_path, places};
 use crate::contract::probe::behaviour::{common_defaults, inputs, is_same_value};
 use crate::contract::probe::sample::sample;
 use crate::contract::shape::{Presence, Shape, Side};
-use crate::contract::version::{Behaviour, DefaultValue, Outcome, Version};
+use crate::contract::version::{Behaviour, Conversion, DefaultValue, Version};
 
 const KEEP_READING: &str = "Keep its `deserialize_with`, `serialize_with`, `from` or `try_from` as it was. An `Option` \
                             with `deserialize_with` also needs `#[serde(default)]`";
@@ -45,7 +45,10 @@ impl Check<'_> {
     pub(super) fn constraints(&mut self) {
         let Some((old, new)) = self.details() else { return };
         for (path, keywords) in &new.constraints {
-            let Some(before) = old.constraints.get(path).filter(|_| !self.has_finding(path)) else { continue };
+            let Some(before) = old.constraints.get(path) else { continue };
+            if self.has_finding(path) {
+                continue;
+            }
             for (keyword, value) in keywords {
                 if is_stricter(keyword, before.get(keyword), value) {
                     let problem = format!("`{keyword}` is now {value}, so HTTP requests that were valid may get 400");
@@ -63,8 +66,8 @@ impl Check<'_> {
         if old_rejection.is_none() && new_rejection.is_none() {
             let old_inputs = inputs(&self.old.types, before);
             for input in inputs(&self.new.types, now).iter().filter(|input| old_inputs.contains(input)) {
-                let outcomes = [old, new].map(|details| details.behaviour.outcome(path, input));
-                self.conversion(path, &input.to_string(), outcomes, is_last);
+                let conversions = [old, new].map(|details| details.behaviour.conversion(path, input));
+                self.conversion(path, &input.to_string(), conversions, is_last);
             }
             return;
         }
@@ -74,11 +77,11 @@ impl Check<'_> {
         }
     }
 
-    fn conversion(&mut self, path: &str, input: &str, [old, new]: [Option<&Outcome>; 2], is_last: bool) {
+    fn conversion(&mut self, path: &str, input: &str, [old, new]: [Option<&Conversion>; 2], is_last: bool) {
         if old == new || self.has_finding(path) {
             return;
         }
-        if old != Some(&Outcome::Rejected) {
+        if old != Some(&Conversion::Rejected) {
             let problem = format!("this code {}, but the recorded version {}", words(new, input), words(old, input));
             self.report(path, problem, KEEP_READING);
         } else if is_last && new.is_none() {
@@ -130,8 +133,7 @@ fn observed<'a, 'b>(version: &Version, places: &'a [Place<'b>]) -> BTreeMap<&'a 
 }
 
 fn parent_path<'a>(place: &Place<'_>, places: &'a [Place<'_>]) -> Option<&'a str> {
-    let (parent, _) = place.parent?;
-    Some(&places.get(parent)?.path)
+    Some(&places.get(place.parent?.index)?.path)
 }
 
 /// Whether the `old` type may write the struct around `field`, which is one of the `new` places, without it.
@@ -148,14 +150,14 @@ fn samples(version: &Version, place: &Place<'_>) -> Vec<Value> {
     place.cases.iter().filter_map(|case| sample(&version.types, case, 0)).collect()
 }
 
-fn rejection(behaviour: &Behaviour, path: &str) -> Option<&'static Outcome> {
-    behaviour.rejected.contains(path).then_some(&Outcome::Rejected)
+fn rejection(behaviour: &Behaviour, path: &str) -> Option<&'static Conversion> {
+    behaviour.rejected.contains(path).then_some(&Conversion::Rejected)
 }
 
-fn words(outcome: Option<&Outcome>, input: &str) -> String {
-    match outcome {
+fn words(conversion: Option<&Conversion>, input: &str) -> String {
+    match conversion {
         None => format!("accepts {input}"),
-        Some(Outcome::Rejected) => format!("rejects {input}"),
-        Some(Outcome::Becomes(output)) => format!("turns {input} into {output}"),
+        Some(Conversion::Rejected) => format!("rejects {input}"),
+        Some(Conversion::Becomes(output)) => format!("turns {input} into {output}"),
     }
 }

@@ -55,7 +55,8 @@ impl Check<'_> {
     fn old_call(&mut self, name: &str, old: &Method, reason: &str) {
         let path = method_path(name);
         let Some(new) = self.new.methods.get(name) else {
-            return self.report(&path, format!("the method was removed, but {reason}"), "Keep it; it may be private");
+            self.report(&path, format!("the method was removed, but {reason}"), "Keep it; it may be private");
+            return;
         };
         if self.details().is_some_and(|(old, new)| new.self_only.contains(name) && !old.self_only.contains(name)) {
             let problem = format!("the method is now `self_only`, but {reason}");
@@ -71,6 +72,10 @@ impl Check<'_> {
             let problem = format!("the {before} is now a {now}, but {reason}");
             self.report(&path, problem, format!("Keep {signature}, and add a method with another name"));
         }
+        self.old_arguments(name, old, new, reason);
+    }
+
+    fn old_arguments(&mut self, name: &str, old: &Method, new: &Method, reason: &str) {
         for (argument, before) in &old.arguments {
             let path = argument_path(name, argument);
             if let Some(now) = new.arguments.get(argument) {
@@ -130,9 +135,10 @@ fn unordered_sets<'a>(types: &'a Types, shape: &'a Shape, path: String, seen: &m
     let parts: Vec<(String, &Shape)> = match shape {
         Shape::UnorderedSet(_) => return vec![path],
         Shape::Scalar(_) | Shape::Literal(_) => Vec::new(),
-        Shape::Ref(name) => {
-            Vec::from_iter(types.0.get(name).filter(|_| seen.insert(name)).map(|it| (String::new(), it)))
-        }
+        Shape::Ref(name) => match types.0.get(name) {
+            Some(named) if seen.insert(name) => vec![(String::new(), named)],
+            _ => Vec::new(),
+        },
         Shape::Asymmetric { read, .. } => vec![(String::new(), read)],
         Shape::OneOf(cases) => cases.iter().map(|case| (String::new(), case)).collect(),
         Shape::List(element) | Shape::Set(element) => vec![("[]".to_owned(), element)],

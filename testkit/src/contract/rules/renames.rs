@@ -29,7 +29,10 @@ impl Check<'_> {
         let old_places = places(&old.types, old_state, STATE, Side::Written);
         for removed in self.dropped_fields(STATE, old_state, new_state, Direction::Backward) {
             let path = format!("{STATE}{}", removed.path.concat());
-            let Some(name) = field_name(&removed).filter(|_| !self.has_finding(&path)) else { continue };
+            if self.has_finding(&path) {
+                continue;
+            }
+            let Some(name) = field_name(&removed) else { continue };
             let Some(field) = old_places.iter().find(|place| place.path == path) else { continue };
             let mut added = new.collections.iter().filter(|(name, _)| !old.collections.contains_key(*name));
             if let Some((target, _)) = added.find(|(_, it)| field.cases.iter().any(|case| self.may_hold(it, case))) {
