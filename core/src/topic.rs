@@ -28,7 +28,8 @@
 //! use gristmill_core::{Outbox, RequestId, Timestamp};
 //! use gristmill_messages::MemberId;
 //!
-//! let (mut topic, mut out) = (Topic::new(Config::lan()), Outbox::new());
+//! let mut topic = Topic::new(Config::lan());
+//! let mut out = Outbox::new();
 //! let subscriber = Subscriber::Member(MemberId::new(1));
 //! let request = RequestId::new(1);
 //! topic.handle(Timestamp::ZERO, Input::Subscribe { request, subscriber: subscriber.clone() }, &mut out);
@@ -257,13 +258,7 @@ impl Topic {
             Input::Delivered { publication, subscriber, status } => {
                 self.delivered(publication, &subscriber, status, out);
             }
-            Input::MemberGone(member) => {
-                let subscriber = Subscriber::Member(member);
-                self.remove(&subscriber, UnsubscribeReason::MemberGone, out);
-                for id in self.publications.keys().copied().collect::<Vec<_>>() {
-                    self.settle(id, &subscriber, DeliveryStatus::NoLongerReachable, out);
-                }
-            }
+            Input::MemberGone(member) => self.member_gone(member, out),
             Input::TimerFired(epoch) => {
                 if self.alarm.fired(epoch) {
                     self.time_out(now, out);
@@ -271,10 +266,7 @@ impl Topic {
                 }
             }
         }
-        let timeout = self.publications.values().next().map(|oldest| oldest.published + self.config.delivery_timeout);
-        if let Some(timer) = self.alarm.wake_at(now, timeout.into_iter().chain(self.next_expiry).min()) {
-            out.effect(Effect::SetTimer(timer));
-        }
+        self.set_timer(now, out);
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
@@ -312,15 +304,33 @@ impl Topic {
         }
     }
 
+    fn member_gone(&mut self, member: MemberId, out: &mut TopicOut) {
+        let subscriber = Subscriber::Member(member);
+        self.remove(&subscriber, UnsubscribeReason::MemberGone, out);
+        for id in self.publications.keys().copied().collect::<Vec<_>>() {
+            self.settle(id, &subscriber, DeliveryStatus::NoLongerReachable, out);
+        }
+    }
+
+    /// Sets the timer for the next delivery timeout or lease expiry.
+    fn set_timer(&mut self, now: Timestamp, out: &mut TopicOut) {
+        let timeout = self.publications.values().next().map(|oldest| oldest.published + self.config.delivery_timeout);
+        if let Some(timer) = self.alarm.wake_at(now, timeout.into_iter().chain(self.next_expiry).min()) {
+            out.effect(Effect::SetTimer(timer));
+        }
+    }
+
     fn publish(&mut self, now: Timestamp, id: RequestId, out: &mut TopicOut) {
         if self.publications.len() >= self.config.max_publications {
-            return out.effect(Effect::Answer { request: id, answer: Answer::Overloaded });
+            out.effect(Effect::Answer { request: id, answer: Answer::Overloaded });
+            return;
         }
         let pending: BTreeSet<_> = self.subscribers.keys().cloned().collect();
         let accepted = u32::try_from(pending.len()).unwrap_or(u32::MAX);
         let receipt = PublishReceipt { accepted, ..PublishReceipt::default() };
         if pending.is_empty() {
-            return out.effect(Effect::Answer { request: id, answer: Answer::Published(receipt) });
+            out.effect(Effect::Answer { request: id, answer: Answer::Published(receipt) });
+            return;
         }
         for subscriber in &pending {
             out.effect(Effect::Deliver { publication: id, subscriber: subscriber.clone() });

@@ -179,7 +179,10 @@ impl Log {
     /// The turn is full.
     pub fn unsubscribe<S>(&mut self, grain: &ClusterIdentity, turn: &mut Transaction<S>) -> Result<(), Limit> {
         let key = format::subscriber_key(&self.topic, grain);
-        self.subscribers.remove(&key).map_or(Ok(()), |_| turn.change_row(key, RowChange::Clear))
+        if self.subscribers.remove(&key).is_some() {
+            turn.change_row(key, RowChange::Clear)?;
+        }
+        Ok(())
     }
 
     /// Numbers messages, and stores those that are durable. Without subscribers, nothing is stored.
@@ -236,27 +239,19 @@ impl Log {
     pub fn step<S>(&mut self, reports: &mut Vec<Report>, now: u64, turn: &mut Transaction<S>) -> Result<Step, Limit> {
         let mut step = Step::default();
         for report in reports.drain(..reports.len().min(MAX_REPORTS)) {
-            let key = report.key.clone();
-            if self
-                .subscribers
-                .get_mut(&key)
-                .is_some_and(|cursor| !cursor.apply(report, self.last, now, &mut step.events))
-            {
-                self.subscribers.remove(&key);
-                turn.change_row(key, RowChange::Clear)?;
-            }
+            self.apply_report(report, now, &mut step, turn)?;
         }
         self.deliver(now, &mut step);
         if !self.is_broadcasting {
-            step.broadcast = delivery::cached(&self.tail, self.broadcast, MAX_BROADCAST);
-            self.broadcast = step.broadcast.last().map_or(self.last, |entry| entry.number);
-            self.is_broadcasting = !step.broadcast.is_empty();
+            self.begin_broadcast(&mut step);
         }
+
         let passed = self.subscribers.values().map(|cursor| cursor.position).fold(self.last, u64::min);
         while self.tail.front().is_some_and(|oldest| oldest.number <= passed.min(self.broadcast)) {
             self.forget_oldest();
         }
         self.trim(passed, turn)?;
+
         if !reports.is_empty() || self.has_backlog() && self.stored.start <= passed {
             step.next = Some(now);
         }
@@ -265,6 +260,29 @@ impl Log {
             self.tail.shrink_to_fit();
         }
         Ok(step)
+    }
+
+    fn apply_report<S>(
+        &mut self,
+        report: Report,
+        now: u64,
+        step: &mut Step,
+        turn: &mut Transaction<S>,
+    ) -> Result<(), Limit> {
+        let key = report.key.clone();
+        let Some(cursor) = self.subscribers.get_mut(&key) else { return Ok(()) };
+        let is_subscribed = cursor.apply(report, self.last, now, &mut step.events);
+        if !is_subscribed {
+            self.subscribers.remove(&key);
+            turn.change_row(key, RowChange::Clear)?;
+        }
+        Ok(())
+    }
+
+    fn begin_broadcast(&mut self, step: &mut Step) {
+        step.broadcast = delivery::cached(&self.tail, self.broadcast, MAX_BROADCAST);
+        self.broadcast = step.broadcast.last().map_or(self.last, |entry| entry.number);
+        self.is_broadcasting = !step.broadcast.is_empty();
     }
 
     fn deliver(&mut self, now: u64, step: &mut Step) {
@@ -306,7 +324,9 @@ impl Log {
     }
 
     fn forget_oldest(&mut self) {
-        self.tail_bytes -= self.tail.pop_front().map_or(0, |oldest| oldest.encoded_len());
+        if let Some(oldest) = self.tail.pop_front() {
+            self.tail_bytes -= oldest.encoded_len();
+        }
     }
 
     fn save<S>(&self, turn: &mut Transaction<S>) {
@@ -317,8 +337,8 @@ impl Log {
     fn schedule_resume<S>(&mut self, now: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {
         if self.has_backlog() && !self.is_resume_scheduled {
             self.is_resume_scheduled = true;
-            let call =
-                StoredCall::new(&self.topic, RESUME, Bytes::new(), u128::from(now) << 64 | u128::from(self.last));
+            let id = u128::from(now) << 64 | u128::from(self.last);
+            let call = StoredCall::new(&self.topic, RESUME, Bytes::new(), id);
             let call = StoredCall { sent: now, due: now + RESUME_INTERVAL, sender: Some(self.topic.clone()), ..call };
             turn.push(Outgoing::Schedule(StoredCall::hash_of_name(RESUME), call))?;
         }

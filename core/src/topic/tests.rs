@@ -263,7 +263,9 @@ proptest! {
         let config = Config { max_publications: 5, ..CONFIG };
         let mut room = Room { topic: Topic::new(config), ..Room::new() };
         let subscriber = |number: u8| if number == 0 { grain() } else { member(number.into()) };
-        let (mut drawn, mut open, mut deliveries) = (0, BTreeMap::new(), vec![]);
+        let mut drawn = 0;
+        let mut open = BTreeMap::new();
+        let mut deliveries = vec![];
         for step in steps.into_iter().chain([Step::Later(200)]) {
             let effects = match step {
                 Step::Subscribe(number) => room.subscribe(subscriber(number)),

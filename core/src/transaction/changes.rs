@@ -61,19 +61,31 @@ pub(super) enum Row {
     /// An attempt marker without its call, or a row that belongs to no grain.
     Orphan(Bytes),
     /// A value that does not decode as a call, with the grain from its key.
-    Malformed(Bytes, Bytes, ClusterIdentity),
+    Malformed {
+        key: Bytes,
+        value: Bytes,
+        grain: ClusterIdentity,
+    },
 }
 
 /// Row changes that are stored together.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub(super) rows: BTreeMap<Bytes, RowChange>,
-    /// Calls to append, in order, each with the key prefix of its inbox.
-    pub(super) appended: Vec<(Bytes, Bytes)>,
+    /// In order.
+    appended: Vec<InboxCall>,
     /// Keyed by `S` key.
     pub(super) schedule: BTreeMap<Bytes, ScheduleChange>,
     /// The size of the keys and values.
     pub(super) bytes: usize,
+}
+
+/// A call to append to an inbox.
+#[derive(Debug)]
+struct InboxCall {
+    /// The key prefix of the inbox.
+    inbox: Bytes,
+    value: Bytes,
 }
 
 #[derive(Debug)]
@@ -189,7 +201,7 @@ impl Row {
             Some(match StoredCall::decode(value.clone()).ok().filter(is_valid) {
                 Some(call) => Self::Call(Entry { key, call, has_marker }),
                 None => match keys::parse(&key) {
-                    Some((grain, _)) => Self::Malformed(key, value, grain),
+                    Some((grain, _)) => Self::Malformed { key, value, grain },
                     None => Self::Orphan(key),
                 },
             })
@@ -217,7 +229,7 @@ impl Changes {
         let inbox = Table::Inbox.key(&call.target(), &[]);
         let value = encoded(call);
         self.bytes += inbox.len() + value.len();
-        self.appended.push((inbox, value));
+        self.appended.push(InboxCall { inbox, value });
     }
 
     /// Puts a call into a schedule, at its time `next`.
@@ -273,18 +285,8 @@ impl Changes {
     pub(super) fn wakes(&self, positions: &[Appended]) -> Vec<(ClusterIdentity, Due)> {
         let positions = positions.iter().map(Some).chain(repeat(None));
         let mut calls: Vec<_> = self.appended.iter().zip(positions).collect();
-        calls.sort_unstable_by_key(|((inbox, _), _)| inbox);
-        let wake = |calls: &[(&(Bytes, Bytes), Option<&Appended>)]| {
-            let due = match calls {
-                [((_, call), Some(Appended { number, is_first: true }))] if call.len() <= MAX_CARRIED_BYTES => {
-                    Due { number: *number, call: call.clone(), ..Due::default() }
-                }
-                _ => Due::default(),
-            };
-            let ((inbox, _), _) = calls.first()?;
-            Some((keys::parse(inbox)?.0, due))
-        };
-        calls.chunk_by(|((one, _), _), ((other, _), _)| one == other).filter_map(wake).collect()
+        calls.sort_unstable_by_key(|(call, _)| &call.inbox);
+        calls.chunk_by(|(one, _), (other, _)| one.inbox == other.inbox).filter_map(wake_for).collect()
     }
 
     /// The row changes to commit. No part of the schedule may be [`Stored::Unknown`].
@@ -293,7 +295,7 @@ impl Changes {
         for (key, change) in &self.schedule {
             change.write(key, rows.to_mut());
         }
-        let appended = self.appended.iter().map(|(inbox, call)| (inbox.clone(), RowChange::Append(call.clone())));
+        let appended = self.appended.iter().map(|call| (call.inbox.clone(), RowChange::Append(call.value.clone())));
         rows.iter().map(|(key, change)| (key.clone(), change.clone())).chain(appended).collect()
     }
 
@@ -304,10 +306,13 @@ impl Changes {
     /// A later change of the same call keeps the first change's knowledge of the stored row.
     fn change_schedule(&mut self, key: Bytes, change: ScheduleChange) {
         match self.schedule.entry(key) {
-            MapEntry::Vacant(place) => drop(place.insert(change)),
+            MapEntry::Vacant(place) => {
+                place.insert(change);
+            }
             MapEntry::Occupied(first) => {
                 let first = first.into_mut();
-                (first.new, first.cancels) = (change.new, first.cancels.take().and(change.cancels));
+                first.new = change.new;
+                first.cancels = first.cancels.take().and(change.cancels);
             }
         }
     }
@@ -320,11 +325,14 @@ impl ScheduleChange {
             Stored::Read(time) => (time, RowChange::Clear),
             Stored::Unknown => (None, RowChange::Clear),
         };
-        rows.extend(time.map(|time| (keys::due(key, time), removal.clone())));
+        if let Some(time) = time {
+            rows.insert(keys::due(key, time), removal.clone());
+        }
         let Some(call) = &self.new else {
             rows.insert(key.clone(), removal);
             return;
         };
+
         // Setting the `D` row that is removed would drop the condition.
         let moved =
             (self.stored == Stored::Taken(call.next)).then(|| StoredCall { next: call.next + 1, ..call.clone() });
@@ -332,6 +340,19 @@ impl ScheduleChange {
         rows.insert(key.clone(), RowChange::Set(encoded(call)));
         rows.insert(keys::due(key, call.next), due_row(call));
     }
+}
+
+/// The wake for the calls that a commit has appended to one inbox. It carries a call that is alone there.
+fn wake_for(calls: &[(&InboxCall, Option<&Appended>)]) -> Option<(ClusterIdentity, Due)> {
+    let due = match calls {
+        [(call, Some(Appended { number, is_first: true }))] if call.value.len() <= MAX_CARRIED_BYTES => {
+            Due { number: *number, call: call.value.clone(), ..Due::default() }
+        }
+        _ => Due::default(),
+    };
+    let (first, _) = calls.first()?;
+    let (target, _) = keys::parse(&first.inbox)?;
+    Some((target, due))
 }
 
 /// Sets the `D` row of a call.

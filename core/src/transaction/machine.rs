@@ -9,7 +9,6 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::mem::replace;
 
 use bytes::Bytes;
 use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
@@ -124,7 +123,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.activated.get_or_insert(now);
         match input {
             Input::Wake(due) => self.wake(due, environment),
-            Input::Timer => self.calls.iter_mut().for_each(|calls| calls.schedule.timer_expired()),
+            Input::Timer => {
+                if let Some(calls) = &mut self.calls {
+                    calls.schedule.timer_expired();
+                }
+            }
             Input::Ticket => self.take_ticket(now, out),
             Input::LookUp(keys) => self.look_up(keys, out),
             Input::KeyedCall(key, caller) => self.begin_keyed(key, caller, out),
@@ -136,7 +139,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Input::Scanned(scan, result) => self.scanned(scan, result, environment, out),
             Input::Loaded(load, result) => self.loaded(load, result, environment, out),
             Input::Close => self.status = self.status.max(Status::Closed),
-            Input::Abort => (self.status, self.calls) = (self.status.max(Status::Closed), None),
+            Input::Abort => {
+                self.status = self.status.max(Status::Closed);
+                self.calls = None;
+            }
         }
         self.advance(environment, out);
     }
@@ -194,7 +200,9 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// input is needed.
     pub fn end_plain_turn(&mut self, now: impl FnOnce() -> u64) -> bool {
         let is_done = self.running.is_none() && self.is_settled() && !self.is_void && !self.version.needs_check(now);
-        self.has_saved &= !is_done;
+        if is_done {
+            self.has_saved = false;
+        }
         is_done
     }
 
@@ -228,7 +236,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let activated = self.activated.unwrap_or(environment.now);
         // The sweeper sends a separate wake for the inbox.
         if due.calls.is_empty() {
-            calls.inbox.wake(&self.grain, due, (self.member, activated), environment, &mut self.pipeline);
+            calls.inbox.wake(&self.grain, due, self.member, activated, environment, &mut self.pipeline);
         } else {
             calls.schedule.wake(&self.grain, due.calls);
         }
@@ -239,21 +247,25 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.discard_batches(out);
         if self.is_open() {
             self.read_calls(environment, out);
-        } else if self.is_settled()
-            && let Some(mut calls) = self.calls.take()
-        {
-            if self.status == Status::Closed && calls.inbox.is_unfinished(&self.pipeline) {
-                out.effect(Effect::WakeGrain(ClusterIdentity::clone(&self.grain), Due::default()));
-            }
-            for reader in [&mut calls.inbox.reader, &mut calls.schedule.reader] {
-                if !reader.is_done(&self.pipeline) {
-                    reader.release(&mut self.pipeline);
-                }
-            }
+        } else if self.is_settled() {
+            self.release_calls(out);
         }
         if self.pipeline.phase == BatchPhase::Idle && !self.is_settled() {
             self.pipeline.phase = BatchPhase::Flushing;
             out.effect(Effect::Flush);
+        }
+    }
+
+    /// Leaves the remaining durable calls to the next activation.
+    fn release_calls(&mut self, out: &mut Out<C, S, E>) {
+        let Some(mut calls) = self.calls.take() else { return };
+        if self.status == Status::Closed && calls.inbox.is_unfinished(&self.pipeline) {
+            out.effect(Effect::WakeGrain(ClusterIdentity::clone(&self.grain), Due::default()));
+        }
+        for reader in [&mut calls.inbox.reader, &mut calls.schedule.reader] {
+            if !reader.is_done(&self.pipeline) {
+                reader.release(&mut self.pipeline);
+            }
         }
     }
 
@@ -267,7 +279,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             out.effect(Effect::Scan(Scan::Schedule, ranges, limit));
         }
         let has_next = calls.inbox.reader.has_next() || calls.schedule.reader.has_next();
-        if has_next && !replace(&mut calls.has_ticket, true) {
+        if has_next && !calls.has_ticket {
+            calls.has_ticket = true;
             out.effect(Effect::Enqueue);
         }
     }
@@ -281,8 +294,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 calls.inbox.scanned(rows, self.member, environment, &mut self.pipeline)
             }
             (Scan::Schedule, Ok(rows), Some(calls)) => {
-                let activation = (self.member, self.sequence.epoch);
-                calls.schedule.scanned(&self.grain, rows, activation, environment, &mut self.pipeline);
+                let epoch = self.sequence.epoch;
+                calls.schedule.scanned(&self.grain, rows, self.member, epoch, environment, &mut self.pipeline);
             }
             (Scan::Inbox, Err(error), Some(calls)) => {
                 calls.inbox.scan_failed();
@@ -304,7 +317,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         out: &mut Out<C, S, E>,
     ) {
         let commits = match load {
-            Load::Resolve => return self.resolved(result.ok(), environment, out),
+            Load::Resolve => {
+                self.resolved(result.ok(), environment, out);
+                return;
+            }
             Load::Grain(commits) | Load::Check(commits) => commits,
         };
         let is_stale = result.as_ref().is_ok_and(|found| !self.version.loaded(commits, *found, environment.now));
@@ -313,7 +329,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             self.is_void = true;
             self.shut(out);
         }
-        if let Some(checks) = self.checks.take_if(|_| matches!(load, Load::Check(_))) {
+
+        if matches!(load, Load::Check(_))
+            && let Some(checks) = self.checks.take()
+        {
             for (caller, verdict) in checks.in_flight {
                 let verdict = match &result {
                     Ok(_) if is_stale => Verdict::Aborted,
@@ -349,7 +368,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     /// Deactivates the grain and prevents further commits.
     fn shut(&mut self, out: &mut Out<C, S, E>) {
-        if replace(&mut self.status, Status::Broken) != Status::Broken {
+        if self.status != Status::Broken {
+            self.status = Status::Broken;
             out.effect(Effect::Deactivate);
         }
     }

@@ -45,12 +45,16 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
     if is_expired(&entry.call, now) {
         return reject(changes, entry, error, now);
     }
+
     let mut call = entry.call.clone();
-    let target = entry.call.target();
     call.failures = call.failures.saturating_add(1);
     let backoff = backoff(call.failures);
     call.last_error = truncated(&error).into();
-    (call.next, call.sequence, call.running_on) = (now + backoff, Some(sequence), Default::default());
+    call.next = now + backoff;
+    call.sequence = Some(sequence);
+    call.running_on = Bytes::new();
+
+    let target = call.target();
     // A scheduled call keeps its key, so that it can still be cancelled.
     let key = if entry.is_scheduled() { entry.key.clone() } else { Table::Schedule.key(&target, &[&call.id]) };
     let method = call.method.clone();
@@ -85,7 +89,10 @@ pub(super) fn replace(mut call: StoredCall, error: String, now: u64) -> (Replace
         let fallback = StoredCall { sent: now, traceparent, trace, sender, ..*or };
         return (Replacement::Fallback(fallback), CallEvent::FellBack { target, method, error });
     }
-    (call.refusal, call.refused, call.running_on) = (error.clone(), now, Default::default());
+
+    call.refusal = error.clone();
+    call.refused = now;
+    call.running_on = Bytes::new();
     let row = Replacement::DeadLetter(Table::DeadLetters.key(&target, &[&call.id]), RowChange::Set(encoded(&call)));
     (row, CallEvent::DeadLettered { target, sender: call.sender, method, error })
 }

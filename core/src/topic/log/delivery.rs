@@ -130,6 +130,7 @@ impl Delivery {
                 rows.into_iter().map(|(_, row)| Entry::decode(row)).collect::<Result<Vec<_>, _>>()?
             }
         };
+
         let mut after = 0;
         let mut bytes = 0;
         let mut calls = Vec::new();
@@ -138,11 +139,16 @@ impl Delivery {
                 break;
             }
             bytes += entry.encoded_len();
-            let method = self.subscription.method.clone();
-            let argument = self.subscription.argument.clone();
-            let after = core::mem::replace(&mut after, entry.number);
-            let rejection = self.rejection.clone();
-            calls.push(Published { topic: topic.clone(), entry, after, method, argument, rejection });
+            let number = entry.number;
+            calls.push(Published {
+                topic: topic.clone(),
+                entry,
+                after,
+                method: self.subscription.method.clone(),
+                argument: self.subscription.argument.clone(),
+                rejection: self.rejection.clone(),
+            });
+            after = number;
         }
         Ok(calls)
     }
@@ -199,16 +205,19 @@ impl Cursor {
     }
 
     pub(super) fn begin(&mut self, id: u64, key: Bytes, source: Source) -> Delivery {
-        (self.in_flight, self.is_renewed) = (Some(id), false);
+        self.in_flight = Some(id);
+        self.is_renewed = false;
         Delivery { subscription: Arc::clone(&self.subscription), source, id, key, rejection: self.rejection.take() }
     }
 
     /// Passes messages that are neither in memory nor stored.
     pub(super) fn skip_to(&mut self, position: u64, events: &mut Vec<Event>) {
         if self.position < position {
-            let grain = self.subscription.grain.clone();
-            let error = "the subscriber is too far behind".into();
-            events.push(Event::Missed { grain, error, count: position - self.position });
+            events.push(Event::Missed {
+                grain: self.subscription.grain.clone(),
+                error: "the subscriber is too far behind".into(),
+                count: position - self.position,
+            });
             self.position = position;
         }
     }
@@ -224,7 +233,10 @@ impl Cursor {
                 Outcome::Passed(number) => {
                     self.position = self.position.max(number.min(last));
                     // After a dead letter, the next message that is too old gets one attempt.
-                    (self.failures, self.unreached) = (if sent.is_rejection { self.failures } else { 0 }, 0);
+                    if !sent.is_rejection {
+                        self.failures = 0;
+                    }
+                    self.unreached = 0;
                     continue;
                 }
                 _ if (1..=self.position).contains(&sent.number) => continue,
@@ -274,5 +286,6 @@ pub(super) fn cached(tail: &VecDeque<Arc<Entry>>, position: u64, limit: usize) -
         bytes += entry.encoded_len();
         has_room
     };
-    tail.range(tail.partition_point(|entry| entry.number <= position)..).take(limit).take_while(fits).cloned().collect()
+    let first = tail.partition_point(|entry| entry.number <= position);
+    tail.range(first..).take(limit).take_while(fits).cloned().collect()
 }

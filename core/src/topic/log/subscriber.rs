@@ -104,14 +104,17 @@ impl Published {
             Some(position) if position < after => return Ok(Admission::Early),
             Some(_) => {}
         }
+
         let key = SubscriberKeys::new(grain, &topic).position;
         let number = entry.number.to_be_bytes();
-        let id = u128::from_be_bytes(StoredCall::new(grain, &topic.identity, number.to_vec().into(), 0).hash());
         turn.change_row(key, RowChange::Set(number.to_vec().into()))?;
+
+        let id = u128::from_be_bytes(StoredCall::new(grain, &topic.identity, number.to_vec().into(), 0).hash());
         let arguments: Vec<u8> = [b"{\"", argument.as_bytes(), b"\":", &entry.message, b"}"].concat();
         let call = StoredCall::new(grain, &method, arguments.into(), id);
         let call = StoredCall { sent: entry.published, metadata: entry.metadata, sender: Some(topic), ..call };
         let Some(error) = rejection else { return Ok(Admission::Run(call)) };
+
         let call = StoredCall { refusal: error.clone(), refused: now, ..call };
         turn.change_row(Table::DeadLetters.key(grain, &[&call.id]), RowChange::Set(call.encode_to_vec().into()))?;
         turn.events.push(CallEvent::DeadLettered { target: grain.clone(), sender: call.sender, method, error });

@@ -126,7 +126,8 @@ impl World {
     /// The calls of the old activation stay in the network.
     fn crash(&mut self) {
         self.log = Log::new(topic(), self.record.clone(), self.scan(subscriber_rows(&topic()), GRAINS)).unwrap();
-        (self.flights, self.reports) = Default::default();
+        self.flights.clear();
+        self.reports.clear();
     }
 
     fn subscribe(&mut self, number: usize) {

@@ -25,11 +25,15 @@ pub(crate) struct Deletion {
 
 impl Deletion {
     pub(crate) fn new(grain: &ClusterIdentity) -> Self {
-        // Version 0.1.1 leaves `D` rows at the old times of cancelled calls. Only a scan of the slot finds them.
-        let mut ranges = vec![keys::collections(grain), Table::Due.of_slot(keys::slot(grain))];
-        ranges.push(keys::prefixed(keys::jobs(grain, &[])));
-        let tables = [Table::Answers, Table::DeadLetters, Table::Schedule];
-        ranges.extend(tables.map(|table| table.of_grain(grain)));
+        let ranges = vec![
+            keys::collections(grain),
+            // Version 0.1.1 leaves `D` rows at the old times of cancelled calls. Only a scan of the slot finds them.
+            Table::Due.of_slot(keys::slot(grain)),
+            keys::prefixed(keys::jobs(grain, &[])),
+            Table::Answers.of_grain(grain),
+            Table::DeadLetters.of_grain(grain),
+            Table::Schedule.of_grain(grain),
+        ];
         Self { ranges }
     }
 
@@ -41,14 +45,8 @@ impl Deletion {
         changes: &mut Changes,
         now: u64,
     ) -> Vec<CallEvent> {
-        for range in take(&mut self.ranges) {
-            if let Some((last, _)) = rows.iter().filter(|(key, _)| range.contains(key)).nth(PAGE - 1) {
-                self.ranges.push(keys::after(last)..range.end);
-            } else if Table::DeadLetters.has(&range.start) {
-                // Only now, or a dead letter that an operator retries might be found in neither place.
-                self.ranges.push(Table::Inbox.of_grain(grain));
-            }
-        }
+        self.advance(grain, &rows);
+
         let schedule = Table::Schedule.of_grain(grain);
         let mut events = Vec::new();
         let jobs = keys::jobs(grain, &[b"C"]);
@@ -59,17 +57,30 @@ impl Deletion {
             if is_foreign || changes.rows.contains_key(&key) || changes.schedule.contains_key(&key) {
                 continue;
             }
+
             // The commit must fail if a call is concurrently moved to a key that was not read.
             let can_move =
                 Table::Due.has(&key) || !value.is_empty() && (Table::Inbox.has(&key) || Table::DeadLetters.has(&key));
             changes.put(key.clone(), if can_move { RowChange::Remove } else { RowChange::Clear });
             if Table::Inbox.has(&key) || Table::Schedule.has(&key) || key.starts_with(&jobs) {
-                let rejected = Entry::all(vec![(key, value)]).filter(|entry| needs_fallback(entry, grain));
-                events
-                    .extend(rejected.map(|entry| retry::reject(changes, &entry, "the grain was deleted".into(), now)));
+                for entry in Entry::all(vec![(key, value)]).filter(|entry| needs_fallback(entry, grain)) {
+                    events.push(retry::reject(changes, &entry, "the grain was deleted".into(), now));
+                }
             }
         }
         events
+    }
+
+    /// Keeps the ranges that remain to be read after these rows.
+    fn advance(&mut self, grain: &ClusterIdentity, rows: &Rows) {
+        for range in take(&mut self.ranges) {
+            if let Some((last, _)) = rows.iter().filter(|(key, _)| range.contains(key)).nth(PAGE - 1) {
+                self.ranges.push(keys::after(last)..range.end);
+            } else if Table::DeadLetters.has(&range.start) {
+                // Only now, or a dead letter that an operator retries might be found in neither place.
+                self.ranges.push(Table::Inbox.of_grain(grain));
+            }
+        }
     }
 }
 

@@ -38,9 +38,16 @@ pub struct IdempotencyKey {
 pub(crate) struct AnswerLookups {
     /// The number of calls that have each key, during a lookup.
     asked: BTreeMap<Bytes, usize>,
-    /// The results of the last lookup: the answer, and the number of calls that may still use it.
-    found: BTreeMap<Bytes, (Option<Bytes>, usize)>,
+    /// The results of the last lookup.
+    found: BTreeMap<Bytes, LookupResult>,
     pub(crate) filter: KeyFilter,
+}
+
+#[derive(Debug)]
+struct LookupResult {
+    answer: Option<Bytes>,
+    /// The number of calls that may still use it.
+    calls: usize,
 }
 
 impl IdempotencyKey {
@@ -70,7 +77,7 @@ impl IdempotencyKey {
     pub(crate) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
         let answer =
             StoredAnswer { answered: now, hash: self.hash, original: self.original, ..StoredAnswer::default() };
-        Some(encoded(&match outcome {
+        let answer = match outcome {
             Outcome::Returned { name, data } => StoredAnswer { reply: name, data: (&data).into(), ..answer },
             Outcome::Rejected(Rejection { code, message, details }) => {
                 // An empty code stands for success.
@@ -78,7 +85,8 @@ impl IdempotencyKey {
                 StoredAnswer { error, problem: message, details, ..answer }
             }
             Outcome::Failed(_) | Outcome::Interrupted => return None,
-        }))
+        };
+        Some(encoded(&answer))
     }
 
     /// The reply to a duplicate.
@@ -111,8 +119,11 @@ impl AnswerLookups {
 
     /// Forgets the last results, and returns the ranges to scan.
     pub(crate) fn begin(&mut self, keys: Vec<IdempotencyKey>) -> Vec<Range<Bytes>> {
-        (self.asked, self.found) = (BTreeMap::new(), BTreeMap::new());
-        keys.into_iter().for_each(|key| *self.asked.entry(key.row).or_default() += 1);
+        self.asked = BTreeMap::new();
+        self.found = BTreeMap::new();
+        for key in keys {
+            *self.asked.entry(key.row).or_default() += 1;
+        }
         self.asked.keys().cloned().map(keys::only).collect()
     }
 
@@ -121,15 +132,15 @@ impl AnswerLookups {
         self.filter.scanned(&answers);
         for (row, calls) in take(&mut self.asked) {
             let answer = answers.remove(&row);
-            self.found.insert(row, (answer, calls));
+            self.found.insert(row, LookupResult { answer, calls });
         }
     }
 
     /// Takes a lookup result. A miss is valid only once, because the call then stores an answer.
     pub(crate) fn take(&mut self, key: &IdempotencyKey) -> Option<Option<Bytes>> {
-        let (answer, calls) = self.found.remove(&key.row)?;
+        let LookupResult { answer, calls } = self.found.remove(&key.row)?;
         if answer.is_some() && calls > 1 {
-            self.found.insert(key.row.clone(), (answer.clone(), calls - 1));
+            self.found.insert(key.row.clone(), LookupResult { answer: answer.clone(), calls: calls - 1 });
         }
         if self.found.is_empty() {
             // Free the map's last node.

@@ -76,7 +76,9 @@ impl KeyFilter {
         match &mut self.step {
             FilterStep::Waiting(0) => {
                 self.step = FilterStep::Filling(Table::Answers.of_grain(grain), FIRST_PAGE);
-                unstored.for_each(|row| self.insert(row));
+                for row in unstored {
+                    self.insert(row);
+                }
             }
             FilterStep::Waiting(lookups) => *lookups -= 1,
             FilterStep::Filling(..) | FilterStep::Complete => {}
@@ -91,14 +93,18 @@ impl KeyFilter {
         let end = rest.end.clone();
         let next =
             page.get(limit - 1).map(|(last, _)| FilterStep::Filling(keys::after(last)..end, (2 * limit).min(MAX_PAGE)));
-        page.iter().for_each(|(row, _)| self.insert(row));
+        for (row, _) in &page {
+            self.insert(row);
+        }
+        let has_overflowed = matches!(self.step, FilterStep::Waiting(_));
+        if has_overflowed {
+            return;
+        }
+
+        let bytes: usize = page.iter().map(|(_, answer)| answer.len()).sum();
         match next {
-            // The filter has overflowed.
-            _ if matches!(self.step, FilterStep::Waiting(_)) => {}
             None => self.step = FilterStep::Complete,
-            Some(_) if page.iter().map(|(_, answer)| answer.len()).sum::<usize>() > MAX_PAGE_BYTES => {
-                self.clear(RETRY_AFTER)
-            }
+            Some(_) if bytes > MAX_PAGE_BYTES => self.clear(RETRY_AFTER),
             Some(next) => self.step = next,
         }
     }

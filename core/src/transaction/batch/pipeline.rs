@@ -129,13 +129,18 @@ impl<W, S> Pipeline<W, S> {
         self.batches.back_mut()
     }
 
-    /// Takes the first batch, whose commit has ended or will not be sent.
-    pub(crate) fn finish(&mut self, is_stored: bool) -> Option<Batch<W, S>> {
-        self.phase = BatchPhase::Idle;
-        let batch = self.batches.pop_front()?;
-        if is_stored {
+    /// Takes the first batch, whose commit is stored.
+    pub(crate) fn confirm_first(&mut self) -> Option<Batch<W, S>> {
+        if let Some(batch) = self.batches.front() {
             self.stored = batch.number;
         }
+        self.take_first()
+    }
+
+    /// Takes the first batch, whose commit has ended or will not be sent.
+    pub(crate) fn take_first(&mut self) -> Option<Batch<W, S>> {
+        self.phase = BatchPhase::Idle;
+        let batch = self.batches.pop_front()?;
         if self.batches.is_empty() {
             // Most grains are idle most of the time.
             self.batches = VecDeque::new();

@@ -65,15 +65,12 @@ pub enum Limit {
 
 impl<S> Default for Transaction<S> {
     fn default() -> Self {
-        let rows = BTreeMap::new();
-        let statements = Vec::new();
-        let calls = Vec::new();
         Self {
             state: None,
             snapshot: None,
-            rows,
-            statements,
-            calls,
+            rows: BTreeMap::new(),
+            statements: Vec::new(),
+            calls: Vec::new(),
             events: Vec::new(),
             deletes: None,
             is_dirty: false,
@@ -186,7 +183,8 @@ impl<S> Transaction<S> {
     fn grow(&mut self, bytes: usize) -> Result<(), Limit> {
         // Fields of the grain may mirror the change.
         self.touch();
-        (self.changes, self.bytes) = (self.changes + 1, self.bytes + bytes);
+        self.changes += 1;
+        self.bytes += bytes;
         if self.changes > MAX_CHANGES || self.bytes > MAX_BYTES { Err(Limit::Changes) } else { Ok(()) }
     }
 }

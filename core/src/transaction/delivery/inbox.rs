@@ -43,7 +43,8 @@ impl Inbox {
         &mut self,
         grain: &ClusterIdentity,
         Due { number, call, .. }: Due,
-        (member, activated): (MemberId, u64),
+        member: MemberId,
+        activated: u64,
         environment: Environment<'_>,
         pipeline: &mut Pipeline<W, S>,
     ) {
@@ -52,6 +53,7 @@ impl Inbox {
             self.floor = self.floor.min(number);
             self.scanning = self.scanning.map(|floor| floor.min(number));
         }
+
         let is_idle = !self.has_more && self.scanning.is_none() && self.reader.is_done(pipeline);
         let is_new =
             |Entry { call, .. }: &Entry| call.sent >= activated && environment.now.abs_diff(call.sent) <= SUSPECT_AGE;
@@ -98,6 +100,7 @@ impl Inbox {
         let numbers = || rows.iter().filter_map(|(key, _)| Some(keys::parse_inbox(key)?.1));
         self.floor = numbers().fold(self.scanning.take().unwrap_or_default(), u64::min).max(self.floor);
         self.highest = numbers().fold(self.highest, u64::max);
+
         let is_full = rows.len() > self.reader.window();
         rows.pop_if(|(_, value)| is_full && !value.is_empty());
         let mut page = Vec::new();
@@ -105,13 +108,14 @@ impl Inbox {
             match row {
                 Row::Call(entry) => page.push(entry),
                 Row::Orphan(key) => self.reader.batch(pipeline).changes.put(key, RowChange::Clear),
-                Row::Malformed(key, value, grain) => {
+                Row::Malformed { key, value, grain } => {
                     let batch = self.reader.batch(pipeline);
                     let call = batch.changes.quarantine(key, value, &grain, environment.now);
                     batch.events.push(CallEvent::quarantined(call));
                 }
             }
         }
+
         if let Some(rest) = self.reader.admit(page, member, environment, pipeline) {
             self.has_more |= is_full || !rest.is_empty();
         }

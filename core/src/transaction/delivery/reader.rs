@@ -56,7 +56,9 @@ impl Reader {
     pub(crate) fn is_done<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
         let is_done = self.ready.is_empty() && !self.is_running && pipeline.is_stored(self.last_batch);
         if is_done {
-            (self.unmarked, self.marked, self.ready) = (None, None, VecDeque::new());
+            self.unmarked = None;
+            self.marked = None;
+            self.ready = VecDeque::new();
         }
         is_done
     }
@@ -72,14 +74,12 @@ impl Reader {
 
     /// Begins the next call. None if its marker has to be stored first.
     pub(crate) fn begin<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) -> Option<Entry> {
-        let entry = self.ready.pop_front()?;
-        let entry = match self.unmarked.take() {
-            Some(call) => {
-                let entry = self.batch(pipeline).changes.rewrite(&entry, *call);
-                self.marked.insert(Box::new(entry)).as_ref().clone()
-            }
-            None => entry,
-        };
+        let mut entry = self.ready.pop_front()?;
+        if let Some(call) = self.unmarked.take() {
+            entry = self.batch(pipeline).changes.rewrite(&entry, *call);
+            self.marked = Some(Box::new(entry.clone()));
+        }
+
         self.is_running = self.marked.is_none() || pipeline.is_stored(self.last_batch);
         if !self.is_running {
             self.ready.push_front(entry);
@@ -90,7 +90,9 @@ impl Reader {
 
     /// The turn of the running call has ended, and this batch stores the outcome.
     pub(crate) const fn ended(&mut self, batch: u64) {
-        (self.is_running, self.has_run, self.last_batch) = (false, true, batch);
+        self.is_running = false;
+        self.has_run = true;
+        self.last_batch = batch;
     }
 
     /// The batch for a change that belongs to this page.
@@ -163,9 +165,11 @@ impl Reader {
         if (now + 1..=now + pause(&call)).contains(&call.paused_until) {
             return false;
         }
+
         let is_gone = |other| other != member && !is_alive(other);
         if entry.has_marker || MemberId::try_from(&*call.running_on).is_ok_and(is_gone) {
-            (call.deaths, call.last_error) = (call.deaths.saturating_add(1), DEATH.into());
+            call.deaths = call.deaths.saturating_add(1);
+            call.last_error = DEATH.into();
             if call.deaths >= MAX_DEATHS {
                 let entry = Entry { call, ..entry.clone() };
                 let batch = self.batch(pipeline);
@@ -173,12 +177,15 @@ impl Reader {
                 return true;
             }
             if call.deaths > 1 {
-                (call.paused_until, call.running_on) = (now + pause(&call), Bytes::new());
+                call.paused_until = now + pause(&call);
+                call.running_on = Bytes::new();
                 self.batch(pipeline).changes.rewrite(entry, call);
                 return false;
             }
         }
-        (call.paused_until, call.running_on) = (0, Bytes::copy_from_slice(&member.to_bytes()));
+
+        call.paused_until = 0;
+        call.running_on = Bytes::copy_from_slice(&member.to_bytes());
         self.unmarked = Some(Box::new(call));
         self.ready.push_back(entry.clone());
         true

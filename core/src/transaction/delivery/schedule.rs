@@ -73,14 +73,21 @@ enum ScheduleStep {
 
 #[derive(Debug)]
 struct Listing {
-    /// The remainders of the `S` range and the `D` range, each with its results so far.
-    sides: [(Range<Bytes>, BTreeSet<Position>); 2],
+    /// The `S` range and the `D` range.
+    sides: [ListedRange; 2],
     pages: usize,
     is_scanning: bool,
     until: u64,
     /// The first sequence that was not committed when the listing began. The listing skips it and later ones.
     unstored: Sequence,
     hints: BTreeSet<(u64, Bytes)>,
+}
+
+#[derive(Debug)]
+struct ListedRange {
+    /// The part that has not been read.
+    rest: Range<Bytes>,
+    found: BTreeSet<Position>,
 }
 
 /// The delay after which a grain checks for a call that it has just stored; `None` if the sweeper will find it in time.
@@ -96,7 +103,8 @@ impl Schedule {
     }
 
     pub(crate) const fn timer_expired(&mut self) {
-        (self.has_timer, self.is_woken) = (false, true);
+        self.has_timer = false;
+        self.is_woken = true;
     }
 
     pub(crate) fn wake(&mut self, grain: &ClusterIdentity, due: Vec<DueCall>) {
@@ -115,25 +123,11 @@ impl Schedule {
         // If calls are being handled, the rows of the wake will be gone by the next listing.
         let hints = take(&mut self.hints);
         if matches!(self.step, ScheduleStep::Idle) && self.reader.is_done(pipeline) && !may_be_rejected(pipeline) {
-            let is_changed = |key| pipeline.batches().any(|batch| batch.changes.schedule.contains_key(key));
-            let mut page = Vec::new();
-            while page.len() < self.reader.window()
-                && let Some(position) = self.backlog.pop_first()
-            {
-                page.push(position);
-            }
-            let unchanged: Vec<_> = page.iter().filter(|position| !is_changed(&position.key)).cloned().collect();
-            if !page.is_empty() {
-                let ranges = page
-                    .iter()
-                    .flat_map(|Position { time, key, .. }| [keys::only(keys::due(key, *time)), keys::with_marker(key)]);
-                self.step = ScheduleStep::Reading(unchanged);
-                return Some((ranges.collect(), 2));
+            if !self.backlog.is_empty() {
+                return Some((self.begin_reading(pipeline), 2));
             }
             if take(&mut self.is_woken) {
-                let changes = pipeline.batches().flat_map(|batch| batch.changes.schedule.values());
-                let unstored = changes.filter_map(|change| change.new.as_ref()?.sequence);
-                let unstored = unstored.filter(|other| other.epoch == next.epoch).min().unwrap_or(next);
+                let unstored = first_unstored(pipeline, next);
                 self.step = ScheduleStep::Listing(Box::new(Listing::new(grain, now, unstored, hints)));
             }
         }
@@ -145,7 +139,8 @@ impl Schedule {
         &mut self,
         grain: &ClusterIdentity,
         rows: Rows,
-        (member, epoch): (MemberId, u64),
+        member: MemberId,
+        epoch: u64,
         environment: Environment<'_>,
         pipeline: &mut Pipeline<W, S>,
     ) {
@@ -156,7 +151,8 @@ impl Schedule {
                 None => self.step = ScheduleStep::Listing(listing),
             },
             ScheduleStep::Reading(_) if may_be_rejected(pipeline) => {
-                (self.backlog, self.is_woken) = (BTreeSet::new(), true)
+                self.backlog = BTreeSet::new();
+                self.is_woken = true;
             }
             ScheduleStep::Reading(positions) => {
                 let page = self.check(positions, rows, epoch, environment.now, pipeline);
@@ -197,6 +193,23 @@ impl Schedule {
         }
     }
 
+    /// Takes the next page from the backlog, and returns the ranges of its rows.
+    fn begin_reading<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> Vec<Range<Bytes>> {
+        let mut ranges = Vec::new();
+        let mut unchanged = Vec::new();
+        for _ in 0..self.reader.window() {
+            let Some(position) = self.backlog.pop_first() else { break };
+            ranges.push(keys::only(keys::due(&position.key, position.time)));
+            ranges.push(keys::with_marker(&position.key));
+            let is_changed = pipeline.batches().any(|batch| batch.changes.schedule.contains_key(&position.key));
+            if !is_changed {
+                unchanged.push(position);
+            }
+        }
+        self.step = ScheduleStep::Reading(unchanged);
+        ranges
+    }
+
     /// The calls that are still at their positions. Removes `D` rows without a call.
     fn check<W, S>(
         &mut self,
@@ -212,29 +225,46 @@ impl Schedule {
         while let Some(Position { time, sequence, key }) = positions.next() {
             let due = keys::due(&key, time);
             let is_listed = rows.remove(&due).is_some();
-            let found = [keys::marker(&key), key].into_iter().rev().filter_map(|key| rows.get_key_value(&key));
-            match Row::all(found.map(|(key, value)| (key.clone(), value.clone())).collect()).next() {
+            match row_at(&rows, key) {
                 // An earlier activation has removed its marker meanwhile. No later call may overtake it.
                 Some(Row::Call(entry)) if !is_listed && sequence.is_some() && entry.call.next < time => {
-                    self.backlog.extend([Position::from(entry)].into_iter().chain(&mut positions));
+                    self.backlog.insert(Position::from(entry));
+                    self.backlog.extend(&mut positions);
                 }
                 // The upkeep restores a missing `D` row.
                 _ if !is_listed => {}
                 Some(Row::Call(entry)) if entry.call.next == time => {
                     let is_newer = entry.call.sequence.is_some_and(|own| own.epoch == epoch && Some(own) > sequence);
-                    page.extend((sequence.is_some() && !is_newer).then_some(entry));
+                    if sequence.is_some() && !is_newer {
+                        page.push(entry);
+                    }
                 }
                 row => {
                     let batch = self.reader.batch(pipeline);
                     batch.changes.put(due, RowChange::Clear);
-                    if let Some(Row::Malformed(key, value, grain)) = row {
-                        batch.events.push(CallEvent::quarantined(batch.changes.quarantine(key, value, &grain, now)));
+                    if let Some(Row::Malformed { key, value, grain }) = row {
+                        let call = batch.changes.quarantine(key, value, &grain, now);
+                        batch.events.push(CallEvent::quarantined(call));
                     }
                 }
             }
         }
         page
     }
+}
+
+/// The first sequence of this activation that is not committed. `next` is the one that it assigns next.
+fn first_unstored<W, S>(pipeline: &Pipeline<W, S>, next: Sequence) -> Sequence {
+    let changes = pipeline.batches().flat_map(|batch| batch.changes.schedule.values());
+    let unstored = changes.filter_map(|change| change.new.as_ref()?.sequence);
+    unstored.filter(|other| other.epoch == next.epoch).min().unwrap_or(next)
+}
+
+/// Decodes the row with this key, together with its marker.
+fn row_at(rows: &BTreeMap<Bytes, Bytes>, key: Bytes) -> Option<Row> {
+    let marker = keys::marker(&key);
+    let found = [key, marker].into_iter().filter_map(|key| rows.get_key_value(&key));
+    Row::all(found.map(|(key, value)| (key.clone(), value.clone())).collect()).next()
 }
 
 /// Whether a turn whose SQL may be rejected has changed the schedule. No call may overtake those that it cancelled.
@@ -248,7 +278,7 @@ impl Listing {
         hints.retain(|(time, _)| *time <= until);
         let ranges = [Table::Schedule.of_grain(grain), keys::due_until(keys::slot(grain), until)];
         Self {
-            sides: ranges.map(|range| (range, BTreeSet::new())),
+            sides: ranges.map(|rest| ListedRange { rest, found: BTreeSet::new() }),
             pages: 0,
             is_scanning: false,
             until,
@@ -262,26 +292,26 @@ impl Listing {
     }
 
     fn scan(&mut self) -> Option<(Vec<Range<Bytes>>, usize)> {
-        let (range, _) = self.sides.get(self.pages % 2).filter(|_| !self.is_scanning)?;
+        if self.is_scanning {
+            return None;
+        }
+        let side = self.sides.get(self.pages % 2)?;
         self.is_scanning = true;
-        Some((vec![range.clone()], self.limit()))
+        Some((vec![side.rest.clone()], self.limit()))
     }
 
     /// Returns the due calls once one of the ranges has ended.
     fn scanned(&mut self, grain: &ClusterIdentity, rows: Rows) -> Option<BTreeSet<Position>> {
         let is_last = rows.len() < self.limit();
-        let own = Table::Schedule.of_grain(grain);
-        let (range, found) = self.sides.get_mut(self.pages % 2)?;
-        (self.pages, self.is_scanning) = (self.pages + 1, false);
+        let ListedRange { rest, found } = self.sides.get_mut(self.pages % 2)?;
+        self.pages += 1;
+        self.is_scanning = false;
         if let Some((last, _)) = rows.last() {
-            range.start = keys::after(last);
+            rest.start = keys::after(last);
         }
-        let positions: Vec<_> = if Table::Due.has(&range.start) {
-            let position = |(key, value): (Bytes, Bytes)| {
-                let (time, key) = keys::parse_due(&key).filter(|(_, key)| own.contains(key))?;
-                Some(Position { time, sequence: Some(Sequence::decode(value).unwrap_or_default()), key })
-            };
-            rows.into_iter().filter_map(position).collect()
+
+        let positions = if Table::Due.has(&rest.start) {
+            due_positions(grain, rows)
         } else {
             Entry::all(rows).map(Position::from).collect()
         };
@@ -293,11 +323,23 @@ impl Listing {
                 found.pop_last();
             }
         }
-        is_last.then(|| {
-            let unlisted = take(&mut self.hints).into_iter().map(|(time, key)| Position { time, sequence: None, key });
-            take(found).into_iter().chain(unlisted).collect()
-        })
+        if !is_last {
+            return None;
+        }
+
+        let unlisted = take(&mut self.hints).into_iter().map(|(time, key)| Position { time, sequence: None, key });
+        Some(take(found).into_iter().chain(unlisted).collect())
     }
+}
+
+/// The positions of a grain's calls among the `D` rows of its slot.
+fn due_positions(grain: &ClusterIdentity, rows: Rows) -> Vec<Position> {
+    let own = Table::Schedule.of_grain(grain);
+    let position = |(key, value): (Bytes, Bytes)| {
+        let (time, key) = keys::parse_due(&key).filter(|(_, key)| own.contains(key))?;
+        Some(Position { time, sequence: Some(Sequence::decode(value).unwrap_or_default()), key })
+    };
+    rows.into_iter().filter_map(position).collect()
 }
 
 impl From<Entry> for Position {

@@ -3,7 +3,6 @@
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::mem::replace;
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -79,9 +78,13 @@ impl Filter {
             let Range { mut start, end } = Table::Schedule.all();
             let searched = self.rows(Table::Schedule);
             for next in searched.into_iter().chain([end.clone()..end]) {
-                ranges.extend(Some(replace(&mut start, next.end)..next.start).filter(|gap| !gap.is_empty()));
+                if start < next.start {
+                    ranges.push(start..next.start);
+                }
+                start = next.end;
             }
         }
+
         if from.is_empty() {
             return Some(ranges);
         }

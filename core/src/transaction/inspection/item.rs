@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
 use crate::transaction::changes::{Changes, DurableCallStatus, Entry};
-use crate::transaction::job::{JOB, Jobs};
+use crate::transaction::job::{JOB, Jobs, StartedJob};
 use crate::transaction::retry;
 use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::StoredCall;
@@ -118,39 +118,47 @@ impl Item {
             DurableCallStatus::Waiting => (Status::Waiting, call.waits_since().min(now)),
             DurableCallStatus::Scheduled => (Status::Scheduled, call.sent),
         };
-        let next_attempt = entry.next_attempt();
-        let attempts = entry.attempts();
-        let error = retry::truncated(entry.last_error().unwrap_or_default()).into();
-        Some(Self { status: status.into(), since, next_attempt, attempts, error, ..Self::new(call) })
+        Some(Self {
+            status: status.into(),
+            since,
+            next_attempt: entry.next_attempt(),
+            attempts: entry.attempts(),
+            error: retry::truncated(entry.last_error().unwrap_or_default()).into(),
+            ..Self::new(call)
+        })
     }
 
     /// The jobs of a grain, in the order of their ids.
     #[must_use]
     pub fn of_jobs(jobs: &Jobs) -> Vec<Self> {
-        let items = jobs.iter().map(|(call, progress, last_error)| {
-            let steps = progress.position.steps;
-            let attempts = progress.position.failures;
-            let job = Self { is_job: true, steps, ..Self::new(call) };
-            if attempts == 0 {
-                return Self { status: Status::Running.into(), since: call.waits_since(), ..job };
-            }
-            let since = progress.failing_since;
-            let next_attempt = Some(progress.retry_at).filter(|at| *at > 0);
-            Self { status: Status::Failing.into(), since, next_attempt, attempts, error: last_error.into(), ..job }
-        });
-        items.collect()
+        jobs.iter().map(Self::of_job).collect()
+    }
+
+    fn of_job(job: &StartedJob) -> Self {
+        let progress = job.progress;
+        let item = Self { is_job: true, steps: progress.position.steps, ..Self::new(&job.call) };
+        if progress.position.failures == 0 {
+            return Self { status: Status::Running.into(), since: job.call.waits_since(), ..item };
+        }
+        Self {
+            status: Status::Failing.into(),
+            since: progress.failing_since,
+            next_attempt: Some(progress.retry_at).filter(|at| *at > 0),
+            attempts: progress.position.failures,
+            error: job.last_error().into(),
+            ..item
+        }
     }
 
     /// What the wake-up of a grain tells about its jobs: the one that has failed most often, or that none is failing.
     pub(super) fn of_wake_up(call: &StoredCall) -> Self {
-        let (status, (method, error)) = match Jobs::failing_in(call) {
-            Some(failing) => (Status::Failing, failing),
-            None => (Status::Running, ("", "")),
-        };
-        let status = status.into();
-        let method = method.into();
-        let error = error.into();
-        Self { status, is_job: true, method, error, since: call.sent, attempts: call.failures, ..Self::new(call) }
+        let item = Self { is_job: true, since: call.sent, attempts: call.failures, ..Self::new(call) };
+        match Jobs::failing_in(call) {
+            Some((method, error)) => {
+                Self { status: Status::Failing.into(), method: method.into(), error: error.into(), ..item }
+            }
+            None => Self { status: Status::Running.into(), method: String::new(), ..item },
+        }
     }
 
     /// When it got its status. The first failure of a call is not stored, so this is the latest time that its backoffs
@@ -192,9 +200,8 @@ impl Entry {
     pub fn end_backoffs(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let StoredCall { kind, name, method, id, sender, .. } = self.call.clone();
         let mut changes = Changes::default();
-        let sent = now;
         let due = now + retry::MAX_BACKOFF;
-        changes.send(&StoredCall { kind, name, method, id, sender, sent, due, ..StoredCall::default() });
+        changes.send(&StoredCall { kind, name, method, id, sender, sent: now, due, ..StoredCall::default() });
         changes.take_rows()
     }
 }

@@ -110,7 +110,11 @@ impl Summary {
             let backlog = Backlog { grain: grain.clone(), count: 1, since, waited, at: now, ..Backlog::default() };
             match &mut self.last {
                 Some(last) if last.grain == grain => last.absorb(&backlog),
-                last => last.replace(backlog).into_iter().for_each(|ended| self.add_backlog(ended)),
+                last => {
+                    if let Some(ended) = last.replace(backlog) {
+                        self.add_backlog(ended);
+                    }
+                }
             }
         }
         let is_prefix = error.len() > MAX_ERROR_BYTES;
@@ -120,8 +124,12 @@ impl Summary {
 
     /// Adds the calls of other slots or tables.
     pub fn merge(&mut self, other: Self) {
-        other.groups.into_iter().for_each(|group| self.add_group(group));
-        other.backlogs.into_iter().for_each(|backlog| self.add_backlog(backlog));
+        for group in other.groups {
+            self.add_group(group);
+        }
+        for backlog in other.backlogs {
+            self.add_backlog(backlog);
+        }
     }
 
     /// The number of calls with a status.
@@ -133,10 +141,13 @@ impl Summary {
     /// Ends a pass, and compares its backlogs with those of the previous one.
     #[must_use]
     pub(crate) fn following(mut self, previous: &Self) -> Self {
-        self.last.take().into_iter().for_each(|last| self.add_backlog(last));
+        if let Some(last) = self.last.take() {
+            self.add_backlog(last);
+        }
         for backlog in &mut self.backlogs {
             if let Some(earlier) = previous.backlogs.iter().find(|earlier| earlier.grain == backlog.grain) {
-                (backlog.earlier_count, backlog.earlier_at) = (earlier.count, earlier.at);
+                backlog.earlier_count = earlier.count;
+                backlog.earlier_at = earlier.at;
             }
         }
         self
@@ -168,8 +179,10 @@ impl Summary {
 
     fn add_group(&mut self, mut group: Group) {
         if let Some(known) = self.groups.iter_mut().find(|known| known.covers(&group)) {
-            return known.absorb(&group);
+            known.absorb(&group);
+            return;
         }
+
         let similar = self.groups.iter().filter(|known| known.is_similar(&group));
         let is_full = self.groups.iter().filter(|known| known.status == group.status).count() >= MAX_GROUPS;
         if is_full || similar.clone().count() >= MAX_ERRORS {
@@ -182,6 +195,7 @@ impl Summary {
             }
             group.is_prefix = true;
         }
+
         self.groups.retain(|known| {
             let is_covered = group.covers(known);
             if is_covered {
@@ -201,20 +215,24 @@ impl Group {
 
     /// Whether the calls of the other group belong to this one.
     fn covers(&self, other: &Self) -> bool {
-        self.is_similar(other)
-            && if self.is_prefix {
-                other.error.starts_with(&self.error)
-            } else {
-                !other.is_prefix && other.error == self.error
-            }
+        if !self.is_similar(other) {
+            return false;
+        }
+        if self.is_prefix {
+            other.error.starts_with(&self.error)
+        } else {
+            !other.is_prefix && other.error == self.error
+        }
     }
 
     fn absorb(&mut self, other: &Self) {
         if other.since < self.since {
-            (self.since, self.grain) = (other.since, other.grain.clone());
+            self.since = other.since;
+            self.grain = other.grain.clone();
         }
         self.waited = self.waited.max(other.waited);
-        (self.count, self.attempts) = (self.count + other.count, self.attempts.max(other.attempts));
+        self.count += other.count;
+        self.attempts = self.attempts.max(other.attempts);
     }
 }
 
@@ -239,7 +257,9 @@ impl Backlog {
 
     fn absorb(&mut self, other: &Self) {
         self.waited = self.waited.max(other.waited);
-        (self.count, self.since, self.at) = (self.count + other.count, self.since.min(other.since), other.at);
+        self.count += other.count;
+        self.since = self.since.min(other.since);
+        self.at = other.at;
     }
 }
 

@@ -21,7 +21,10 @@ fn entry(table: Table, grain: (&str, &str), number: u64, change: impl FnOnce(&mu
 }
 
 fn refused(kind: &str, number: u64, error: &str) -> Entry {
-    entry(Table::DeadLetters, (kind, "a"), number, |call| (call.refusal, call.refused) = (error.into(), NOW))
+    entry(Table::DeadLetters, (kind, "a"), number, |call| {
+        call.refusal = error.into();
+        call.refused = NOW;
+    })
 }
 
 fn summary(entries: impl IntoIterator<Item = Entry>) -> Summary {
@@ -159,7 +162,10 @@ fn backlog_in_two_tables_has_the_trend_of_the_larger_part() {
 fn wake_up_is_listed_only_if_it_is_itself_in_trouble() {
     let status = |next, failures, error: &str| {
         let entry = entry(Table::Schedule, ("order", "a"), 0, |call| {
-            (call.method, call.next, call.failures, call.last_error) = ("+job".into(), next, failures, error.into());
+            call.method = "+job".into();
+            call.next = next;
+            call.failures = failures;
+            call.last_error = error.into();
         });
         let group = summary([entry.clone()]).groups.remove(0);
         (Item::of_call(&entry, NOW).is_some(), group.status(), group.method, group.error)
@@ -173,7 +179,10 @@ fn wake_up_is_listed_only_if_it_is_itself_in_trouble() {
 
 #[test]
 fn search_reads_only_the_jobs_of_grains_that_it_selects() {
-    let wake_up = entry(Table::Schedule, ("order", "a"), 0, |call| (call.method, call.next) = ("+job".into(), NOW));
+    let wake_up = entry(Table::Schedule, ("order", "a"), 0, |call| {
+        call.method = "+job".into();
+        call.next = NOW;
+    });
     let filter =
         |kind: &str, name: &str| Filter { kind: Some(kind.into()), name: Some(name.into()), ..Filter::default() };
     let filters = [Filter::default(), filter("order", "a"), filter("order", "b"), filter("cart", "a")];

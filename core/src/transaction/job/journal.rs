@@ -22,10 +22,18 @@ pub const MAX_JOURNAL_BYTES: usize = 8 * 1024 * 1024;
 /// Numbers the steps of an attempt, and finds their records.
 #[derive(Debug, Default)]
 pub struct Journal {
-    recorded: BTreeMap<(String, u32, bool), Bytes>,
+    recorded: BTreeMap<StepKey, Bytes>,
     uses: BTreeMap<String, u32>,
     steps: u32,
     bytes: usize,
+}
+
+/// A [`Step`] without its value.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct StepKey {
+    name: String,
+    number: u32,
+    is_deadline: bool,
 }
 
 impl Journal {
@@ -44,7 +52,8 @@ impl Journal {
         for (_, row) in rows {
             let step = Step::decode(row)?;
             journal.reserve(&step);
-            journal.recorded.insert((step.name, step.number, step.is_deadline), step.value);
+            let Step { name, number, is_deadline, value } = step;
+            journal.recorded.insert(StepKey { name, number, is_deadline }, value);
         }
         Ok(journal)
     }
@@ -58,7 +67,7 @@ impl Journal {
 
     /// Takes the value of a step, if an earlier attempt has recorded it.
     pub fn take(&mut self, step: &Step) -> Option<Bytes> {
-        self.recorded.remove(&(step.name.clone(), step.number, step.is_deadline))
+        self.recorded.remove(&StepKey { name: step.name.clone(), number: step.number, is_deadline: step.is_deadline })
     }
 
     /// Whether another step may begin.
@@ -69,7 +78,8 @@ impl Journal {
 
     /// Counts a step that is about to be recorded. Returns false if it exceeds a limit.
     pub fn reserve(&mut self, step: &Step) -> bool {
-        (self.steps, self.bytes) = (self.steps + 1, self.bytes + step.name.len() + step.value.len());
+        self.steps += 1;
+        self.bytes += step.name.len() + step.value.len();
         self.steps <= MAX_STEPS && self.bytes <= MAX_JOURNAL_BYTES
     }
 }

@@ -88,7 +88,8 @@ impl Runners {
     ) {
         let now = turn.now;
         let mut first = u64::MAX;
-        for (id, progress) in jobs.jobs.iter().map(|(id, job)| (id.clone(), job.progress)).collect::<Vec<_>>() {
+        let before: Vec<_> = jobs.jobs.iter().map(|(id, job)| (id.clone(), job.progress)).collect();
+        for (id, progress) in before {
             let other = progress.runner.filter(|runner| *runner != self.me);
             let waits = waits_until(&id).filter(|end| *end > now + WAKE_INTERVAL);
             match other.and_then(|other| self.loss(other, now, is_alive)) {
@@ -99,7 +100,8 @@ impl Runners {
                 }
                 None => {}
             }
-            first = first.min(waits.unwrap_or(if progress.runner.is_none() { progress.retry_at } else { now }));
+            let next_attempt = if progress.runner.is_none() { progress.retry_at } else { now };
+            first = first.min(waits.unwrap_or(next_attempt));
         }
         jobs.schedule_wake_up(Some(first).filter(|first| *first > now + WAKE_INTERVAL), turn);
     }
@@ -108,6 +110,7 @@ impl Runners {
         if runner.member() != self.me.member() && !is_alive(runner.member()) {
             return Some(Loss::Crashed);
         }
-        (now.abs_diff(*self.heard.get(&runner).unwrap_or(&self.activated)) > HEARTBEAT_TIMEOUT).then_some(Loss::Silent)
+        let last_heard = self.heard.get(&runner).copied().unwrap_or(self.activated);
+        (now.abs_diff(last_heard) > HEARTBEAT_TIMEOUT).then_some(Loss::Silent)
     }
 }

@@ -32,15 +32,15 @@ pub const WAKE_INTERVAL: u64 = 10_000;
 /// The jobs of a grain that have not ended. A turn changes a clone.
 #[derive(Debug, Clone, Default)]
 pub struct Jobs {
-    pub(super) jobs: BTreeMap<JobId, Job>,
+    pub(super) jobs: BTreeMap<JobId, StartedJob>,
     /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`], and it has not run yet.
     is_watched: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Job {
-    call: Arc<StoredCall>,
-    pub(super) progress: Progress,
+pub(crate) struct StartedJob {
+    pub(crate) call: Arc<StoredCall>,
+    pub(crate) progress: Progress,
     failures: Option<Arc<Failures>>,
 }
 
@@ -114,16 +114,13 @@ impl Jobs {
     pub fn load(grain: &ClusterIdentity, rows: Rows) -> Result<Self, JobError> {
         let rows = BTreeMap::from_iter(rows);
         let calls = keys::prefixed(keys::jobs(grain, &[b"C"]));
-        let job = |row: &Bytes| {
-            let call = StoredCall::decode(row.clone()).ok()?;
-            let progress = Progress::decode(rows.get(&keys::jobs(grain, &[b"P", &call.id]))?.clone()).ok()?;
-            let failures = rows.get(&keys::jobs(grain, &[b"F", &call.id])).cloned().map(Failures::decode);
-            let failures = failures.transpose().ok()?.map(Arc::new);
-            Some((call.id.clone(), Job { call: Arc::new(call), progress, failures }))
-        };
-        let malformed = |key: &Bytes| JobError::Malformed(format!("{}", key.escape_ascii()));
-        let jobs = rows.range(calls).map(|(key, row)| job(row).ok_or_else(|| malformed(key)));
-        Ok(Self { jobs: jobs.collect::<Result<_, _>>()?, is_watched: false })
+        let mut jobs = BTreeMap::new();
+        for (key, row) in rows.range(calls) {
+            let job = StartedJob::decode(grain, row, &rows)
+                .ok_or_else(|| JobError::Malformed(format!("{}", key.escape_ascii())))?;
+            jobs.insert(job.call.id.clone(), job);
+        }
+        Ok(Self { jobs, is_watched: false })
     }
 
     /// Whether the grain has no jobs.
@@ -150,9 +147,8 @@ impl Jobs {
         self.jobs.get(job)?.failures.as_ref()
     }
 
-    /// The call, the progress and the last error of each job.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&StoredCall, Progress, &str)> {
-        self.jobs.values().map(|job| (&*job.call, job.progress, job.last_error()))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &StartedJob> {
+        self.jobs.values()
     }
 
     /// The method and the error of the failing job that a [wake-up](Self::schedule_wake_up) names.
@@ -187,11 +183,13 @@ impl Jobs {
         }
         let id = call.id.clone();
         let steps = call.job.as_ref().map_or(0, |job| job.steps);
-        let position = Position { steps, failures: 0 };
-        let runner = turn.may_run.then_some(turn.me);
-        let progress = Progress { position, runner, ..Progress::default() };
+        let progress = Progress {
+            position: Position { steps, failures: 0 },
+            runner: turn.may_run.then_some(turn.me),
+            ..Progress::default()
+        };
         turn.put(keys::jobs(turn.grain, &[b"C", &id]), RowChange::Set(encoded(&call)));
-        self.jobs.insert(id.clone(), Job { call: Arc::new(call), progress, failures: None });
+        self.jobs.insert(id.clone(), StartedJob { call: Arc::new(call), progress, failures: None });
         self.change(&id, turn, |_| {});
         Ok(())
     }
@@ -200,7 +198,7 @@ impl Jobs {
     #[must_use]
     pub fn admit(&self, Message { runner, job, position, request, .. }: &Message, me: Runner) -> Admission {
         if *request == Some(Request::Discard(())) {
-            let is_meant = |job: &Job| position.failures == 0 || position.steps == job.progress.position.steps;
+            let is_meant = |job: &StartedJob| position.failures == 0 || position.steps == job.progress.position.steps;
             return if self.jobs.get(job).is_some_and(is_meant) { Admission::New } else { Admission::Stale };
         }
         // A runner that has lost its activation cannot know what has happened to a free job.
@@ -245,11 +243,11 @@ impl Jobs {
     /// Frees a job whose runner has crashed. A job that crashes its process is treated like such a durable call.
     pub(super) fn recover<S>(&mut self, job: &JobId, turn: &mut JobTurn<'_, S>) {
         let deaths = self.jobs.get(job).map_or(0, |job| job.progress.deaths) + 1;
-        let now = turn.now;
         if deaths >= MAX_DEATHS {
-            return self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
+            self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
+            return;
         }
-        let retry_at = if deaths > 1 { now + retry::backoff(deaths - 1) } else { 0 };
+        let retry_at = if deaths > 1 { turn.now + retry::backoff(deaths - 1) } else { 0 };
         self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, ..*old });
     }
 
@@ -269,18 +267,21 @@ impl Jobs {
         let id = hash_128(&[JOB.as_bytes(), &[]]);
         self.is_watched = later.is_none() && !self.is_empty();
         if self.is_empty() {
-            return turn.transaction.calls.push(Outgoing::Unschedule(id));
+            turn.transaction.calls.push(Outgoing::Unschedule(id));
+            return;
         }
+
         let mut call = StoredCall::new(turn.grain, JOB, Bytes::new(), u128::from_be_bytes(id));
+        call.sender = Some(turn.grain.clone());
+        call.due = later.unwrap_or(turn.now + WAKE_INTERVAL);
         call.sent = self.jobs.values().map(|job| job.call.waits_since()).fold(turn.now, u64::min);
         let failing = self.jobs.values().filter(|job| job.progress.position.failures > 0);
         if let Some(job) = failing.max_by_key(|job| job.progress.position.failures) {
-            (call.failures, call.sent) = (job.progress.position.failures, job.progress.failing_since.min(turn.now));
+            call.failures = job.progress.position.failures;
+            call.sent = job.progress.failing_since.min(turn.now);
             call.last_error = format!("job `{}`: {}", job.call.method, job.last_error());
         }
-        let due = later.unwrap_or(turn.now + WAKE_INTERVAL);
-        let sender = Some(turn.grain.clone());
-        turn.transaction.calls.push(Outgoing::Schedule(id, StoredCall { due, sender, ..call }));
+        turn.transaction.calls.push(Outgoing::Schedule(id, call));
     }
 
     /// Ends a turn in which the user's code has run: starts and cancels the jobs that it has sent to its own grain and
@@ -304,7 +305,9 @@ impl Jobs {
                 Outgoing::Cancel(label, what) => match &*changed.as_ref().unwrap_or(self).labelled(&label) {
                     [] => Outgoing::Cancel(label, what),
                     jobs => {
-                        jobs.iter().for_each(|job| changed.get_or_insert_with(|| self.clone()).discard(job, turn));
+                        for job in jobs {
+                            changed.get_or_insert_with(|| self.clone()).discard(job, turn);
+                        }
                         Outgoing::Unschedule(label)
                     }
                 },
@@ -319,7 +322,7 @@ impl Jobs {
     }
 
     pub(super) fn change<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>, change: impl FnOnce(&mut Progress)) {
-        let Some(Job { progress, .. }) = self.jobs.get_mut(id) else { return };
+        let Some(StartedJob { progress, .. }) = self.jobs.get_mut(id) else { return };
         change(progress);
         turn.put(keys::jobs(turn.grain, &[b"P", id]), RowChange::Set(encoded(progress)));
         self.watch(turn);
@@ -332,25 +335,29 @@ impl Jobs {
     }
 
     fn labelled(&self, label: &[u8]) -> Vec<JobId> {
-        let has_label = |job: &Job| job.call.job.as_ref().is_some_and(|job| job.label == label);
+        let has_label = |job: &StartedJob| job.call.job.as_ref().is_some_and(|job| job.label == label);
         self.jobs.iter().filter(|(_, job)| has_label(job)).map(|(id, _)| id.clone()).collect()
     }
 
     fn fail<S>(&mut self, id: &JobId, error: String, steps: &[u64], turn: &mut JobTurn<'_, S>) {
-        let Some(Job { call, progress, failures }) = self.jobs.get_mut(id) else { return };
+        let Some(StartedJob { call, progress, failures }) = self.jobs.get_mut(id) else { return };
         let mut position = progress.position;
         let now = turn.now;
         let failing_since = if position.failures == 0 { now } else { progress.failing_since };
         if call.or.is_some() && now.saturating_sub(failing_since) > FALLBACK_TIMEOUT {
-            return self.reject(id, error, turn);
+            self.reject(id, error, turn);
+            return;
         }
+
         position.failures = position.failures.saturating_add(1);
         let failures = Arc::make_mut(failures.get_or_insert_default());
         failures.add(&error, steps);
         turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(failures)));
+
         let backoff = retry::backoff(position.failures);
         let method = call.method.clone();
         turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });
+
         // The change then schedules the wake-up again, with this failure.
         self.is_watched = false;
         let retry_at = now + backoff;
@@ -358,7 +365,7 @@ impl Jobs {
     }
 
     fn reject<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {
-        let Some(Job { call, progress, .. }) = self.jobs.get(id) else { return };
+        let Some(StartedJob { call, progress, .. }) = self.jobs.get(id) else { return };
         let label = call.job.as_ref().map(|job| job.label.clone()).unwrap_or_default();
         let steps = progress.position.steps;
         let job = Some(Box::new(StoredJob { label, steps }));
@@ -396,8 +403,17 @@ impl Jobs {
     }
 }
 
-impl Job {
-    fn last_error(&self) -> &str {
+impl StartedJob {
+    /// Decodes the row of a job's call, and the job's other rows. `None` if one is damaged or missing.
+    fn decode(grain: &ClusterIdentity, row: &Bytes, rows: &BTreeMap<Bytes, Bytes>) -> Option<Self> {
+        let call = StoredCall::decode(row.clone()).ok()?;
+        let progress = Progress::decode(rows.get(&keys::jobs(grain, &[b"P", &call.id]))?.clone()).ok()?;
+        let failures = rows.get(&keys::jobs(grain, &[b"F", &call.id])).cloned().map(Failures::decode);
+        let failures = failures.transpose().ok()?.map(Arc::new);
+        Some(Self { call: Arc::new(call), progress, failures })
+    }
+
+    pub(crate) fn last_error(&self) -> &str {
         self.failures.as_ref().map_or("", |failures| &failures.last_error)
     }
 }

@@ -8,11 +8,11 @@ use gristmill_messages::ClusterIdentity;
 
 use super::{Machine, Out, Status};
 use crate::transaction::batch::deletion;
-use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase};
-use crate::transaction::changes::{Entry, Stored};
+use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase, Cause};
+use crate::transaction::changes::{Changes, Entry, Stored};
 use crate::transaction::delivery::schedule;
 use crate::transaction::interface::{CommitError, Effect, Environment, Event, Load, Scan};
-use crate::transaction::outcome::{CallEvent, Verdict};
+use crate::transaction::outcome::{CallEvent, Outcome, Verdict};
 use crate::transaction::stored::commit::{Appended, RowChange, Rows, Write};
 use crate::transaction::stored::keys;
 
@@ -22,29 +22,29 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.pipeline.phase = BatchPhase::Idle;
         self.discard_batches(out);
         let Some(batch) = self.pipeline.first() else { return };
-        let unknown = batch.changes.schedule.iter().filter(|(_, change)| change.stored == Stored::Unknown);
-        let scheduled: Vec<_> = unknown.map(|(key, _)| keys::with_marker(key)).collect();
-        let (effect, phase) = match &batch.deletion {
-            Some(deletion) if !deletion.ranges.is_empty() => {
-                (Effect::Scan(Scan::Commit, deletion.ranges.clone(), deletion::PAGE), BatchPhase::Preparing)
-            }
-            _ if !scheduled.is_empty() => (Effect::Scan(Scan::Commit, scheduled, 2), BatchPhase::Preparing),
-            _ => {
-                let state = (batch.kind != BatchKind::Release)
-                    .then(|| self.version.begin(&self.grain, batch.state.take(), batch.needs_record));
-                let rows = batch.changes.to_rows();
-                let statements = take(&mut batch.statements);
-                (Effect::Commit(Write { state: state.flatten(), rows, statements }), BatchPhase::Committing)
-            }
+        if let Some(scan) = batch.next_scan() {
+            self.pipeline.phase = BatchPhase::Preparing;
+            out.effect(scan);
+            return;
+        }
+
+        let state = if batch.kind == BatchKind::Release {
+            None
+        } else {
+            self.version.begin(&self.grain, batch.state.take(), batch.needs_record)
         };
-        self.pipeline.phase = phase;
-        out.effect(effect);
+        let write = Write { state, rows: batch.changes.to_rows(), statements: take(&mut batch.statements) };
+        self.pipeline.phase = BatchPhase::Committing;
+        out.effect(Effect::Commit(write));
     }
 
     pub(super) fn prepared(&mut self, result: Result<Rows, E>, now: u64, out: &mut Out<C, S, E>) {
         let Some(batch) = self.pipeline.first() else { return };
         match (result, &mut batch.deletion) {
-            (Err(error), _) => return self.fail(error, out),
+            (Err(error), _) => {
+                self.fail(error, out);
+                return;
+            }
             (Ok(rows), Some(deletion)) => {
                 batch.events.extend(deletion.scanned(&self.grain, rows, &mut batch.changes, now))
             }
@@ -69,23 +69,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             (Err(CommitError::NotStored(error)), BatchKind::Save) => self.reject_batch(error, out),
             (Err(CommitError::Statement(error, outcome)), BatchKind::Exclusive(cause)) => {
                 let cause = cause.take();
-                let waiters = take(&mut batch.waiters);
-                self.snapshot = batch.base.take();
-                self.version.revert();
-                self.pipeline.finish(false);
-                // No turn has run on top of this one. Treat it as if its method had returned this error.
-                self.record(cause, outcome, None, environment.now);
-                if let Some(calls) = &mut self.calls {
-                    // Calls that it has cancelled are still due.
-                    calls.schedule.abandon(&mut self.pipeline);
-                }
-                for (caller, verdict) in waiters {
-                    match verdict {
-                        Verdict::Read(_) => self.read_restored(caller, out),
-                        _ => self.reply_after_turns((caller, Verdict::Failed(error.clone())), out),
-                    }
-                }
-                self.reload(out);
+                self.roll_back(cause, outcome, &error, environment.now, out);
             }
             (Err(CommitError::Conflict(error)), kind) => {
                 self.is_void |= *kind != BatchKind::Release;
@@ -123,31 +107,30 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         while self.status == Status::Broken
             && self.pipeline.phase == BatchPhase::Idle
             && self.pipeline.first().is_some_and(|batch| batch.kind != BatchKind::Release)
-            && let Some(batch) = self.pipeline.finish(false)
+            && let Some(batch) = self.pipeline.take_first()
         {
             self.is_void |= batch.has_turn;
-            batch.waiters.into_iter().for_each(|(caller, _)| out.effect(Effect::Reply(caller, Verdict::Aborted)));
+            for (caller, _) in batch.waiters {
+                out.effect(Effect::Reply(caller, Verdict::Aborted));
+            }
         }
     }
 
     fn confirm(&mut self, appended: &[Appended], environment: Environment<'_>, out: &mut Out<C, S, E>) {
         self.version.confirm();
-        let Some(batch) = self.pipeline.finish(true) else { return };
+        let Some(batch) = self.pipeline.confirm_first() else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
         if batch.deletion.is_some() {
             self.calls = None;
             self.shut(out);
         }
-        let scheduled = batch.changes.schedule.values().filter_map(|change| change.new.as_ref());
-        if batch.has_turn
-            && self.is_open()
-            && let Some(first) = scheduled.filter(|call| call.running_on.is_empty()).map(|call| call.next).min()
-            && let Some(delay) = schedule::timer_for(first, environment.now)
-            && self.calls.get_or_insert_default().schedule.set_timer()
-        {
-            out.effect(Effect::SetTimer(delay));
+        if batch.has_turn && self.is_open() {
+            self.set_timer(&batch.changes, environment.now, out);
         }
-        batch.events.into_iter().for_each(|event| out.event(Event::Call(event)));
+
+        for event in batch.events {
+            out.event(Event::Call(event));
+        }
         for (caller, verdict) in batch.waiters {
             // The state of a deleted grain is that of its next activation.
             let is_gone = batch.deletion.is_some() && matches!(verdict, Verdict::Read(_));
@@ -162,10 +145,43 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
+    /// Sets the timer if these changes have scheduled a call that is due too soon for the sweeper.
+    fn set_timer(&mut self, changes: &Changes, now: u64, out: &mut Out<C, S, E>) {
+        let scheduled = changes.schedule.values().filter_map(|change| change.new.as_ref());
+        if let Some(first) = scheduled.filter(|call| call.running_on.is_empty()).map(|call| call.next).min()
+            && let Some(delay) = schedule::timer_for(first, now)
+            && self.calls.get_or_insert_default().schedule.set_timer()
+        {
+            out.effect(Effect::SetTimer(delay));
+        }
+    }
+
+    /// Undoes the only turn of the first batch, whose statement the database has rejected.
+    fn roll_back(&mut self, cause: Option<Box<Cause>>, outcome: Outcome, error: &E, now: u64, out: &mut Out<C, S, E>) {
+        let Some(Batch { waiters, base, .. }) = self.pipeline.take_first() else { return };
+        self.snapshot = base;
+        self.version.revert();
+
+        // No turn has run on top of this one. Treat it as if its method had returned this error.
+        self.record(cause, outcome, None, now);
+        if let Some(calls) = &mut self.calls {
+            // Calls that it has cancelled are still due.
+            calls.schedule.abandon(&mut self.pipeline);
+        }
+
+        for (caller, verdict) in waiters {
+            match verdict {
+                Verdict::Read(_) => self.read_restored(caller, out),
+                _ => self.reply_after_turns((caller, Verdict::Failed(error.clone())), out),
+            }
+        }
+        self.reload(out);
+    }
+
     /// Drops the first batch and answers its callers. After a save the grain can continue: its memory has not changed.
     fn reject_batch(&mut self, error: E, out: &mut Out<C, S, E>) {
         self.version.revert();
-        let Some(batch) = self.pipeline.finish(false) else { return };
+        let Some(batch) = self.pipeline.take_first() else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
         self.is_void |= batch.has_turn;
         for (caller, _) in batch.waiters {
@@ -183,6 +199,18 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 }
 
 impl<W, S> Batch<W, S> {
+    /// The scan for the rows that the batch replaces. `None` once all are known.
+    fn next_scan<C, E>(&self) -> Option<Effect<C, S, E>> {
+        if let Some(deletion) = &self.deletion
+            && !deletion.ranges.is_empty()
+        {
+            return Some(Effect::Scan(Scan::Commit, deletion.ranges.clone(), deletion::PAGE));
+        }
+        let unknown = self.changes.schedule.iter().filter(|(_, change)| change.stored == Stored::Unknown);
+        let scheduled: Vec<_> = unknown.map(|(key, _)| keys::with_marker(key)).collect();
+        if scheduled.is_empty() { None } else { Some(Effect::Scan(Scan::Commit, scheduled, 2)) }
+    }
+
     /// Records the stored rows of the calls that the batch schedules or cancels.
     fn found_scheduled(&mut self, grain: &ClusterIdentity, rows: Rows) {
         for entry in Entry::all(rows) {
@@ -195,8 +223,9 @@ impl<W, S> Batch<W, S> {
         }
         for change in self.changes.schedule.values_mut().filter(|change| change.stored == Stored::Unknown) {
             change.stored = Stored::Read(None);
-            self.events
-                .extend(change.cancels.take().map(|call| CallEvent::CancelMissed { grain: grain.clone(), call }));
+            if let Some(call) = change.cancels.take() {
+                self.events.push(CallEvent::CancelMissed { grain: grain.clone(), call });
+            }
         }
     }
 }

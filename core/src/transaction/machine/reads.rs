@@ -52,7 +52,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     pub(super) fn read(&mut self, caller: C, now: u64, out: &mut Out<C, S, E>) {
         let Some(latest) = self.snapshot.as_ref().filter(|_| self.is_open()) else {
-            return out.effect(Effect::Reply(caller, Verdict::Aborted));
+            out.effect(Effect::Reply(caller, Verdict::Aborted));
+            return;
         };
         let earlier = self.pipeline.batches().skip(MAX_COMMITS).find_map(|batch| batch.base.as_ref());
         let verdict = Verdict::Read(earlier.unwrap_or(latest).clone());

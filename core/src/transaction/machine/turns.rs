@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::mem::{replace, take};
+use core::mem::take;
 
 use bytes::Bytes;
 
@@ -25,16 +25,23 @@ const SLICE: u64 = 10;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
     pub(super) fn take_ticket(&mut self, now: u64, out: &mut Out<C, S, E>) {
-        let is_open = self.is_open();
-        let Some(calls) = self.calls.as_deref_mut().filter(|_| is_open) else { return };
+        if !self.is_open() {
+            return;
+        }
+        let Some(calls) = self.calls.as_deref_mut() else { return };
         let has_time = now.abs_diff(*calls.slice.get_or_insert(now)) < SLICE;
         let is_inbox = calls.inbox.reader.is_marked() || !calls.schedule.reader.has_next();
         let reader = if is_inbox { &mut calls.inbox.reader } else { &mut calls.schedule.reader };
         if !reader.has_next() || !has_time && !reader.is_marked() {
-            (calls.has_ticket, calls.slice) = (false, None);
+            calls.has_ticket = false;
+            calls.slice = None;
             return;
         }
-        let Some(entry) = reader.begin(&mut self.pipeline) else { return out.effect(Effect::Pause) };
+
+        let Some(entry) = reader.begin(&mut self.pipeline) else {
+            out.effect(Effect::Pause);
+            return;
+        };
         out.effect(Effect::RunTurn(Box::new(entry.call.clone())));
         self.running = Some(Box::new(Cause::Durable(Box::new(entry))));
     }
@@ -55,44 +62,56 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     pub(super) fn look_up(&mut self, mut keys: Vec<IdempotencyKey>, out: &mut Out<C, S, E>) {
         keys.retain(|key| self.may_be_stored(key));
         let lookups = self.lookups.get_or_insert_default();
-        let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
-        // A page is valid for as long as the version that was read before it.
-        let page = self
-            .version
-            .is_known()
-            .then(|| lookups.filter.next_page(&self.grain, unstored.filter(|row| Table::Answers.has(row))));
-        let (page, limit) = page.flatten().unzip();
         let mut ranges = lookups.begin(keys);
-        ranges.extend(page);
-        out.effect(Effect::Scan(Scan::Answers, ranges, limit.unwrap_or(1)));
+        let mut limit = 1;
+
+        let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
+        let unstored = unstored.filter(|row| Table::Answers.has(row));
+        // A page is valid for as long as the version that was read before it.
+        if self.version.is_known()
+            && let Some((page, size)) = lookups.filter.next_page(&self.grain, unstored)
+        {
+            ranges.push(page);
+            limit = size;
+        }
+        out.effect(Effect::Scan(Scan::Answers, ranges, limit));
     }
 
     pub(super) fn begin_keyed(&mut self, key: IdempotencyKey, caller: C, out: &mut Out<C, S, E>) {
-        let is_open = self.is_open();
         if let Some(RowChange::Add(answer)) = self.pipeline.row(&key.row) {
             let verdict = key.verdict(answer.clone());
-            return self.reply_after_turns((caller, verdict), out);
+            self.reply_after_turns((caller, verdict), out);
+            return;
         }
+
         let found = self.lookups.as_mut().and_then(|lookups| lookups.take(&key));
-        match found.or_else(|| (!self.may_be_stored(&key)).then_some(None)).filter(|_| is_open) {
-            Some(None) => {
+        let lacks_lookup = found.is_none() && self.may_be_stored(&key);
+        if lacks_lookup || !self.is_open() {
+            out.effect(Effect::Reply(caller, Verdict::Aborted));
+            return;
+        }
+
+        match found.flatten() {
+            None => {
                 self.running = Some(Box::new(Cause::Keyed(key)));
                 out.effect(Effect::RunKeyed(caller));
             }
             // A late commit may have added the answer. Later reads must not miss what the answer confirms.
-            Some(Some(answer)) if self.version.is_known() => self.check(vec![(caller, key.verdict(answer))], out),
-            Some(Some(answer)) => out.effect(Effect::Reply(caller, key.verdict(answer))),
-            None => out.effect(Effect::Reply(caller, Verdict::Aborted)),
+            Some(answer) if self.version.is_known() => self.check(vec![(caller, key.verdict(answer))], out),
+            Some(answer) => out.effect(Effect::Reply(caller, key.verdict(answer))),
         }
     }
 
     pub(super) fn save(&mut self, caller: C, state: NewData, entries: Vec<(Bytes, RowChange)>, out: &mut Out<C, S, E>) {
         if !self.is_open() {
-            return out.effect(Effect::Reply(caller, Verdict::Aborted));
+            out.effect(Effect::Reply(caller, Verdict::Aborted));
+            return;
         }
         let batch = self.pipeline.open(BatchKind::Save);
         batch.state = Some(state);
-        entries.into_iter().for_each(|(key, change)| batch.changes.put(key, change));
+        for (key, change) in entries {
+            batch.changes.put(key, change);
+        }
         batch.waiters.push((caller, Verdict::Confirmed));
     }
 
@@ -110,21 +129,26 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         if self.is_open() && !has_succeeded && transaction.as_ref().is_some_and(|transaction| transaction.is_dirty) {
             self.reload(out);
         }
+
         let mut transaction = transaction.filter(|_| has_succeeded);
         let snapshot = transaction.as_mut().and_then(|transaction| transaction.snapshot.take());
         let transaction = transaction.filter(|transaction| !transaction.is_empty());
         if cause.is_none() && transaction.is_none() {
             self.update_snapshot(snapshot);
             self.check_if_due(now, out);
-            return match has_saved {
-                true => out.effect(Effect::Reply(caller, Verdict::Confirmed)),
-                false => self.reply_after_turns((caller, Verdict::Confirmed), out),
-            };
+            if has_saved {
+                out.effect(Effect::Reply(caller, Verdict::Confirmed));
+            } else {
+                self.reply_after_turns((caller, Verdict::Confirmed), out);
+            }
+            return;
         }
         if !self.is_open() {
             self.is_void = true;
-            return out.effect(Effect::Reply(caller, Verdict::Aborted));
+            out.effect(Effect::Reply(caller, Verdict::Aborted));
+            return;
         }
+
         self.record(cause, outcome, transaction, now);
         self.update_snapshot(snapshot);
         self.reply_after_turns((caller, Verdict::Confirmed), out);
@@ -141,7 +165,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive());
         let kind = if is_exclusive { BatchKind::Exclusive(None) } else { BatchKind::Shared };
         match cause.as_deref() {
-            Some(Cause::Durable(entry)) if matches!(outcome, Outcome::Interrupted) => return self.interrupt(entry),
+            Some(Cause::Durable(entry)) if matches!(outcome, Outcome::Interrupted) => {
+                self.interrupt(entry);
+                return;
+            }
             Some(Cause::Durable(entry)) => self.record_call(entry, outcome, kind, now),
             Some(Cause::Keyed(key)) => {
                 let Some(answer) = key.answer(outcome, now) else { return };
@@ -153,10 +180,14 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 }
             }
             None if transaction.is_none() => return,
-            None => _ = self.pipeline.open(kind),
+            None => {
+                self.pipeline.open(kind);
+            }
         }
+
         let Some(batch) = self.pipeline.last() else { return };
-        if !replace(&mut batch.has_turn, true) {
+        if !batch.has_turn {
+            batch.has_turn = true;
             batch.base.clone_from(&self.snapshot);
         }
         if is_exclusive {
@@ -208,7 +239,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         batch.statements = statements;
         batch.events.extend(events);
         if let Some(index_entries) = deletes {
-            (batch.state, batch.deletion) = (Some(NewData::Cleared), Some(Box::new(Deletion::new(&self.grain))));
+            batch.state = Some(NewData::Cleared);
+            batch.deletion = Some(Box::new(Deletion::new(&self.grain)));
             // The job that deletes the grain has removed its own call.
             let jobs = keys::jobs(&self.grain, &[b"C"]);
             rows.retain(|key, change| key.starts_with(&jobs) && *change == RowChange::Clear);
@@ -218,27 +250,32 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             batch.needs_record = (batch.needs_record || changes > 0) && state != Some(NewData::Cleared);
             batch.state = state.or(batch.state.take());
         }
-        rows.into_iter().for_each(|(key, change)| batch.changes.put(key, change));
-        for call in calls {
-            let key = match &call {
-                Outgoing::Send(call) => {
-                    batch.changes.send(call);
-                    continue;
-                }
-                Outgoing::Schedule(id, _) | Outgoing::Cancel(id, _) | Outgoing::Unschedule(id) => {
-                    Table::Schedule.key(&self.grain, &[id])
-                }
-            };
+        for (key, change) in rows {
+            batch.changes.put(key, change);
+        }
+        self.record_outgoing(calls);
+    }
+
+    /// Adds the calls that a turn has sent, scheduled or cancelled to the last batch.
+    fn record_outgoing(&mut self, outgoing: Vec<Outgoing>) {
+        let Some(Batch { changes, .. }) = self.pipeline.last() else { return };
+        // Forgets what was read of the scheduled call with this id, and returns its key.
+        let mut invalidate = |id: [u8; 16]| {
+            let key = Table::Schedule.key(&self.grain, &[&id]);
             if let Some(calls) = &mut self.calls {
                 calls.schedule.forget(&key);
             }
+            key
+        };
+        for call in outgoing {
             match call {
-                Outgoing::Schedule(_, call) => {
+                Outgoing::Send(call) => changes.send(&call),
+                Outgoing::Schedule(id, call) => {
                     let call = StoredCall { next: call.due, sequence: Some(next(&mut self.sequence)), ..call };
-                    batch.changes.schedule(key, Stored::Unknown, call);
+                    changes.schedule(invalidate(id), Stored::Unknown, call);
                 }
-                Outgoing::Cancel(_, what) => batch.changes.cancel(key, Some(what)),
-                Outgoing::Unschedule(_) | Outgoing::Send(_) => batch.changes.cancel(key, None),
+                Outgoing::Cancel(id, what) => changes.cancel(invalidate(id), Some(what)),
+                Outgoing::Unschedule(id) => changes.cancel(invalidate(id), None),
             }
         }
     }

@@ -23,7 +23,8 @@ impl Expiry {
     /// The next scan, if more answers have expired.
     pub(super) fn scan(&mut self, slot: u8, retention: u64, now: u64, limit: usize) -> Option<IndexScan> {
         if now.abs_diff(self.restarted) >= RESTART_INTERVAL {
-            (self.from, self.restarted) = (0, now);
+            self.from = 0;
+            self.restarted = now;
         }
         self.until = IndexScan::round_down(now.saturating_sub(retention));
         (self.from < self.until).then_some(IndexScan::Answers { slot, times: self.from..self.until, limit })

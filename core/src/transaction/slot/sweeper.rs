@@ -107,10 +107,16 @@ impl Sweeper {
     /// Creates a sweeper that starts at the beginning of the slot.
     #[must_use]
     pub fn new(slot: u8) -> Self {
-        let seen = Table::Due.of_slot(slot).start;
-        let step = SweepStep::Idle;
-        let orphans = Vec::new();
-        Self { slot, step, inboxes: None, overdue: None, seen, oldest: None, orphans, tracker: None }
+        Self {
+            slot,
+            step: SweepStep::Idle,
+            inboxes: None,
+            overdue: None,
+            seen: Table::Due.of_slot(slot).start,
+            oldest: None,
+            orphans: Vec::new(),
+            tracker: None,
+        }
     }
 
     /// The time since which the oldest call seen in the last tick has been waiting.
@@ -122,62 +128,15 @@ impl Sweeper {
     /// Processes one input.
     pub fn handle(&mut self, now: u64, response: Response, out: &mut SlotOut) {
         match (response, core::mem::replace(&mut self.step, SweepStep::Idle)) {
-            (Response::Tick(horizon), _) => {
-                self.oldest = None;
-                self.tracker.take_if(|_| horizon.is_none());
-                let track =
-                    |horizon| self.tracker.get_or_insert_with(|| Box::new(SlotTracker::new(now))).tick(now, horizon);
-                let Some(after) = horizon.and_then(track) else { return self.scan_inboxes(FIRST_INBOX_PAGE, 0, out) };
-                out.effect(Request::ScanIndex(IndexScan::Inbox { slot: self.slot, after, limit: MAX_INBOXES }));
-                self.step = SweepStep::Appended;
-            }
+            (Response::Tick(horizon), _) => self.tick(horizon, now, out),
             (Response::Scanned(rows), SweepStep::Inboxes { limit, visited }) => {
-                let is_last = rows.len() < limit;
-                let grains = self.wake_inboxes(rows, now, out).max(1);
-                if !is_last && visited + grains < PAGE {
-                    return self.scan_inboxes((2 * grains).min(PAGE), visited + grains, out);
-                }
-                if is_last {
-                    self.inboxes = None;
-                    if let Some(tracker) = &mut self.tracker {
-                        tracker.end_pass();
-                    }
-                }
-                self.scan_overdue(now, out);
+                self.inboxes_scanned(rows, limit, visited, now, out);
             }
             (Response::NoIndex, _) => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
-            (Response::Scanned(rows), SweepStep::Appended) => {
-                match self.tracker.as_mut().and_then(|tracker| tracker.appended(&rows)) {
-                    None => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
-                    Some(inboxes) if inboxes.is_empty() => self.scan_overdue(now, out),
-                    Some(inboxes) => {
-                        out.effect(Request::Scan(inboxes, 1));
-                        self.step = SweepStep::KnownInboxes;
-                    }
-                }
-            }
-            (Response::Scanned(rows), SweepStep::KnownInboxes) => {
-                if let Some(tracker) = &mut self.tracker {
-                    tracker.checked(&rows);
-                }
-                for (key, value) in rows {
-                    if let Some((grain, _)) = keys::parse(&key) {
-                        self.wake_inbox(grain, &key, &value, now, out);
-                    }
-                }
-                self.scan_overdue(now, out);
-            }
+            (Response::Scanned(rows), SweepStep::Appended) => self.appended_scanned(&rows, now, out),
+            (Response::Scanned(rows), SweepStep::KnownInboxes) => self.known_inboxes_scanned(rows, now, out),
             (Response::Scanned(rows), SweepStep::Overdue { until, is_first_page }) => {
-                let end = keys::due_until(self.slot, until).end;
-                if let Some(tracker) = &mut self.tracker
-                    && is_first_page
-                {
-                    tracker.found_due(&rows, until);
-                }
-                self.overdue = rows.get(PAGE - 1).map(behind_grain);
-                self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
-                self.wake_due(rows, out);
-                self.scan_new(end, 0, out);
+                self.overdue_scanned(rows, until, is_first_page, out);
             }
             (Response::Scanned(rows), SweepStep::New { end, pages }) => {
                 self.seen = rows.get(NEW_PAGE - 1).map_or_else(|| end.clone(), behind_grain);
@@ -187,6 +146,76 @@ impl Sweeper {
             (Response::Scanned(_), SweepStep::Idle)
             | (Response::Loaded(_) | Response::Committed | Response::Failed, _) => {}
         }
+    }
+
+    fn tick(&mut self, horizon: Option<u64>, now: u64, out: &mut SlotOut) {
+        self.oldest = None;
+        let known_until = if let Some(horizon) = horizon {
+            let tracker = self.tracker.get_or_insert_with(|| Box::new(SlotTracker::new(now)));
+            tracker.tick(now, horizon)
+        } else {
+            self.tracker = None;
+            None
+        };
+
+        if let Some(after) = known_until {
+            out.effect(Request::ScanIndex(IndexScan::Inbox { slot: self.slot, after, limit: MAX_INBOXES }));
+            self.step = SweepStep::Appended;
+        } else {
+            self.scan_inboxes(FIRST_INBOX_PAGE, 0, out);
+        }
+    }
+
+    fn inboxes_scanned(&mut self, rows: Rows, limit: usize, visited: usize, now: u64, out: &mut SlotOut) {
+        let is_last = rows.len() < limit;
+        let grains = self.wake_inboxes(rows, now, out).max(1);
+        if !is_last && visited + grains < PAGE {
+            self.scan_inboxes((2 * grains).min(PAGE), visited + grains, out);
+            return;
+        }
+        if is_last {
+            self.inboxes = None;
+            if let Some(tracker) = &mut self.tracker {
+                tracker.end_pass();
+            }
+        }
+        self.scan_overdue(now, out);
+    }
+
+    fn appended_scanned(&mut self, rows: &Rows, now: u64, out: &mut SlotOut) {
+        match self.tracker.as_mut().and_then(|tracker| tracker.appended(rows)) {
+            None => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
+            Some(inboxes) if inboxes.is_empty() => self.scan_overdue(now, out),
+            Some(inboxes) => {
+                out.effect(Request::Scan(inboxes, 1));
+                self.step = SweepStep::KnownInboxes;
+            }
+        }
+    }
+
+    fn known_inboxes_scanned(&mut self, rows: Rows, now: u64, out: &mut SlotOut) {
+        if let Some(tracker) = &mut self.tracker {
+            tracker.checked(&rows);
+        }
+        for (key, value) in rows {
+            if let Some((grain, _)) = keys::parse(&key) {
+                self.wake_inbox(grain, &key, &value, now, out);
+            }
+        }
+        self.scan_overdue(now, out);
+    }
+
+    fn overdue_scanned(&mut self, rows: Rows, until: u64, is_first_page: bool, out: &mut SlotOut) {
+        let end = keys::due_until(self.slot, until).end;
+        if let Some(tracker) = &mut self.tracker
+            && is_first_page
+        {
+            tracker.found_due(&rows, until);
+        }
+        self.overdue = rows.get(PAGE - 1).map(behind_grain);
+        self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
+        self.wake_due(rows, out);
+        self.scan_new(end, 0, out);
     }
 
     fn scan_inboxes(&mut self, limit: usize, visited: usize, out: &mut SlotOut) {
@@ -264,14 +293,18 @@ impl Sweeper {
                 Some((prefix, grain, DueCall { time, id }))
             });
             let Some((prefix, grain, call)) = parsed else {
-                self.orphans
-                    .extend((!self.orphans.iter().any(|(other, _)| *other == key)).then_some((key, RowChange::Clear)));
+                if !self.orphans.iter().any(|(other, _)| *other == key) {
+                    self.orphans.push((key, RowChange::Clear));
+                }
                 continue;
             };
             // The upkeep reports the age of these rows, because only the call itself records when it was sent.
-            grains.entry(prefix).or_insert_with(|| (grain, Due::default())).1.calls.push(call);
+            let (_, due) = grains.entry(prefix).or_insert_with(|| (grain, Due::default()));
+            due.calls.push(call);
         }
-        grains.into_values().for_each(|(grain, due)| out.effect(Request::Wake(grain, due)));
+        for (grain, due) in grains.into_values() {
+            out.effect(Request::Wake(grain, due));
+        }
     }
 }
 

@@ -57,8 +57,14 @@ pub(super) fn pass_interval(since: u64, last_pass: u64) -> u64 {
 
 impl SlotTracker {
     pub(super) const fn new(now: u64) -> Self {
-        let inboxes = BTreeMap::new();
-        Self { since: now, restarted: now, horizon: 0, coverage: Coverage::Unknown, inboxes, due_from: 0 }
+        Self {
+            since: now,
+            restarted: now,
+            horizon: 0,
+            coverage: Coverage::Unknown,
+            inboxes: BTreeMap::new(),
+            due_from: 0,
+        }
     }
 
     /// Begins a tick. Returns the sequence number after which to read, unless the whole slot has to be read.
@@ -71,7 +77,8 @@ impl SlotTracker {
     }
 
     pub(super) fn begin_pass(&mut self) {
-        (self.coverage, self.inboxes) = (Coverage::Passing(self.horizon), BTreeMap::new());
+        self.coverage = Coverage::Passing(self.horizon);
+        self.inboxes = BTreeMap::new();
     }
 
     pub(super) const fn end_pass(&mut self) {
@@ -86,13 +93,16 @@ impl SlotTracker {
         let first = self.inboxes.entry(key.slice_ref(inbox)).or_insert_with(|| key.clone());
         *first = key.min(first).clone();
         if self.inboxes.len() > MAX_INBOXES {
-            (self.coverage, self.inboxes) = (Coverage::Unknown, BTreeMap::new());
+            self.coverage = Coverage::Unknown;
+            self.inboxes = BTreeMap::new();
         }
     }
 
     /// Adds the rows that were appended. Returns the rest of each known inbox, unless there are too many.
     pub(super) fn appended(&mut self, rows: &Rows) -> Option<Vec<Range<Bytes>>> {
-        rows.iter().for_each(|(key, _)| self.found(key));
+        for (key, _) in rows {
+            self.found(key);
+        }
         let Coverage::Until(number) = &mut self.coverage else { return None };
         if rows.len() >= MAX_INBOXES {
             return None;
@@ -104,7 +114,9 @@ impl SlotTracker {
     /// Replaces the known inboxes by those that still have a first row.
     pub(super) fn checked(&mut self, rows: &Rows) {
         self.inboxes.clear();
-        rows.iter().for_each(|(key, _)| self.found(key));
+        for (key, _) in rows {
+            self.found(key);
+        }
     }
 
     /// Handles the first page of the `D` rows that were due at `until`.

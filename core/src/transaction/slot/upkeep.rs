@@ -126,7 +126,7 @@ enum UpkeepStep {
 }
 
 /// The result of processing a page.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Page {
     progress: Checkpoint,
     /// The summary of the pass, including this page.
@@ -163,9 +163,18 @@ impl Upkeep {
     /// The versions of its record are derived from `random`.
     #[must_use]
     pub fn new(job: Job, slot: u8, random: u64) -> Self {
-        let step = UpkeepStep::Idle;
-        let (version, has_stored_cursor, progress, expiry, snapshot, summaries) = Default::default();
-        Self { job, slot, random, version, has_stored_cursor, progress, step, expiry, snapshot, summaries }
+        Self {
+            job,
+            slot,
+            random,
+            version: None,
+            has_stored_cursor: false,
+            progress: Checkpoint::default(),
+            step: UpkeepStep::Idle,
+            expiry: Expiry::default(),
+            snapshot: None,
+            summaries: Summaries::default(),
+        }
     }
 
     /// The counts of the last pass, or those of the current pass where they are higher.
@@ -208,59 +217,83 @@ impl Upkeep {
             (Response::Tick(_), _) => self.begin(now, out),
             (Response::NoIndex, _) => self.scan(now, out),
             (Response::Loaded(record), UpkeepStep::Loading) => {
-                self.version = Some(record.as_ref().map(|record| record.version));
-                let stored = record.and_then(|record| Checkpoint::decode(record.data).ok()).unwrap_or_default();
-                self.has_stored_cursor = !stored.cursor.is_empty();
-                // After a failed commit, this member's progress may be newer than the rarely written record.
-                if self.has_stored_cursor || stored.started >= self.progress.started {
-                    if stored != self.progress {
-                        (self.summaries.counting, self.summaries.is_from_start) = (Summary::default(), false);
-                    }
-                    self.progress = stored;
-                }
+                self.restore(record);
                 self.begin(now, out);
             }
-            (Response::Scanned(rows), UpkeepStep::Expiring) => {
-                let progress = Checkpoint { cursor: Bytes::new(), ..self.progress.clone() };
-                let mut page = Page::new(progress, false);
-                page.expired_until = Some(self.expiry.next(&rows, rows.len() >= PAGE));
-                page.add(self.job, rows, now);
-                self.commit(page, now, out);
-            }
-            (Response::Scanned(rows), UpkeepStep::Scanning) => {
-                let page = self.read(rows, now);
-                let ranges = page.overdue.iter().map(|entry| keys::only(keys::due(&entry.key, entry.call.next)));
-                self.continue_with(ranges.collect(), page, UpkeepStep::Checking, now, out);
-            }
-            (Response::Scanned(rows), UpkeepStep::Checking(mut page)) => {
-                let due = BTreeMap::from_iter(rows);
-                for entry in take(&mut page.overdue) {
-                    if due.contains_key(&keys::due(&entry.key, entry.call.next)) {
-                        page.expire(&entry, now);
-                    } else {
-                        page.overdue.push(entry);
-                    }
-                }
-                let ranges = page.overdue.iter().map(|entry| keys::only(entry.key.clone()));
-                self.continue_with(ranges.collect(), page, UpkeepStep::Confirming, now, out);
-            }
-            (Response::Scanned(rows), UpkeepStep::Confirming(mut page)) => {
-                for Entry { key, call, .. } in Entry::all(rows) {
-                    if page.overdue.iter().any(|before| before.key == key && before.call == call) {
-                        page.changes.put(keys::due(&key, call.next), due_row(&call));
-                    }
-                }
-                self.commit(page, now, out);
-            }
-            (Response::Committed, UpkeepStep::Committing(mut page, version)) => {
-                (self.version, self.has_stored_cursor) = (Some(Some(version)), !page.progress.cursor.is_empty());
-                page.changes.wakes(&[]).into_iter().for_each(|(grain, due)| out.effect(Request::Wake(grain, due)));
-                take(&mut page.events).into_iter().for_each(|event| out.event(event));
-                self.finish(*page, now, out);
-            }
+            (Response::Scanned(rows), UpkeepStep::Expiring) => self.remove_expired(rows, now, out),
+            (Response::Scanned(rows), UpkeepStep::Scanning) => self.page_scanned(rows, now, out),
+            (Response::Scanned(rows), UpkeepStep::Checking(page)) => self.check_due_rows(page, rows, now, out),
+            (Response::Scanned(rows), UpkeepStep::Confirming(page)) => self.repair_due_rows(page, rows, now, out),
+            (Response::Committed, UpkeepStep::Committing(page, version)) => self.committed(*page, version, now, out),
             (_, UpkeepStep::Committing(..)) => self.version = None,
             (Response::Scanned(_) | Response::Loaded(_) | Response::Committed | Response::Failed, _) => {}
         }
+    }
+
+    /// Continues from the stored checkpoint.
+    fn restore(&mut self, record: Option<Record>) {
+        self.version = Some(record.as_ref().map(|record| record.version));
+        let stored = record.and_then(|record| Checkpoint::decode(record.data).ok()).unwrap_or_default();
+        self.has_stored_cursor = !stored.cursor.is_empty();
+        // After a failed commit, this member's progress may be newer than the rarely written record.
+        if self.has_stored_cursor || stored.started >= self.progress.started {
+            if stored != self.progress {
+                self.summaries.counting = Summary::default();
+                self.summaries.is_from_start = false;
+            }
+            self.progress = stored;
+        }
+    }
+
+    /// Handles a page of the index of the answers.
+    fn remove_expired(&mut self, rows: Rows, now: u64, out: &mut SlotOut) {
+        let progress = Checkpoint { cursor: Bytes::new(), ..self.progress.clone() };
+        let mut page = Page::new(progress);
+        page.expired_until = Some(self.expiry.next(&rows, rows.len() >= PAGE));
+        page.add(self.job, rows, now);
+        self.commit(page, now, out);
+    }
+
+    fn page_scanned(&mut self, rows: Rows, now: u64, out: &mut SlotOut) {
+        let page = self.read(rows, now);
+        let ranges = page.overdue.iter().map(|entry| keys::only(keys::due(&entry.key, entry.call.next)));
+        self.continue_with(ranges.collect(), page, UpkeepStep::Checking, now, out);
+    }
+
+    /// Handles the `D` rows of the overdue calls, and reads the calls again that have none.
+    fn check_due_rows(&mut self, mut page: Box<Page>, rows: Rows, now: u64, out: &mut SlotOut) {
+        let due = BTreeMap::from_iter(rows);
+        for entry in take(&mut page.overdue) {
+            if due.contains_key(&keys::due(&entry.key, entry.call.next)) {
+                page.expire(&entry, now);
+            } else {
+                page.overdue.push(entry);
+            }
+        }
+        let ranges = page.overdue.iter().map(|entry| keys::only(entry.key.clone()));
+        self.continue_with(ranges.collect(), page, UpkeepStep::Confirming, now, out);
+    }
+
+    /// Restores the missing `D` rows of the calls that have not changed.
+    fn repair_due_rows(&mut self, mut page: Box<Page>, rows: Rows, now: u64, out: &mut SlotOut) {
+        for Entry { key, call, .. } in Entry::all(rows) {
+            if page.overdue.iter().any(|before| before.key == key && before.call == call) {
+                page.changes.put(keys::due(&key, call.next), due_row(&call));
+            }
+        }
+        self.commit(page, now, out);
+    }
+
+    fn committed(&mut self, mut page: Page, version: u64, now: u64, out: &mut SlotOut) {
+        self.version = Some(Some(version));
+        self.has_stored_cursor = !page.progress.cursor.is_empty();
+        for (grain, due) in page.changes.wakes(&[]) {
+            out.effect(Request::Wake(grain, due));
+        }
+        for event in take(&mut page.events) {
+            out.event(event);
+        }
+        self.finish(page, now, out);
     }
 
     fn record(&self) -> ClusterIdentity {
@@ -274,7 +307,10 @@ impl Upkeep {
     }
 
     fn begin(&mut self, now: u64, out: &mut SlotOut) {
-        let Job::Answers { retention } = self.job else { return self.scan(now, out) };
+        let Job::Answers { retention } = self.job else {
+            self.scan(now, out);
+            return;
+        };
         if let Some(scan) = self.expiry.scan(self.slot, retention, now, PAGE) {
             out.effect(Request::ScanIndex(scan));
             self.step = UpkeepStep::Expiring;
@@ -292,9 +328,13 @@ impl Upkeep {
             if now.abs_diff(started) < self.job.interval().max(deferred) {
                 return;
             }
-            let cursor = table.of_slot(self.slot).start;
-            let counting = Census::default();
-            self.progress = Checkpoint { cursor, started: now, previous: started.min(now), counting, counted };
+            self.progress = Checkpoint {
+                cursor: table.of_slot(self.slot).start,
+                started: now,
+                previous: started.min(now),
+                counting: Census::default(),
+                counted,
+            };
             self.summaries.is_from_start = true;
         }
         out.effect(Request::Scan(vec![self.progress.cursor.clone()..table.of_slot(self.slot).end], PAGE));
@@ -307,7 +347,9 @@ impl Upkeep {
         // The marker of the last call may be on the next page.
         rows.pop_if(|(_, value)| is_full && !value.is_empty());
         progress.cursor = rows.last().filter(|_| is_full).map(|(last, _)| keys::after(last)).unwrap_or_default();
-        let mut page = Page::new(progress, is_full);
+
+        let mut page = Page::new(progress);
+        page.is_full = is_full;
         page.summary = self.summaries.counting.clone();
         page.add(self.job, rows, now);
         if page.progress.cursor.is_empty() {
@@ -333,9 +375,12 @@ impl Upkeep {
 
     fn commit(&mut self, page: Box<Page>, now: u64, out: &mut SlotOut) {
         let is_long = page.is_full && now.abs_diff(page.progress.started) >= LONG_PASS;
-        if page.changes.is_empty() && !is_long && !(self.has_stored_cursor && page.progress.cursor.is_empty()) {
-            return self.finish(*page, now, out);
+        let removes_cursor = self.has_stored_cursor && page.progress.cursor.is_empty();
+        if page.changes.is_empty() && !is_long && !removes_cursor {
+            self.finish(*page, now, out);
+            return;
         }
+
         self.random = self.random.wrapping_add(1);
         let version = StableHasher::mix(self.random) >> 1;
         let new = NewState::Record(Record { version, schema: 1, data: encoded(&page.progress) });
@@ -345,7 +390,8 @@ impl Upkeep {
     }
 
     fn finish(&mut self, page: Page, now: u64, out: &mut SlotOut) {
-        (self.progress, self.summaries.counting) = (page.progress, page.summary);
+        self.progress = page.progress;
+        self.summaries.counting = page.summary;
         if self.progress.cursor.is_empty() {
             self.summaries.end_pass(now);
         }
@@ -363,46 +409,59 @@ impl Summaries {
     fn end_pass(&mut self, now: u64) {
         let summary = take(&mut self.counting);
         if take(&mut self.is_from_start) {
-            (self.counted, self.counted_at) = (summary.following(&self.counted), Some(now));
+            self.counted = summary.following(&self.counted);
+            self.counted_at = Some(now);
         }
     }
 }
 
 impl Page {
-    fn new(progress: Checkpoint, is_full: bool) -> Box<Self> {
-        let (summary, overdue, changes, events) = Default::default();
-        Box::new(Self { progress, summary, is_full, expired_until: None, overdue, changes, events })
+    fn new(progress: Checkpoint) -> Box<Self> {
+        Box::new(Self { progress, ..Self::default() })
     }
 
     fn add(&mut self, job: Job, rows: Rows, now: u64) {
-        let Job::Answers { retention } = job else { return Row::all(rows).for_each(|row| self.inspect(row, now)) };
-        for (key, value) in rows {
-            if answered(&value).is_some_and(|time| now.saturating_sub(time) > retention) {
-                self.changes.put(key, RowChange::Clear);
+        match job {
+            Job::Calls(_) => {
+                for row in Row::all(rows) {
+                    self.inspect(row, now);
+                }
+            }
+            Job::Answers { retention } => {
+                for (key, value) in rows {
+                    if answered(&value).is_some_and(|time| now.saturating_sub(time) > retention) {
+                        self.changes.put(key, RowChange::Clear);
+                    }
+                }
             }
         }
     }
 
     fn inspect(&mut self, row: Row, now: u64) {
-        let entry = match row {
-            Row::Call(entry) => entry,
-            Row::Orphan(key) => return self.changes.put(key, RowChange::Clear),
-            Row::Malformed(key, value, grain) => {
-                return self.events.push(CallEvent::quarantined(self.changes.quarantine(key, value, &grain, now)));
+        match row {
+            Row::Call(entry) => self.inspect_call(entry, now),
+            Row::Orphan(key) => self.changes.put(key, RowChange::Clear),
+            Row::Malformed { key, value, grain } => {
+                let call = self.changes.quarantine(key, value, &grain, now);
+                self.events.push(CallEvent::quarantined(call));
             }
-        };
+        }
+    }
+
+    fn inspect_call(&mut self, entry: Entry, now: u64) {
         self.summary.add(&entry, now);
         let census = &mut self.progress.counting;
         let status = entry.status(now);
-        *match status {
-            DurableCallStatus::Waiting => &mut census.waiting,
-            DurableCallStatus::Failing => &mut census.failing,
-            DurableCallStatus::Scheduled => &mut census.scheduled,
-            DurableCallStatus::Refused => &mut census.refused,
-        } += 1;
+        match status {
+            DurableCallStatus::Waiting => census.waiting += 1,
+            DurableCallStatus::Failing => census.failing += 1,
+            DurableCallStatus::Scheduled => census.scheduled += 1,
+            DurableCallStatus::Refused => census.refused += 1,
+        }
         if matches!(status, DurableCallStatus::Scheduled | DurableCallStatus::Refused) {
             return;
         }
+
         census.oldest = census.oldest.into_iter().chain([entry.call.waits_since()]).min();
         let previous = self.progress.previous;
         if !entry.is_scheduled() {

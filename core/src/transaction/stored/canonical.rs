@@ -75,6 +75,14 @@ enum Value {
 /// Sorts as a `BTreeMap` does for the usual types of keys. A key that is missing is the default.
 type MapKey<'a> = (i64, &'a [u8]);
 
+struct MapEntry<'a> {
+    key: MapKey<'a>,
+    /// The message with the key and the value.
+    content: &'a [u8],
+    /// The whole field, with its tag.
+    field: &'a [u8],
+}
+
 impl<F: FnMut(&[u32], [&[u8]; 2]) -> bool> Sorter<F> {
     fn sort(&mut self, message: &mut [u8]) {
         // Most strings and byte fields do not parse as messages. For those that do, `is_map` returns false.
@@ -97,14 +105,15 @@ impl<F: FnMut(&[u32], [&[u8]; 2]) -> bool> Sorter<F> {
         let mut entries = Vec::new();
         for field in run {
             let Value::Bytes(inner) = &field.value else { return None };
-            let entry = message.get(inner.clone())?;
-            entries.push((map_key(entry)?, entry, message.get(field.all.clone())?));
+            let content = message.get(inner.clone())?;
+            entries.push(MapEntry { key: map_key(content)?, content, field: message.get(field.all.clone())? });
         }
-        let (first, second) = entries.iter().zip(entries.iter().skip(1)).find(|(one, next)| one.0 > next.0)?;
-        let ask = || (self.is_map)(&self.path, [first.1, second.1]);
+
+        let (first, second) = entries.iter().zip(entries.iter().skip(1)).find(|(one, next)| one.key > next.key)?;
+        let ask = || (self.is_map)(&self.path, [first.content, second.content]);
         if *self.known.entry(self.path.clone()).or_insert_with(ask) {
-            entries.sort_by_key(|(key, ..)| *key);
-            let sorted: Vec<u8> = entries.into_iter().flat_map(|(.., all)| all).copied().collect();
+            entries.sort_by_key(|entry| entry.key);
+            let sorted: Vec<u8> = entries.into_iter().flat_map(|entry| entry.field).copied().collect();
             message.get_mut(run.first()?.all.start..run.last()?.all.end)?.copy_from_slice(&sorted);
         }
         Some(())
@@ -112,7 +121,8 @@ impl<F: FnMut(&[u32], [&[u8]; 2]) -> bool> Sorter<F> {
 }
 
 fn is_map(path: &[u32], entry: &[u8], mut recode: impl FnMut(&[u8]) -> Option<Vec<u8>>) -> bool {
-    let [once, twice] = [1, 2].map(|count| recode(&nest(path, &[entry].repeat(count))).map(|bytes| bytes.len()));
+    let once = recode(&nest(path, &[entry])).map(|bytes| bytes.len());
+    let twice = recode(&nest(path, &[entry, entry])).map(|bytes| bytes.len());
     once.is_some() && once == twice
 }
 

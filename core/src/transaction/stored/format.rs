@@ -195,10 +195,14 @@ impl StoredCall {
     /// A call that has not been sent yet. `id` is random.
     #[must_use]
     pub fn new(target: &ClusterIdentity, method: &str, message: Bytes, id: u128) -> Self {
-        let kind = target.kind.clone();
-        let name = target.identity.clone();
-        let id = Bytes::copy_from_slice(&id.to_be_bytes());
-        Self { kind, name, method: method.into(), message, id, ..Self::default() }
+        Self {
+            kind: target.kind.clone(),
+            name: target.identity.clone(),
+            method: method.into(),
+            message,
+            id: Bytes::copy_from_slice(&id.to_be_bytes()),
+            ..Self::default()
+        }
     }
 
     /// The grain that is called.

@@ -216,7 +216,9 @@ pub fn prefixed(prefix: Bytes) -> Range<Bytes> {
 fn with_grain(start: &[u8], grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
     let first = [start, grain.kind.as_bytes(), &[0], grain.identity.as_bytes(), &[0]];
     let mut key = Vec::with_capacity(first.iter().chain(rest).map(|part| part.len()).sum());
-    first.iter().chain(rest).for_each(|part| key.extend_from_slice(part));
+    for part in first.iter().chain(rest) {
+        key.extend_from_slice(part);
+    }
     key.into()
 }
 

@@ -22,8 +22,14 @@ pub(crate) struct Version {
     /// The number of commits that had the version as a condition.
     commits: u64,
     random: u64,
-    /// Since when a late commit may change the record, and when that was last checked.
-    unfenced: Option<(u64, u64)>,
+    unfenced: Option<Unfenced>,
+}
+
+/// The period in which a late commit may change the record.
+#[derive(Debug, Clone, Copy)]
+struct Unfenced {
+    since: u64,
+    last_check: u64,
 }
 
 impl Version {
@@ -47,7 +53,8 @@ impl Version {
     /// Handles a load that began after `commits` commits. Returns false if another writer has changed the record.
     pub(crate) fn loaded(&mut self, commits: u64, found: Option<u64>, now: u64) -> bool {
         if self.known.is_none() {
-            (self.known, self.unfenced) = (Some(found), Some((now, now)));
+            self.known = Some(found);
+            self.unfenced = Some(Unfenced { since: now, last_check: now });
         }
         let is_own = [self.known, self.pending].contains(&Some(found));
         match self.commits - commits {
@@ -85,7 +92,8 @@ impl Version {
 
     pub(crate) fn confirm(&mut self) {
         let Some(new) = self.pending.take() else { return };
-        (self.previous, self.known) = (self.known.flatten(), Some(new));
+        self.previous = self.known.flatten();
+        self.known = Some(new);
         self.commits += 1;
         if new != self.previous {
             self.unfenced = None;
@@ -100,17 +108,20 @@ impl Version {
     /// Abandons the commit in flight, which may still be applied. Returns false if another writer has changed the
     /// record.
     pub(crate) fn give_up(&mut self, found: Option<u64>, now: u64) -> bool {
-        (self.pending, self.unfenced) = (None, Some((now, now)));
+        self.pending = None;
+        self.unfenced = Some(Unfenced { since: now, last_check: now });
         self.known == Some(found)
     }
 
     pub(crate) fn needs_check(&self, now: impl FnOnce() -> u64) -> bool {
-        self.unfenced.is_some_and(|(since, last)| now().abs_diff(last) >= last.abs_diff(since).max(FIRST_CHECK))
+        let Some(Unfenced { since, last_check }) = self.unfenced else { return false };
+        let interval = last_check.abs_diff(since).max(FIRST_CHECK);
+        now().abs_diff(last_check) >= interval
     }
 
     pub(crate) const fn checked(&mut self, now: u64) {
-        if let Some((_, last)) = &mut self.unfenced {
-            *last = now;
+        if let Some(unfenced) = &mut self.unfenced {
+            unfenced.last_check = now;
         }
     }
 }
