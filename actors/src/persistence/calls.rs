@@ -110,12 +110,13 @@ impl DurableCalls {
         let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
         let first =
             from_hex(cursor).ok_or_else(|| StorageError::Invalid("the cursor is not the `next` of a page".into()))?;
+        let first = Bytes::from(first);
         let tables: &[_] = match status {
             DurableCallStatus::Refused => &[Table::DeadLetters],
             DurableCallStatus::Scheduled => &[Table::Schedule],
             _ => &[Table::Inbox, Table::Schedule],
         };
-        let first = Bytes::from(first);
+
         let mut calls = Vec::new();
         for Range { start, end } in tables.iter().map(|table| table.all()) {
             let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
@@ -212,7 +213,7 @@ impl DurableCall {
     /// Otherwise see [`StorageError`].
     #[doc(alias = "retry")]
     pub async fn run_now(&self) -> Result<(), StorageError> {
-        self.change(false).await?;
+        self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: false }).await?;
         wake(self.cluster.clone(), self.target(), &Due::default()).await;
         Ok(())
     }
@@ -227,12 +228,12 @@ impl DurableCall {
         if self.entry.is_wake_up() {
             return Err(StorageError::Invalid("this call resumes jobs: cancel them, or delete their grain".into()));
         }
-        self.change(true).await
+        self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: true }).await
     }
 
-    async fn change(&self, discards: bool) -> Result<(), StorageError> {
+    async fn execute(&self, command: Command) -> Result<(), StorageError> {
         let mut count = 0;
-        change(&self.cluster, &Command { calls: vec![Listed::new(&self.entry)], discards }, &mut count).await?;
+        change(&self.cluster, &command, &mut count).await?;
         if count == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
     }
 }
@@ -240,9 +241,13 @@ impl DurableCall {
 /// Omits the message, which may be confidential.
 impl fmt::Debug for DurableCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut call = f.debug_struct("DurableCall");
-        call.field("id", &self.id()).field("status", &self.status).field("target", &self.target());
-        call.field("method", &self.method()).field("attempts", &self.attempts()).finish_non_exhaustive()
+        f.debug_struct("DurableCall")
+            .field("id", &self.id())
+            .field("status", &self.status)
+            .field("target", &self.target())
+            .field("method", &self.method())
+            .field("attempts", &self.attempts())
+            .finish_non_exhaustive()
     }
 }
 

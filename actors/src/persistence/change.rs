@@ -27,19 +27,21 @@ pub(super) async fn change(cluster: &ClusterContext, command: &Command, count: &
             result => return result,
         }
     }
+
     // A busy grain changes its version too often, and one without a record has none. Its turns have to wait instead.
     let error = match cluster.grain(&grain).own().request_encoded(CHANGE, command.encode_to_vec().into()).await {
         Ok(reply) => {
-            let changed = reply.data.decode::<u64>().map_err(|error| StorageError::Failed(error.to_string()));
-            return changed.map(|changed| *count += changed);
+            *count += reply.data.decode::<u64>().map_err(|error| StorageError::Failed(error.to_string()))?;
+            return Ok(());
         }
         Err(error) => error,
     };
+
     // It is stuck, cannot activate, or is on an older member. Only in the last case can it still schedule calls.
     let is_unknown = matches!(&error, RequestError::Rejected(error) if error.code == ErrorCode::Unknown);
     let is_late = matches!(error, RequestError::UnknownOutcome { .. } | RequestError::DeadlineExceeded { .. });
-    let before = *count;
     let may_have_run = is_unknown || is_late;
+    let before = *count;
     match commit(&storage, command, count).await {
         Err(StorageError::StaleWriter) => Err(StorageError::Failed(format!("{grain} is too busy: {error}"))),
         Ok(()) if may_have_run && *count == before => {
@@ -58,9 +60,11 @@ async fn commit(storage: &Store, command: &Command, count: &mut u64) -> Result<(
         let record = if let Some(grain) = &guarded { storage.load(grain).await? } else { None };
         let rows = storage.first_rows_of_each(part.ranges(), 2).await?;
         let (Write::<()> { state, rows, .. }, calls) = part.write(record.map(|it| it.version), rows, wall_clock());
+
         let is_too_large = rows.len() > MAX_ROWS && part.calls.len() > 1;
         if !is_too_large {
-            match if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(state, rows)).await } {
+            let committed = if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(state, rows)).await };
+            match committed {
                 Ok(()) => {
                     *count += calls;
                     continue;

@@ -34,12 +34,14 @@ impl GrainRef {
                 | RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), .. }
         );
         let Some(storage) = self.cluster().storage().filter(|_| cannot_activate) else { return Err(error) };
+
         // No activation has this id. If one starts concurrently, the record's version detects the conflict.
         let activation = (ActivationId::new(NonZeroU64::MAX), ActivationEpoch::default());
-        let driver =
-            Arc::new(Driver::new(storage, self.cluster().clone(), Arc::new(self.identity().clone()), activation));
+        let grain = Arc::new(self.identity().clone());
+        let driver = Arc::new(Driver::new(storage, self.cluster().clone(), grain, activation));
         driver.begin_deletion();
         let prepared = driver.prepare_exclusive().await.map_err(|error| read_error(error).into());
+
         let (caller, answer) = oneshot::channel();
         driver.end_turn(ReplyTo::local(caller), None, prepared.and(Reply::empty()));
         match answer.await.map(|answer| answer.map_err(|unanswered| *unanswered)) {

@@ -48,7 +48,7 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
-    structure: Option<Box<StructGrain>>,
+    struct_grain: Option<Box<StructGrain>>,
 }
 
 /// What only the driver of a struct grain has.
@@ -90,8 +90,12 @@ struct CommitWaiter {
 enum WaiterKind {
     /// A call, with the result of its turn.
     Call(ReplyTo, Result<Reply, GrainError>),
-    /// `State::save`, and whether it was called in `on_activate`.
-    Save(oneshot::Sender<Result<(), StorageError>>, bool),
+    /// `State::save`.
+    Save {
+        done: oneshot::Sender<Result<(), StorageError>>,
+        /// It was called in `on_activate`.
+        is_activating: bool,
+    },
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
     Read(Arc<ReadVerdict>),
 }
@@ -105,9 +109,16 @@ struct Continuation {
     io: Option<Io>,
     durable: Option<Box<StoredCall>>,
     keyed: Option<CommitWaiter>,
-    /// The key ranges of the stored replies to look up, and the limit for each.
-    lookup: (Vec<Range<Bytes>>, usize),
+    lookup: Lookup,
     pauses: bool,
+}
+
+/// The stored replies to look up.
+#[derive(Default)]
+struct Lookup {
+    ranges: Vec<Range<Bytes>>,
+    /// The number of rows to read from each range.
+    limit: usize,
 }
 
 impl Driver {
@@ -127,10 +138,16 @@ impl Driver {
             has_collections: false,
             must_reload: false,
         };
-        let inner = Mutex::new(inner);
-        let is_closed = AtomicBool::new(false);
-        let priority = OnceLock::new();
-        Self { storage, cluster, grain, activation, inner, is_closed, priority, structure: None }
+        Self {
+            storage,
+            cluster,
+            grain,
+            activation,
+            inner: Mutex::new(inner),
+            is_closed: AtomicBool::new(false),
+            priority: OnceLock::new(),
+            struct_grain: None,
+        }
     }
 
     pub(crate) fn storage(&self) -> &Store {
@@ -155,7 +172,9 @@ impl Driver {
     /// Raises the priority of durable calls, because a direct call has arrived that may have to wait for them.
     #[inline]
     pub(crate) fn raise_priority(&self) {
-        self.priority.get().inspect(|priority| priority.raise());
+        if let Some(priority) = self.priority.get() {
+            priority.raise();
+        }
     }
 
     /// Checks for pending durable calls.
@@ -195,23 +214,27 @@ impl Driver {
         let is_crash = node.is_stopping() && !node.is_draining.load(Ordering::SeqCst) && node.fenced().is_none();
         let input = if is_crash { Input::Abort } else { Input::Close };
         self.submit(self.lock(), input);
-        let left = {
-            let mut inner = self.lock();
-            (inner.machine.callers().map(CommitWaiter::take_reply).collect::<Vec<_>>(), inner.turn.take())
-        };
-        drop(left);
+
+        let mut inner = self.lock();
+        let replies: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
+        let turn = inner.turn.take();
+        // Their destructors must not run under the lock.
+        drop(inner);
+        drop(replies);
+        drop(turn);
+
         self.end_reads(Self::stopping());
     }
 
     /// Fails the reads of a struct grain, and drops its state, which cached references to the activation would
     /// otherwise keep alive.
     pub(crate) fn end_reads(&self, failure: Failure) {
-        let Some(structure) = &self.structure else { return };
+        let Some(struct_grain) = &self.struct_grain else { return };
         // The first failure is the cause.
-        drop(structure.ended.set(failure));
+        drop(struct_grain.ended.set(failure));
         let state = self.lock().machine.take_snapshot();
         drop(state);
-        structure.changed.notify_waiters();
+        struct_grain.changed.notify_waiters();
     }
 
     /// The failure of a read whose activation is ending. The read may have begun, but can safely be repeated.
@@ -221,9 +244,11 @@ impl Driver {
 
     /// Removes the local callers whose deadline has passed, and returns the next deadline.
     pub(crate) fn expire(&self, now: Instant, expired: &mut Vec<ReplyTo>) -> Option<Instant> {
-        let (mut inner, mut next) = (self.lock(), None);
+        let mut inner = self.lock();
+        let mut next = None;
         for caller in inner.machine.callers() {
-            match caller.deadline.filter(|_| matches!(&caller.kind, WaiterKind::Call(reply, _) if reply.is_local())) {
+            let is_local = matches!(&caller.kind, WaiterKind::Call(reply, _) if reply.is_local());
+            match caller.deadline.filter(|_| is_local) {
                 Some(deadline) if deadline <= now => expired.push(caller.take_reply()),
                 deadline => next = next.into_iter().chain(deadline).min(),
             }
@@ -255,80 +280,77 @@ impl Driver {
         inner.must_reload |= out.effects().iter().any(|effect| matches!(effect, Effect::Reload));
         inner.publish();
         drop(inner);
-        out.drain_events().for_each(|event| self.report(event));
+
+        for event in out.drain_events() {
+            self.report(event);
+        }
         let mut next = Continuation::default();
         for effect in out.drain_effects() {
-            let io = match effect {
-                Effect::Flush => Some(Io::Flush),
-                Effect::Commit(write) => Some(Io::Commit(write)),
-                Effect::Scan(Scan::Answers, ranges, limit) => {
-                    next.lookup = (ranges, limit);
-                    None
-                }
-                Effect::Scan(purpose, ranges, limit) => Some(Io::Scan(purpose, ranges, limit)),
-                Effect::Load(purpose) => Some(Io::Load(purpose)),
-                Effect::SetTimer(delay) => Some(Io::Sleep(Duration::from_millis(delay))),
-                Effect::RunTurn(call) => {
-                    next.durable = Some(call);
-                    None
-                }
-                Effect::RunKeyed(caller) => {
-                    next.keyed = Some(caller);
-                    None
-                }
-                Effect::Pause => {
-                    next.pauses = true;
-                    None
-                }
-                Effect::Enqueue => {
-                    // The ticket is rejected only if the activation is ending.
-                    self.cluster
-                        .activation_handle(self.activation)
-                        .map(|handle| handle.deliver_late(Envelope::ticket()));
-                    None
-                }
-                Effect::Reply(caller, verdict) => {
-                    caller.answer(verdict);
-                    None
-                }
-                Effect::WakeGrain(grain, due) => Some(Io::Wake(grain, due)),
-                Effect::Deactivate => {
-                    self.cluster.deactivate(self.activation);
-                    None
-                }
+            match effect {
+                Effect::Flush => self.continue_with(Io::Flush, &mut next),
+                Effect::Commit(write) => self.continue_with(Io::Commit(write), &mut next),
+                Effect::Scan(Scan::Answers, ranges, limit) => next.lookup = Lookup { ranges, limit },
+                Effect::Scan(purpose, ranges, limit) => self.continue_with(Io::Scan(purpose, ranges, limit), &mut next),
+                Effect::Load(purpose) => self.continue_with(Io::Load(purpose), &mut next),
+                Effect::SetTimer(delay) => self.continue_with(Io::Sleep(Duration::from_millis(delay)), &mut next),
+                Effect::WakeGrain(grain, due) => self.continue_with(Io::Wake(grain, due), &mut next),
+                Effect::RunTurn(call) => next.durable = Some(call),
+                Effect::RunKeyed(caller) => next.keyed = Some(caller),
+                Effect::Pause => next.pauses = true,
+                Effect::Enqueue => self.enqueue_ticket(),
+                Effect::Reply(caller, verdict) => caller.answer(verdict),
+                Effect::Deactivate => self.cluster.deactivate(self.activation),
                 // Handled above, under the lock, so that the cell sees it as soon as the machine has settled.
-                Effect::Reload => None,
-            };
-            if let Some(other) = io.and_then(|io| next.io.replace(io)) {
-                self.spawn(other);
+                Effect::Reload => {}
             }
         }
         next
     }
 
+    /// Leaves the latest I/O to the current task, and spawns any earlier one.
+    fn continue_with(self: &Arc<Self>, io: Io, next: &mut Continuation) {
+        if let Some(earlier) = next.io.replace(io) {
+            self.spawn(earlier);
+        }
+    }
+
+    fn enqueue_ticket(&self) {
+        if let Some(handle) = self.cluster.activation_handle(self.activation) {
+            // The ticket is rejected only if the activation is ending.
+            let _ = handle.deliver_late(Envelope::ticket());
+        }
+    }
+
     fn report(&self, event: Event<StorageError>) {
         let node = self.cluster.instance();
         let identity = &self.grain;
-        let error = match event {
-            Event::Call(event) => return report(node, event),
-            Event::ScanFailed(error) => return logging::warn!(%identity, %error, "failed to read durable calls"),
-            Event::CommitFailed(error) => GrainError::from(after_activation(error)),
-            Event::FoundStale => StorageError::StaleWriter.into(),
-        };
+        match event {
+            Event::Call(event) => report(node, event),
+            Event::ScanFailed(error) => logging::warn!(%identity, %error, "failed to read durable calls"),
+            Event::CommitFailed(error) => self.report_deactivation(&after_activation(error).into()),
+            Event::FoundStale => self.report_deactivation(&StorageError::StaleWriter.into()),
+        }
+    }
+
+    fn report_deactivation(&self, error: &GrainError) {
+        let identity = &self.grain;
         logging::warn!(%identity, %error, "deactivating a grain because its memory may differ from the stored state");
-        node.telemetry.failure(identity, "", Outcome::Failed, &error);
+        self.cluster.instance().telemetry.failure(identity, "", Outcome::Failed, error);
     }
 }
 
 impl DriverState {
     /// Notifies waiters whether commits are pending.
     fn publish(&mut self) {
-        let state = match (self.machine.is_settled(), self.machine.is_void()) {
-            (false, _) => EarlierCommits::Pending,
-            (true, true) => EarlierCommits::Failed,
-            (true, false) => {
-                return self.earlier.take().into_iter().for_each(|sender| _ = sender.send(EarlierCommits::Stored));
+        let state = if !self.machine.is_settled() {
+            EarlierCommits::Pending
+        } else if self.machine.is_void() {
+            EarlierCommits::Failed
+        } else {
+            if let Some(sender) = self.earlier.take() {
+                let _ = sender.send(EarlierCommits::Stored);
             }
+            return;
         };
         let sender = self.earlier.get_or_insert_with(|| watch::Sender::new(state));
         sender.send_if_modified(|old| std::mem::replace(old, state) != state);
@@ -341,32 +363,48 @@ impl CommitWaiter {
     }
 
     fn answer(self, verdict: Verdict<StorageError>) {
-        match (self.kind, verdict) {
-            (WaiterKind::Call(reply, own), Verdict::Confirmed) => reply.answer(own),
-            (WaiterKind::Call(reply, _), Verdict::Duplicate(answer)) => reply.answer(stored_answer(*answer)),
-            (WaiterKind::Call(reply, _), Verdict::KeyReused) => {
-                let problem = "a call with this key has already run with a different message, so this one has not run. \
-                               If both are meant to be the same call, do not resend it with a new key";
-                reply.answer(Err(GrainError::new(ErrorCode::InvalidArgument, problem)));
-            }
-            (WaiterKind::Call(reply, _), Verdict::Failed(error)) => reply.answer(Err(after_activation(error).into())),
-            (WaiterKind::Call(reply, _), Verdict::Aborted) => {
-                let problem = "nothing was saved, because this activation is stale or an earlier commit failed";
-                reply.answer(Err(GrainError::new(ErrorCode::Aborted, problem)));
-            }
-            // Each waiter is answered once, so setting cannot fail.
-            (WaiterKind::Read(verdict), Verdict::Read(snapshot)) => drop(verdict.set(Some(snapshot))),
-            (WaiterKind::Read(verdict), _) => drop(verdict.set(None)),
-            // Only a read gets this verdict.
-            (WaiterKind::Call(..) | WaiterKind::Save(..), Verdict::Read(_)) => {}
-            // Sending fails if the save was dropped.
-            (WaiterKind::Save(done, _), Verdict::Confirmed) => drop(done.send(Ok(()))),
-            (WaiterKind::Save(done, _), Verdict::Failed(error)) => drop(done.send(Err(after_activation(error)))),
-            (WaiterKind::Save(done, _), Verdict::Aborted | Verdict::Duplicate(_) | Verdict::KeyReused) => {
-                drop(done.send(Err(StorageError::StaleWriter)));
+        match self.kind {
+            WaiterKind::Call(reply, own) => answer_call(reply, own, verdict),
+            WaiterKind::Save { done, .. } => answer_save(done, verdict),
+            WaiterKind::Read(shared) => {
+                let snapshot = if let Verdict::Read(snapshot) = verdict { Some(snapshot) } else { None };
+                // Each waiter is answered once, so setting cannot fail.
+                let _ = shared.set(snapshot);
             }
         }
     }
+}
+
+/// `own` is the result of the call's turn.
+fn answer_call(reply: ReplyTo, own: Result<Reply, GrainError>, verdict: Verdict<StorageError>) {
+    match verdict {
+        Verdict::Confirmed => reply.answer(own),
+        Verdict::Duplicate(answer) => reply.answer(stored_answer(*answer)),
+        Verdict::KeyReused => {
+            let problem = "a call with this key has already run with a different message, so this one has not run. \
+                           If both are meant to be the same call, do not resend it with a new key";
+            reply.answer(Err(GrainError::new(ErrorCode::InvalidArgument, problem)));
+        }
+        Verdict::Failed(error) => reply.answer(Err(after_activation(error).into())),
+        Verdict::Aborted => {
+            let problem = "nothing was saved, because this activation is stale or an earlier commit failed";
+            reply.answer(Err(GrainError::new(ErrorCode::Aborted, problem)));
+        }
+        // Only a read gets this verdict.
+        Verdict::Read(_) => {}
+    }
+}
+
+fn answer_save(done: oneshot::Sender<Result<(), StorageError>>, verdict: Verdict<StorageError>) {
+    let saved = match verdict {
+        Verdict::Confirmed => Ok(()),
+        Verdict::Failed(error) => Err(after_activation(error)),
+        Verdict::Aborted | Verdict::Duplicate(_) | Verdict::KeyReused => Err(StorageError::StaleWriter),
+        // Only a read gets this verdict.
+        Verdict::Read(_) => return,
+    };
+    // Sending fails if the save was dropped.
+    let _ = done.send(saved);
 }
 
 fn stored_answer(answer: StoredAnswer) -> Result<Reply, GrainError> {

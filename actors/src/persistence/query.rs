@@ -129,7 +129,8 @@ impl<C: GrainClient, K: Key> Find<C, K> {
     }
 
     fn within(mut self, Range { start, end }: Range<Bytes>) -> Self {
-        (self.request.start, self.request.end) = (start.max(self.request.start), end.min(self.request.end));
+        self.request.start = start.max(self.request.start);
+        self.request.end = end.min(self.request.end);
         self
     }
 }

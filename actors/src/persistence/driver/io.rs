@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Scan, StateChange, Write};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller as StorageCaller;
@@ -50,39 +49,42 @@ impl Driver {
 
     /// Returns the machine's next input, if the effect has one.
     async fn perform(&self, io: Io) -> Option<Input> {
-        Some(match io {
-            Io::Wake(grain, due) => return wake(self.cluster.clone(), grain, &due).map(|()| None).await,
-            Io::Flush => Input::Flush,
-            Io::Sleep(delay) => sleep(delay).map(|()| Input::Timer).await,
-            Io::Commit(write) => Input::Committed(match self.commit_until_withdrawn(write).await {
-                Ok(appended) => self.confirm_membership().await.map(|()| appended).map_err(CommitError::Unknown),
-                failed => failed,
-            }),
-            Io::Scan(purpose, ranges, limit) => {
-                let caller = match purpose {
-                    Scan::Commit => self.caller_of_commit(),
-                    _ => StorageCaller {
-                        deadline: None,
-                        is_last_attempt: true,
-                        background: Some(Arc::clone(self.priority())),
-                        is_control_plane: false,
-                    },
+        match io {
+            Io::Wake(grain, due) => {
+                wake(self.cluster.clone(), grain, &due).await;
+                None
+            }
+            Io::Flush => Some(Input::Flush),
+            Io::Sleep(delay) => {
+                sleep(delay).await;
+                Some(Input::Timer)
+            }
+            Io::Commit(write) => {
+                let result = match self.commit_until_withdrawn(write).await {
+                    Ok(appended) => self.confirm_membership().await.map(|()| appended).map_err(CommitError::Unknown),
+                    failed => failed,
                 };
+                Some(Input::Committed(result))
+            }
+            Io::Scan(purpose, ranges, limit) => {
+                let caller = self.caller_of_scan(purpose);
                 let rows = self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit).await;
-                Input::Scanned(purpose, rows.map_err(changed_nothing))
+                Some(Input::Scanned(purpose, rows.map_err(changed_nothing)))
             }
-            Io::Load(purpose) => {
-                // Any other load is retried, so it does not wait for the end of an outage.
-                let caller =
-                    if matches!(purpose, Load::Resolve) { self.caller_of_commit() } else { StorageCaller::default() };
-                let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing);
-                let mut version = record.map(|record| record.map(|record| record.version));
-                if matches!(purpose, Load::Resolve) && version.is_ok() {
-                    version = self.confirm_membership().await.and(version);
-                }
-                Input::Loaded(purpose, version)
-            }
-        })
+            Io::Load(purpose) => Some(Input::Loaded(purpose, self.load_version(purpose).await)),
+        }
+    }
+
+    async fn load_version(&self, purpose: Load) -> Result<Option<u64>, StorageError> {
+        let resolves_commit = purpose == Load::Resolve;
+        // Any other load is retried, so it does not wait for the end of an outage.
+        let caller = if resolves_commit { self.caller_of_commit() } else { StorageCaller::default() };
+        let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing)?;
+        let version = record.map(|record| record.version);
+        if resolves_commit {
+            self.confirm_membership().await?;
+        }
+        Ok(version)
     }
 
     async fn commit_until_withdrawn(&self, write: Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
@@ -98,8 +100,10 @@ impl Driver {
         &self,
         Write { state, rows, statements: sql }: Write<Sql>,
     ) -> Result<Vec<Appended>, CommitError<StorageError>> {
-        let (mut commit, is_save) = (Commit::new(state, rows), self.lock().machine.is_saving());
+        let mut commit = Commit::new(state, rows);
         commit.sql = sql;
+
+        let is_save = self.lock().machine.is_saving();
         let storage = self.storage.on_behalf_of(self.caller_of_commit());
         // A backend without transactions supports only `replace`.
         let stored = match commit.state.as_ref().filter(|_| is_save && commit.rows.is_empty()) {
@@ -111,28 +115,32 @@ impl Driver {
             }
             _ => storage.commit_and_locate(&commit).await,
         };
-        stored.map_err(|error| match error {
+        stored.map_err(|error| self.commit_error(error, &commit.sql))
+    }
+
+    /// Classifies the error of a commit with these statements.
+    fn commit_error(&self, error: StorageError, sql: &[Sql]) -> CommitError<StorageError> {
+        match error {
             StorageError::StaleWriter => CommitError::Conflict(error),
-            StorageError::Constraint { .. } | StorageError::Statement(_) if !commit.sql.is_empty() => {
+            StorageError::Constraint { .. } | StorageError::Statement(_) if !sql.is_empty() => {
                 let refusal = GrainError::from(error.clone());
-                if !refusal.is_final() {
-                    let statements: Vec<_> = commit.sql.iter().take(10).map(Sql::text).collect();
-                    warn_throttled!(
-                        self.cluster.instance(),
-                        identity = %self.grain,
-                        error = %refusal,
-                        ?statements,
-                        "a turn failed to commit"
-                    );
-                }
-                self.cluster.instance().telemetry.failure(&self.grain, "", Outcome::of(&refusal), &refusal);
+                self.report_failed_statement(&refusal, sql);
                 CommitError::Statement(error, outcome_of_error(&refusal))
             }
             StorageError::Unavailable(_) | StorageError::NotSaved(_) | StorageError::NoTurns => {
                 CommitError::NotStored(error)
             }
             _ => CommitError::Unknown(error),
-        })
+        }
+    }
+
+    fn report_failed_statement(&self, error: &GrainError, sql: &[Sql]) {
+        let node = self.cluster.instance();
+        if !error.is_final() {
+            let statements: Vec<_> = sql.iter().take(10).map(Sql::text).collect();
+            warn_throttled!(node, identity = %self.grain, %error, ?statements, "a turn failed to commit");
+        }
+        node.telemetry.failure(&self.grain, "", Outcome::of(error), error);
     }
 
     /// Fails unless this member still holds its lease, or soon regains it. Otherwise the commit may have been applied
@@ -151,17 +159,33 @@ impl Driver {
         Ok(())
     }
 
+    fn caller_of_scan(&self, purpose: Scan) -> StorageCaller {
+        if purpose == Scan::Commit {
+            return self.caller_of_commit();
+        }
+        StorageCaller {
+            deadline: None,
+            is_last_attempt: true,
+            background: Some(Arc::clone(self.priority())),
+            is_control_plane: false,
+        }
+    }
+
     /// A commit may take until the latest deadline of its callers. Without callers, it runs at background priority.
     fn caller_of_commit(&self) -> StorageCaller {
         let inner = self.lock();
         let callers = || inner.machine.committing_for().filter(|caller| !matches!(caller.kind, WaiterKind::Read(_)));
         let deadlines = callers().map(|caller| caller.deadline);
         let end = deadlines.reduce(|one, other| one.zip(other).map(|(one, other)| one.max(other))).flatten();
-        let is_live = |caller: &CommitWaiter| caller.deadline.is_some() || matches!(caller.kind, WaiterKind::Save(..));
+
+        let is_live =
+            |caller: &CommitWaiter| caller.deadline.is_some() || matches!(caller.kind, WaiterKind::Save { .. });
         let background = self.priority.get().filter(|_| !callers().any(is_live)).cloned();
+
         // The next activation waits while this one removes its attempt marker.
         let is_release = !inner.machine.is_open() && callers().next().is_none();
-        let activates = is_release || callers().any(|caller| matches!(caller.kind, WaiterKind::Save(_, true)));
+        let activates =
+            is_release || callers().any(|caller| matches!(caller.kind, WaiterKind::Save { is_activating: true, .. }));
         StorageCaller { deadline: end, is_last_attempt: !activates, background, is_control_plane: false }
     }
 }

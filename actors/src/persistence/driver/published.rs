@@ -34,7 +34,8 @@ impl Driver {
         published: Published,
         position: Option<u64>,
     ) -> Result<Envelope, Result<Reply, GrainError>> {
-        let (mut inner, trace) = (self.lock(), published.entry.trace.as_str().into());
+        let mut inner = self.lock();
+        let trace = published.entry.trace.as_str().into();
         let turn = inner.turn.get_or_insert_default();
         let admission = published.admit(&self.grain, position, wall_clock(), &mut turn.transaction);
         let call = match admission.map_err(|limit| Err(GrainError::internal(limit)))? {
@@ -43,11 +44,15 @@ impl Driver {
             Admission::Early => return Err(Ok(Reply::encoded(EARLY, Bytes::new()))),
             Admission::Unsubscribed => return Err(Ok(Reply::encoded(UNSUBSCRIBED, Bytes::new()))),
         };
+
         // Each subscriber begins a trace of its own. As in a durable call, the handler has no deadline.
-        (turn.id, turn.trace_link) = (call.id.first_chunk().copied().map(u128::from_be_bytes), Some(trace));
-        let origin = Origin { metadata: Values::stored(call.metadata), ..Origin::default() };
-        let message = SmolStr::new(call.method);
-        let data = Payload::from(call.message);
-        Ok(Envelope { message, data, origin, reply: ReplyTo::default() })
+        turn.id = call.id.first_chunk().copied().map(u128::from_be_bytes);
+        turn.trace_link = Some(trace);
+        Ok(Envelope {
+            message: SmolStr::new(call.method),
+            data: Payload::from(call.message),
+            origin: Origin { metadata: Values::stored(call.metadata), ..Origin::default() },
+            reply: ReplyTo::default(),
+        })
     }
 }

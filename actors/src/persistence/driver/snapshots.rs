@@ -1,7 +1,7 @@
 //! The methods that only struct grains use. Their state is a [`Snapshot`] that the machine holds.
 
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,10 +9,10 @@ use gristmill_core::request::Failure;
 use gristmill_core::transaction::{NewData, Snapshot, StoredCall};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, RowChange, Sql, SqlRow, StorageError, StorageFuture};
-use tokio::sync::SetOnce;
+use tokio::sync::{Notify, SetOnce};
 use tokio::time::sleep;
 
-use super::{CommitWaiter, Driver, Input, StructGrain, WaiterKind};
+use super::{CommitWaiter, Driver, DriverState, Input, ReadVerdict, StructGrain, WaiterKind};
 use crate::call::json;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
@@ -29,19 +29,26 @@ impl Driver {
 
     /// Lets the driver serve reads, and compare the messages of calls with an idempotency key as JSON.
     pub(crate) fn for_struct_grain(self) -> Self {
-        let (ended, is_discarded, changed, is_watched) = Default::default();
-        let structure = StructGrain { canonical: json::canonical, ended, is_discarded, changed, is_watched };
-        Self { structure: Some(Box::new(structure)), ..self }
+        let struct_grain = StructGrain {
+            canonical: json::canonical,
+            ended: SetOnce::new(),
+            is_discarded: AtomicBool::new(false),
+            changed: Notify::new(),
+            is_watched: AtomicBool::new(false),
+        };
+        Self { struct_grain: Some(Box::new(struct_grain)), ..self }
     }
 
     /// Lets no further read begin.
     pub(crate) fn discard(&self) {
-        self.structure.iter().for_each(|structure| structure.is_discarded.store(true, Ordering::SeqCst));
+        if let Some(struct_grain) = &self.struct_grain {
+            struct_grain.is_discarded.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Call it after checking the lease: an activation that may be stale is discarded before the lease is renewed.
     pub(crate) fn is_discarded(&self) -> bool {
-        self.structure.as_ref().is_some_and(|structure| structure.is_discarded.load(Ordering::SeqCst))
+        self.struct_grain.as_ref().is_some_and(|struct_grain| struct_grain.is_discarded.load(Ordering::SeqCst))
     }
 
     /// Whether a commit has failed, or the activation is stale or has deleted its grain.
@@ -68,11 +75,11 @@ impl Driver {
 
     /// Waits for a [readable](Self::readable_snapshot) snapshot other than `last`.
     pub(crate) async fn snapshot_after(self: &Arc<Self>, last: &Snapshot) -> Option<Snapshot> {
-        let structure = self.structure.as_ref()?;
+        let struct_grain = self.struct_grain.as_ref()?;
         // The lock orders this before the end of any turn that the check below misses.
-        structure.is_watched.store(true, Ordering::Relaxed);
+        struct_grain.is_watched.store(true, Ordering::Relaxed);
         loop {
-            let changed = structure.changed.notified();
+            let changed = struct_grain.changed.notified();
             if self.lock().machine.snapshot() == Some(last) {
                 changed.await;
                 continue;
@@ -88,13 +95,13 @@ impl Driver {
 
     /// The failure of the remaining reads, once the activation has ended.
     pub(crate) fn end_of_reads(&self) -> Option<&Failure> {
-        self.structure.as_ref()?.ended.get()
+        self.struct_grain.as_ref()?.ended.get()
     }
 
     /// Waits for the [end of the reads](Self::end_of_reads).
     pub(crate) async fn reads_ended(&self) {
-        if let Some(structure) = &self.structure {
-            structure.ended.wait().await;
+        if let Some(struct_grain) = &self.struct_grain {
+            struct_grain.ended.wait().await;
         }
     }
 
@@ -141,24 +148,34 @@ impl Driver {
     pub(crate) async fn await_snapshot(self: &Arc<Self>) -> Option<Snapshot> {
         loop {
             let verdict = {
-                let mut inner = self.lock();
+                let inner = self.lock();
                 if let Some(snapshot) = inner.machine.stored_snapshot(wall_clock) {
                     return Some(snapshot.clone());
                 }
-                inner.machine.snapshot().filter(|_| inner.machine.is_open())?;
+                if inner.machine.snapshot().is_none() || !inner.machine.is_open() {
+                    return None;
+                }
                 self.raise_priority();
-                inner.read.upgrade().filter(|verdict| !verdict.initialized()).unwrap_or_else(|| {
-                    let verdict = Arc::new(SetOnce::new());
-                    inner.read = Arc::downgrade(&verdict);
-                    let waiter = CommitWaiter { deadline: None, kind: WaiterKind::Read(Arc::clone(&verdict)) };
-                    self.submit(inner, Input::Read(waiter));
-                    verdict
-                })
+                self.shared_verdict(inner)
             };
             if let Some(snapshot) = verdict.wait().await {
                 return Some(snapshot.clone());
             }
         }
+    }
+
+    /// Returns the verdict that other reads already wait for, or asks the machine for a new one.
+    fn shared_verdict(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>) -> Arc<ReadVerdict> {
+        if let Some(verdict) = inner.read.upgrade()
+            && !verdict.initialized()
+        {
+            return verdict;
+        }
+        let verdict = Arc::new(SetOnce::new());
+        inner.read = Arc::downgrade(&verdict);
+        let waiter = CommitWaiter { deadline: None, kind: WaiterKind::Read(Arc::clone(&verdict)) };
+        self.submit(inner, Input::Read(waiter));
+        verdict
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use gristmill_core::transaction::{
-    IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredTrace, Transaction, keys,
+    IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredCall, StoredTrace, Transaction, keys,
 };
 use gristmill_messages::{Payload, logging};
 use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
@@ -14,7 +14,7 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{CommitWaiter, Continuation, Driver, Input, WaiterKind};
+use super::{CommitWaiter, Continuation, Driver, Input, Lookup, WaiterKind};
 use crate::call::metadata::Values;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
@@ -66,8 +66,10 @@ impl OpenTurn {
 
     /// The turn's id, which is the same in each attempt of a durable call or a call with an idempotency key.
     pub(crate) fn id(&mut self) -> u128 {
-        let of_key = || self.key.as_ref().map(|key| u128::from_be_bytes(key.turn_id()));
-        *self.id.insert(self.id.or_else(of_key).unwrap_or_else(rand::random))
+        *self.id.get_or_insert_with(|| match &self.key {
+            Some(key) => u128::from_be_bytes(key.turn_id()),
+            None => rand::random(),
+        })
     }
 }
 
@@ -98,37 +100,51 @@ impl Driver {
             }
             self.settled().await;
         };
+        Some(self.open_durable_turn(*call))
+    }
+
+    /// Returns the call to run in the turn.
+    fn open_durable_turn(&self, call: StoredCall) -> Envelope {
         let id = call.id.first_chunk().copied().map(u128::from_be_bytes);
+        let mut turn = OpenTurn { id, due: call.due, ..OpenTurn::default() };
+
         let StoredTrace { tracestate, is_link, depth } = call.trace.map(|trace| *trace).unwrap_or_default();
         let trace = w3c::join(call.traceparent, &tracestate);
         // Version 0.1.1 does not set `is_link`.
-        let (mut origin, trace_link, trace_depth) = match is_link || call.due != 0 {
-            true => (Origin::default(), Some(trace.into()), 1),
-            false => (Origin::traced(&trace), None, depth.saturating_add(1)),
+        let mut origin = if is_link || call.due != 0 {
+            turn.trace_link = Some(trace.into());
+            turn.trace_depth = 1;
+            Origin::default()
+        } else {
+            turn.trace_depth = depth.saturating_add(1);
+            Origin::traced(&trace)
         };
         origin.metadata = Values::stored(call.metadata);
-        let turn = OpenTurn { id, due: call.due, trace_link, trace_depth, ..OpenTurn::default() };
+
         self.lock().turn = Some(Box::new(turn));
-        let message = SmolStr::new(&call.method);
-        let data = Payload::from(call.message);
-        Some(Envelope { message, data, origin, reply: ReplyTo::default() })
+        Envelope {
+            message: SmolStr::new(&call.method),
+            data: Payload::from(call.message),
+            origin,
+            reply: ReplyTo::default(),
+        }
     }
 
     /// Builds the idempotency key of a call.
     pub(crate) fn key_of(&self, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
-        let canonical = self.structure.as_ref().map(|structure| (structure.canonical)(&call.message));
-        IdempotencyKey::new(&self.grain, &call.method, &call.key, canonical.as_deref().unwrap_or(&call.message))
-            .map(|key| key.with_original(call.original_hashes))
-            .ok_or_else(|| {
-                let problem =
-                    format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
-                GrainError::new(ErrorCode::InvalidArgument, problem)
-            })
+        let canonical = self.struct_grain.as_ref().map(|struct_grain| (struct_grain.canonical)(&call.message));
+        let message = canonical.as_deref().unwrap_or(&call.message);
+        let Some(key) = IdempotencyKey::new(&self.grain, &call.method, &call.key, message) else {
+            let problem =
+                format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
+            return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
+        };
+        Ok(key.with_original(call.original_hashes))
     }
 
     /// Looks up the stored replies for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
-        let (ranges, limit) = self.submit(self.lock(), Input::LookUp(keys)).lookup;
+        let Lookup { ranges, limit } = self.submit(self.lock(), Input::LookUp(keys)).lookup;
         let rows = self.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
         self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));
@@ -147,9 +163,9 @@ impl Driver {
         if inner.machine.needs_lookup(key) {
             return KeyedStep::NeedsLookup;
         }
-        let kind = WaiterKind::Call(caller.take(), Reply::empty());
-        let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), CommitWaiter { deadline, kind })).keyed
-        else {
+
+        let waiter = CommitWaiter { deadline, kind: WaiterKind::Call(caller.take(), Reply::empty()) };
+        let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), waiter)).keyed else {
             return KeyedStep::Duplicate;
         };
         *caller = runs.take_reply();
@@ -164,8 +180,10 @@ impl Driver {
         entries: Vec<(Bytes, RowChange)>,
     ) -> Result<(), StorageError> {
         let (done, saved) = oneshot::channel();
-        let caller =
-            CommitWaiter { deadline: Running::deadline(), kind: WaiterKind::Save(done, !Running::has_activated()) };
+        let caller = CommitWaiter {
+            deadline: Running::deadline(),
+            kind: WaiterKind::Save { done, is_activating: !Running::has_activated() },
+        };
         self.submit(self.lock(), Input::Save(caller, state, entries));
         let mut guard = SaveGuard(Some(self));
         let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has stopped".into())));
@@ -182,9 +200,12 @@ impl Driver {
     /// Loads what the commit of an exclusive turn needs. For a deletion, also removes and returns the reminders: they
     /// cannot be part of a commit, and a remaining one would reactivate the grain.
     pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<Vec<Reminder>, StorageError> {
-        if !self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false) {
-            return self.learn_version().await.map(|()| Vec::new());
+        let deletes = self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false);
+        if !deletes {
+            self.learn_version().await?;
+            return Ok(Vec::new());
         }
+
         // A backend without transactions fails here, before any reminder is removed.
         self.record_failure(self.storage.first_rows(keys::collections(&self.grain), 1).await)?;
         let record = self.load().await?;
@@ -192,6 +213,10 @@ impl Driver {
         let mut entries = index::entries(indexes.clone(), &self.grain.identity, record.as_ref());
         entries.extend(index::entries_of_versions(indexes, &self.grain.identity, record.as_ref()));
         self.turn(|turn| turn.transaction.delete_grain(entries.into_iter().collect()));
+        self.remove_reminders().await
+    }
+
+    async fn remove_reminders(&self) -> Result<Vec<Reminder>, StorageError> {
         let mut removed = Vec::new();
         loop {
             let reminders = match self.storage.reminders(&self.grain).await {
@@ -202,7 +227,10 @@ impl Driver {
             match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
                 // A periodic reminder fired in the meantime.
                 Err(StorageError::StaleWriter) => {}
-                result => self.record_failure(result).map(|()| removed.push(reminder))?,
+                result => {
+                    self.record_failure(result)?;
+                    removed.push(reminder);
+                }
             }
         }
     }
@@ -248,31 +276,38 @@ impl Driver {
             reply.answer(answer);
             return TurnEnd::default();
         }
-        let (transaction, problem, is_interrupted) =
-            turn.map_or((None, None, false), |turn| (Some(turn.transaction), turn.problem, turn.is_interrupted));
+
+        let is_interrupted = turn.as_ref().is_some_and(|turn| turn.is_interrupted);
+        let problem = turn.as_mut().and_then(|turn| turn.problem.take());
+        let transaction = turn.map(|turn| turn.transaction);
         let answer = problem.map_or(answer, Err);
-        let outcome = match &answer {
+        let outcome = self.outcome_of(&answer, is_interrupted);
+        let has_failed = answer.is_err();
+
+        inner.read = Weak::new();
+        let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer) };
+        self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
+        self.turn_ended();
+        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
+    }
+
+    fn outcome_of(&self, answer: &Result<Reply, GrainError>, is_interrupted: bool) -> Outcome {
+        match answer {
             Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
             Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
                 logging::warn!(identity = %self.grain, %error, "a turn failed because a storage read failed");
                 Outcome::Interrupted
             }
             Err(error) => outcome_of_error(error),
-        };
-        let has_failed = answer.is_err();
-        inner.read = Weak::new();
-        self.submit(
-            inner,
-            Input::TurnEnded(CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer) }, outcome, transaction),
-        );
-        self.turn_ended();
-        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
+        }
     }
 
     #[inline]
     fn turn_ended(&self) {
-        if let Some(structure) = self.structure.as_ref().filter(|it| it.is_watched.load(Ordering::Relaxed)) {
-            structure.changed.notify_waiters();
+        if let Some(struct_grain) = &self.struct_grain
+            && struct_grain.is_watched.load(Ordering::Relaxed)
+        {
+            struct_grain.changed.notify_waiters();
         }
     }
 
@@ -280,8 +315,11 @@ impl Driver {
     /// once the driver has [settled](Self::settled).
     pub(crate) fn take_reload(&self) -> bool {
         let mut inner = self.lock();
-        inner.has_state &= !inner.must_reload;
-        take(&mut inner.must_reload) && inner.machine.is_open()
+        if !take(&mut inner.must_reload) {
+            return false;
+        }
+        inner.has_state = false;
+        inner.machine.is_open()
     }
 }
 

@@ -67,9 +67,12 @@ impl CallCommand {
         matches.sort_by_cached_key(|it| (it.entry.holder().map(|grain| (grain.kind, grain.identity)), it.item.sent));
         let grains = matches.chunk_by(|one, other| one.entry.holder() == other.entry.holder());
         let grains: Vec<_> = grains.map(|matches| self.change_grain(cluster, storage, matches, deadline)).collect();
+        let results: Vec<_> = stream::iter(grains).buffer_unordered(CONCURRENT_GRAINS).collect().await;
+
         let mut all = Changed { next, ..Changed::default() };
-        for changed in stream::iter(grains).buffer_unordered(CONCURRENT_GRAINS).collect::<Vec<_>>().await {
-            (all.count, all.skipped) = (all.count + changed.count, all.skipped + changed.skipped);
+        for changed in results {
+            all.count += changed.count;
+            all.skipped += changed.skipped;
             all.error = all.error.or(changed.error);
         }
         Ok(all)
@@ -90,40 +93,36 @@ impl CallCommand {
             if Instant::now() >= deadline {
                 return Err(late());
             }
-            let command =
-                Command { calls: calls.iter().map(|it| Listed::new(&it.entry)).collect(), discards: self.discards };
             if !calls.is_empty() {
+                let command =
+                    Command { calls: calls.iter().map(|it| Listed::new(&it.entry)).collect(), discards: self.discards };
                 change(cluster, &command, &mut changed.count).await?;
                 changed.skipped = (calls.len() as u64).saturating_sub(changed.count);
             }
-            self.change_jobs(cluster, storage, &jobs, &mut changed).await
+            if self.discards {
+                self.discard_jobs(cluster, &jobs, &mut changed).await
+            } else {
+                retry_jobs(storage, &jobs, &mut changed).await
+            }
         };
         changed.error = timeout_at(deadline, change_all).await.unwrap_or_else(|_| Err(late())).err();
-        if let Some(holder) = matches.first().and_then(|it| it.entry.holder()).filter(|_| !self.discards) {
-            _ = timeout_at(deadline, wake(cluster.clone(), holder, &Due::default())).await;
+
+        if !self.discards
+            && let Some(holder) = matches.first().and_then(|it| it.entry.holder())
+        {
+            let _ = timeout_at(deadline, wake(cluster.clone(), holder, &Due::default())).await;
         }
         changed
     }
 
     /// The matches are jobs of one grain, or its wake-up.
-    async fn change_jobs(
+    async fn discard_jobs(
         &self,
         cluster: &ClusterContext,
-        storage: &Store,
         jobs: &[&Match],
         changed: &mut Changed,
     ) -> Result<(), InspectError> {
-        let Some(Match { entry: wake_up, item }) = jobs.first() else { return Ok(()) };
-        if !self.discards {
-            // Any turn may rewrite the wake-up, but it exists for as long as the grain has jobs.
-            if storage.first_rows(keys::only(wake_up.key.clone()), 1).await?.is_empty() {
-                changed.skipped += jobs.len() as u64;
-            } else {
-                storage.commit(&Commit::new(None, wake_up.end_backoffs(wall_clock()))).await?;
-                changed.count += jobs.len() as u64;
-            }
-            return Ok(());
-        }
+        let Some(Match { item, .. }) = jobs.first() else { return Ok(()) };
         let grain = cluster.grain(item.grain.clone()).idempotent();
         for job in jobs {
             // Without the wake-up, the remaining jobs would never resume.
@@ -131,11 +130,15 @@ impl CallCommand {
                 changed.skipped += 1;
                 continue;
             }
-            let request = Some(job::Request::Discard(()));
+
             // A job that was selected because it fails is spared if it has recovered.
             let failures = if self.filter.status.is_some() { job.item.attempts } else { 0 };
-            let position = job::Position { steps: job.item.steps, failures };
-            let message = job::Message { job: job.item.id.clone(), position, request, ..job::Message::default() };
+            let message = job::Message {
+                job: job.item.id.clone(),
+                position: job::Position { steps: job.item.steps, failures },
+                request: Some(job::Request::Discard(())),
+                ..job::Message::default()
+            };
             let reply = grain.request_encoded(JOB, message.encode_to_vec().into()).await?;
             let is_discarded = reply.data.decode().ok().and_then(|reply: job::Reply| reply.is_discarded);
             if is_discarded.ok_or_else(InspectError::older_version)? {
@@ -146,4 +149,17 @@ impl CallCommand {
         }
         Ok(())
     }
+}
+
+/// The matches are jobs of one grain, or its wake-up.
+async fn retry_jobs(storage: &Store, jobs: &[&Match], changed: &mut Changed) -> Result<(), InspectError> {
+    let Some(Match { entry: wake_up, .. }) = jobs.first() else { return Ok(()) };
+    // Any turn may rewrite the wake-up, but it exists for as long as the grain has jobs.
+    if storage.first_rows(keys::only(wake_up.key.clone()), 1).await?.is_empty() {
+        changed.skipped += jobs.len() as u64;
+    } else {
+        storage.commit(&Commit::new(None, wake_up.end_backoffs(wall_clock()))).await?;
+        changed.count += jobs.len() as u64;
+    }
+    Ok(())
 }

@@ -93,7 +93,10 @@ impl CallQuery {
             let item = &mut found.item;
             match item.message.as_mut().filter(|_| self.with_data) {
                 Some(message) => message.data.truncate(MAX_VALUE_BYTES),
-                None => (item.message, item.metadata) = Default::default(),
+                None => {
+                    item.message = None;
+                    item.metadata.clear();
+                }
             }
             bytes += item.encoded_len();
             items.push(found.item);
@@ -124,31 +127,20 @@ pub(super) async fn search(
 ) -> Result<(Vec<Match>, Option<Bytes>), InspectError> {
     let invalid = || InspectError::Invalid("`after` is not the `next` of a page with this filter".into());
     let from = Cursor::decode(after).map_err(|_| invalid())?;
-    let mut ranges = VecDeque::from(filter.ranges(&from.key).ok_or_else(invalid)?);
+    let ranges = filter.ranges(&from.key).ok_or_else(invalid)?;
     let limit = limit.max(1);
     let deadline = Instant::now() + MAX_TIME;
+
+    let mut scan = RangeScan { ranges: ranges.into(), rows_read: 0, is_long: false };
     let mut matches = Vec::<Match>::new();
-    let mut rows_read = 0;
-    let mut is_long = false;
-    while !ranges.is_empty() {
-        // A filter by kind has a range for each slot, and most of them may be empty.
-        let (width, page) = if is_long { (1, PAGE) } else { (CONCURRENT_READS, (limit + 1).min(PAGE)) };
-        let scans = ranges.iter().take(width).map(|range| storage.first_rows(range.clone(), page));
-        let mut entries = Vec::new();
-        for rows in try_join_all(scans).await? {
-            let rest = rows.get(page - 1).map(|(last, _)| keys::after(last));
-            (rows_read, is_long) = (rows_read + rows.len(), rest.is_some());
-            entries.extend(Entry::all(rows));
-            if let Some((start, Range { end, .. })) = rest.zip(ranges.pop_front()) {
-                ranges.push_front(start..end);
-                break;
-            }
-        }
+    while !scan.ranges.is_empty() {
+        let entries = scan.next_entries(storage, limit).await?;
         let mut chunks = entries.chunks(CONCURRENT_READS).peekable();
         while let Some(chunk) = chunks.next() {
-            rows_read += ROWS_PER_GRAIN * chunk.iter().filter(|entry| filter.needs_jobs_of(entry)).count();
+            scan.rows_read += ROWS_PER_GRAIN * chunk.iter().filter(|entry| filter.needs_jobs_of(entry)).count();
             let found = try_join_all(chunk.iter().map(|entry| matches_of(storage, filter, entry, &from))).await?;
             matches.extend(found.into_iter().flatten());
+
             if filter.id.is_some() && !matches.is_empty() {
                 return Ok((matches, None));
             }
@@ -157,18 +149,51 @@ pub(super) async fn search(
                 return Ok((matches, Some(next)));
             }
             if let Some(next) = chunks.peek().and_then(|chunk| chunk.first())
-                && (rows_read > MAX_ROWS + PAGE || Instant::now() > deadline)
+                && (scan.rows_read > MAX_ROWS + PAGE || Instant::now() > deadline)
             {
                 return Ok((matches, Some(cursor_at(&next.key))));
             }
         }
-        if let Some(Range { start, .. }) = ranges.front()
-            && (rows_read >= MAX_ROWS || Instant::now() > deadline)
+        if let Some(Range { start, .. }) = scan.ranges.front()
+            && (scan.rows_read >= MAX_ROWS || Instant::now() > deadline)
         {
             return Ok((matches, Some(cursor_at(start))));
         }
     }
     Ok((matches, None))
+}
+
+/// The rows that a search has yet to read.
+struct RangeScan {
+    ranges: VecDeque<Range<Bytes>>,
+    rows_read: usize,
+    /// The first range has filled its last page.
+    is_long: bool,
+}
+
+impl RangeScan {
+    /// Reads the next calls in order, for a search that wants `limit` matches.
+    async fn next_entries(&mut self, storage: &Store, limit: usize) -> Result<Vec<Entry>, InspectError> {
+        // A filter by kind has a range for each slot, and most of them may be empty.
+        let width = if self.is_long { 1 } else { CONCURRENT_READS };
+        let page = if self.is_long { PAGE } else { (limit + 1).min(PAGE) };
+        let scans = self.ranges.iter().take(width).map(|range| storage.first_rows(range.clone(), page));
+
+        let mut entries = Vec::new();
+        for rows in try_join_all(scans).await? {
+            let rest = rows.get(page - 1).map(|(last, _)| keys::after(last));
+            self.rows_read += rows.len();
+            self.is_long = rest.is_some();
+            entries.extend(Entry::all(rows));
+            if let Some(range) = self.ranges.pop_front()
+                && let Some(start) = rest
+            {
+                self.ranges.push_front(start..range.end);
+                break;
+            }
+        }
+        Ok(entries)
+    }
 }
 
 fn cursor_at(key: &Bytes) -> Bytes {

@@ -31,7 +31,8 @@ pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
         if let Err(reason) = checks.next(roster_access(&node, &storage)).await
             && should_withdraw(&node).await
         {
-            return node.withdraw(reason);
+            node.withdraw(reason);
+            return;
         }
     }
 }

@@ -64,10 +64,12 @@ impl Actor for StorageActor {
             let ownership = hold_ownership(Arc::clone(&node), control.clone(), report);
             tasks.spawn("storage ownership renewal", ownership, &myself, StorageMessage::Panicked);
         }
+
         let (acquired, checked) = tokio::join!(acquired, configuration::check(&node, &storage));
         checked.map_err(StorageRefusal::Misconfigured)?;
         acquired.map_err(|_| "the storage ownership panicked: see the log")??;
         node.may_activate.store(true, Ordering::Release);
+
         let checks = configuration::keep_checking(Arc::clone(&node), storage.clone());
         tasks.spawn("storage configuration check", checks, &myself, StorageMessage::Panicked);
         let sizes = configuration::report_cluster_size(Arc::clone(&node), storage.clone());
@@ -92,12 +94,8 @@ impl Actor for StorageActor {
                 let report = StorageMessage::Panicked;
                 let comparison = compare_storages(cluster.clone(), node.control_store(storage));
                 hosting_tasks.spawn("storage comparison", comparison, &myself, report);
-                hosting_tasks.spawn(
-                    "index builder",
-                    maintain_indexes(Arc::clone(node), storage.clone()),
-                    &myself,
-                    report,
-                );
+                let indexer = maintain_indexes(Arc::clone(node), storage.clone());
+                hosting_tasks.spawn("index builder", indexer, &myself, report);
                 hosting_tasks.spawn("sweeper", sweep(cluster, storage.clone()), &myself, report);
             }
             StorageMessage::StopHosting => hosting_tasks.shutdown().await,
@@ -137,9 +135,11 @@ impl Actor for StorageActor {
 async fn hold_ownership(node: Arc<Node>, storage: ControlStore, report: oneshot::Sender<Result<(), StorageRefusal>>) {
     let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage);
     if let Err(refusal) = ownership.acquire().await {
-        return drop(report.send(Err(refusal)));
+        let _ = report.send(Err(refusal));
+        return;
     }
-    drop(report.send(Ok(())));
+    let _ = report.send(Ok(()));
+
     let others = ownership.renew().await;
     node.halt_for_storage_conflict(others);
     if let Some(parts) = node.parts() {

@@ -47,12 +47,13 @@ pub(super) async fn compare(
     if peers.is_empty() || node.config.downing == Downing::Off {
         return None;
     }
+
     let backend_ids = ClusterContext::new(Arc::clone(node)).gossip().get::<u64>(STORAGE).await.unwrap_or_default();
     let Some(id) = storage_id(storage).await else { return Some(BackendComparison::Unknown) };
-    let mut known = peers.into_iter().filter_map(|member| Some((member, *backend_ids.get(&member.id)? == id)));
-    Some(match known.next() {
-        Some((_, true)) => BackendComparison::Same,
-        Some((member, false)) => BackendComparison::Different(member.address.to_string()),
+    let first_known = peers.into_iter().find_map(|member| Some((member, *backend_ids.get(&member.id)?)));
+    Some(match first_known {
+        Some((_, other)) if other == id => BackendComparison::Same,
+        Some((member, _)) => BackendComparison::Different(member.address.to_string()),
         None => BackendComparison::Unknown,
     })
 }

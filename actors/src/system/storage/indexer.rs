@@ -67,7 +67,8 @@ impl Indexer {
             {
                 outdated.pop_first();
             }
-            drop(timeout(if outdated.is_empty() { CHECK_INTERVAL } else { RETRY_BACKOFF }, changes.changed()).await);
+            let delay = if outdated.is_empty() { CHECK_INTERVAL } else { RETRY_BACKOFF };
+            let _ = timeout(delay, changes.changed()).await;
         }
     }
 
@@ -76,16 +77,17 @@ impl Indexer {
         let mut failed = false;
         loop {
             let updated = self.update_once().await;
-            match &updated {
-                Err(error)
-                    if !failed && *error != StorageError::StaleWriter && !self.node.config.indexes.is_empty() =>
-                {
-                    logging::warn!(%error, "failed to build an index; retrying");
-                }
-                _ => {}
+            if let Err(error) = &updated
+                && !failed
+                && *error != StorageError::StaleWriter
+                && !self.node.config.indexes.is_empty()
+            {
+                logging::warn!(%error, "failed to build an index; retrying");
             }
+
             failed = updated.is_err();
-            drop(timeout(if failed { RETRY_BACKOFF } else { CHECK_INTERVAL }, changes.changed()).await);
+            let delay = if failed { RETRY_BACKOFF } else { CHECK_INTERVAL };
+            let _ = timeout(delay, changes.changed()).await;
         }
     }
 
@@ -101,6 +103,11 @@ impl Indexer {
                 }
             }
         }
+        self.remove_unused().await?;
+        built
+    }
+
+    async fn remove_unused(&self) -> Result<(), StorageError> {
         for index in stored_indexes(&self.storage).await? {
             let mut status = IndexRecord::load(&self.storage, &index).await?;
             if self.is_responsible(&index) && !index.is_known(self.node.view.load().topology()) {
@@ -109,7 +116,7 @@ impl Indexer {
                 logging::info!(%index, "removed an index that no member uses");
             }
         }
-        built
+        Ok(())
     }
 
     async fn build(&self, index: &AnyIndex) -> Result<(), StorageError> {
@@ -205,11 +212,12 @@ impl Indexer {
             }
             Ok::<_, StorageError>(entries)
         };
+
         let mut written = read().await?;
+        let unverified = written.iter().map(|(entry, _)| entry.clone()).collect();
+        status.set_checkpoint(&Checkpoint { last, unverified }).await?;
+
         let mut exist = true;
-        status
-            .set_checkpoint(&Checkpoint { last, unverified: written.iter().map(|(entry, _)| entry.clone()).collect() })
-            .await?;
         while !written.is_empty() {
             let rows: Vec<_> =
                 written.iter().map(|(entry, name)| (entry.clone(), index::change(name, exist))).collect();

@@ -76,8 +76,8 @@ pub(super) fn poll_interval(node: &Node) -> Duration {
 
 pub(super) async fn read(storage: &ControlStore) -> Result<Reading, StorageError> {
     let record = storage.load(ownership::record()).await?;
-    let (version, data) = record.map(|record| (record.version, record.data)).unzip();
-    let mut owners = data.and_then(|data| Owners::decode(data).ok()).unwrap_or_default();
+    let version = record.as_ref().map(|record| record.version);
+    let mut owners = record.and_then(|record| Owners::decode(record.data).ok()).unwrap_or_default();
     if owners.process.as_ref().is_some_and(has_exited) {
         owners.members.clear();
     }
@@ -142,7 +142,10 @@ mod tests {
 
     #[test]
     fn exited_process_is_detected() {
-        let Some(this) = this_process() else { return println!("skipped: there is no /proc") };
+        let Some(this) = this_process() else {
+            println!("skipped: there is no /proc");
+            return;
+        };
         assert!(!has_exited(&this));
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let ended = Process { pid: child.id(), ..this };

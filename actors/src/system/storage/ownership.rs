@@ -84,25 +84,32 @@ impl OwnershipDriver {
 
     /// Waits for the next input and handles it.
     async fn step(&mut self) -> Result<(), StorageRefusal> {
+        let input = self.next_input().await?;
+        self.handle(input)
+    }
+
+    async fn next_input(&mut self) -> Result<Input, StorageRefusal> {
         let tick = async {
             if Instant::now() < self.next_tick {
                 sleep_until(self.next_tick).await;
             }
         };
-        let input = tokio::select! {
+        tokio::select! {
             biased;
             input = &mut self.operation => {
                 self.operation = pending().boxed();
-                input?
+                input
             }
             () = tick => {
                 self.next_tick = Instant::now() + poll_interval(&self.node);
-                Input::Tick
+                Ok(Input::Tick)
             }
-        };
+        }
+    }
+
+    fn handle(&mut self, input: Input) -> Result<(), StorageRefusal> {
         let node = &self.node;
         let now = Instant::now();
-        let mut out = Outbox::new();
         let topology = Arc::clone(node.view.load().topology());
         let environment = Environment {
             now: node.clock.at(now),
@@ -111,8 +118,12 @@ impl OwnershipDriver {
             is_isolated: node.isolated().is_some(),
             has_witness: node.is_witness_in_charge.load(Ordering::Acquire),
         };
+        let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);
-        out.drain_effects().for_each(|effect| self.perform(effect));
+
+        for effect in out.drain_effects() {
+            self.perform(effect);
+        }
         self.node.lease.set_for_storage(self.node.clock.instant(self.machine.lease()));
         for event in out.drain_events() {
             match event {
@@ -145,7 +156,11 @@ impl OwnershipDriver {
                 };
                 self.operation = write.boxed();
             }
-            Effect::Discard => node.parts().into_iter().for_each(|parts| parts.directory.discard(&node, None)),
+            Effect::Discard => {
+                if let Some(parts) = node.parts() {
+                    parts.directory.discard(&node, None);
+                }
+            }
         }
     }
 }

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::unknown::{UnknownReminders, is_unknown};
+use crate::call::Reply;
 use crate::call::request_error::RequestError;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
@@ -122,11 +123,7 @@ impl Actor for ReminderActor {
                 if due.len() >= LEASE_BATCH {
                     delay = BUSY_POLL_INTERVAL;
                 }
-                for (grain, reminder) in due {
-                    let cluster = state.cluster.clone();
-                    let storage = state.storage.clone();
-                    state.calls.spawn(deliver(cluster, storage, Arc::clone(&state.unknown), grain, reminder));
-                }
+                state.spawn_calls(due);
             }
             ReminderMessage::Leased(Err(StorageError::NoReminders)) => return Ok(()),
             ReminderMessage::Leased(Err(error)) => {
@@ -150,9 +147,19 @@ impl Actor for ReminderActor {
         state: &mut ReminderState,
     ) -> Result<(), ActorProcessingErr> {
         if state.is_graceful {
-            drop(timeout(RESPONSE_TIMEOUT, async { while state.calls.join_next().await.is_some() {} }).await);
+            let finished = async { while state.calls.join_next().await.is_some() {} };
+            let _ = timeout(RESPONSE_TIMEOUT, finished).await;
         }
         Ok(())
+    }
+}
+
+impl ReminderState {
+    fn spawn_calls(&mut self, due: Vec<(ClusterIdentity, Reminder)>) {
+        for (grain, reminder) in due {
+            let call = deliver(self.cluster.clone(), self.storage.clone(), Arc::clone(&self.unknown), grain, reminder);
+            self.calls.spawn(call);
+        }
     }
 }
 
@@ -167,7 +174,7 @@ async fn lease_due(actor: ActorRef<ReminderMessage>, storage: Store) {
         }
     };
     // Fails if this member has stopped.
-    drop(actor.cast(ReminderMessage::Leased(leased)));
+    let _ = actor.cast(ReminderMessage::Leased(leased));
 }
 
 async fn deliver(
@@ -181,23 +188,20 @@ async fn deliver(
     if lock(&unknown).has(&reminder, topology) {
         return;
     }
+
     let node = Arc::clone(cluster.node());
     let next = next_occurrence(&reminder);
-    let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(LEASE_DURATION).idempotent();
-    let mut delivered = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await;
-    if matches!(&delivered, Err(RequestError::Rejected(error)) if error.is_denial()) {
-        // The first call is not marked as the grain's own, because older members reject that.
-        delivered = call.own().request_encoded(&reminder.method, reminder.encode_to_vec().into()).await;
-    }
-    if let Err(error) = delivered {
+    if let Err(error) = call_grain(cluster, &grain, &reminder).await {
         node.telemetry.metrics.failed_reminders.add_one();
         if is_unknown(&reminder.method, &error) {
             lock(&unknown).add(&reminder, topology);
-            return node.telemetry.event(ClusterEvent::UnknownReminder { grain, method: reminder.method });
+            node.telemetry.event(ClusterEvent::UnknownReminder { grain, method: reminder.method });
+        } else {
+            warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder failed and will be retried");
         }
-        warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder failed and will be retried");
         return;
     }
+
     node.telemetry.metrics.reminders.add_one();
     let done = storage.replace_reminder(&grain, &reminder.method, Some(reminder.version), next);
     match timeout(LEASE_DURATION, done).await {
@@ -205,6 +209,21 @@ async fn deliver(
         Ok(Ok(()) | Err(StorageError::StaleWriter)) => {}
         Ok(Err(error)) => warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder will fire twice"),
         Err(late) => warn_throttled!(node, %grain, method = reminder.method, %late, "a reminder will fire twice"),
+    }
+}
+
+async fn call_grain(
+    cluster: ClusterContext,
+    grain: &ClusterIdentity,
+    reminder: &Reminder,
+) -> Result<Reply, RequestError> {
+    let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(LEASE_DURATION).idempotent();
+    match call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await {
+        // The first call is not marked as the grain's own, because older members reject that.
+        Err(RequestError::Rejected(error)) if error.is_denial() => {
+            call.own().request_encoded(&reminder.method, reminder.encode_to_vec().into()).await
+        }
+        answer => answer,
     }
 }
 

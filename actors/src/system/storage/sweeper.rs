@@ -34,47 +34,59 @@ type MachineHandler<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEven
 /// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
     let runner = || SlotRunner::new(&cluster, &storage);
-    let metrics = &cluster.instance().telemetry.metrics;
     let upkeep = |job, slot| Upkeep::new(job, slot, rand::random());
     let oldest_counted = watch::Sender::new(None);
-    let counted = &cluster.instance().telemetry.durable_calls;
+
     let wakes = runner().run(
         |slot| [Sweeper::new(slot)],
         Sweeper::handle,
-        |sweepers| {
-            let oldest = sweepers.values().flatten().filter_map(Sweeper::oldest).chain(*oldest_counted.borrow()).min();
-            metrics
-                .stored_calls_wait
-                .set(Duration::from_millis(oldest.map_or(0, |since| wall_clock().saturating_sub(since))));
-        },
+        |slots| publish_wait(&cluster, slots, *oldest_counted.borrow()),
     );
     let calls = runner().run(
         |slot| Job::CALLS.map(|job| upkeep(job, slot)),
         Upkeep::handle,
-        |slots| {
-            let censuses = || slots.values().flatten().map(Upkeep::census);
-            let sum = |count: fn(Census) -> u64| censuses().map(count).sum();
-            metrics.durable_calls_waiting.set(sum(|census| census.waiting));
-            metrics.durable_calls_failing.set(sum(|census| census.failing));
-            metrics.durable_calls_scheduled.set(sum(|census| census.scheduled));
-            metrics.durable_calls_refused.set(sum(|census| census.refused));
-            oldest_counted.send_replace(censuses().filter_map(|census| census.oldest).min());
-            *lock(counted) = summarize(slots);
-        },
+        |slots| publish_counts(&cluster, slots, &oldest_counted),
     );
     let retention = milliseconds(cluster.instance().config.idempotency_retention);
     let answers = runner().run(|slot| [upkeep(Job::Answers { retention }, slot)], Upkeep::handle, |_| {});
     tokio::join!(wakes, calls, answers);
 }
 
+/// Publishes how long the oldest call has waited, among those that the sweepers and the last count have seen.
+fn publish_wait(cluster: &ClusterContext, slots: &BTreeMap<u8, [Sweeper; 1]>, oldest_counted: Option<u64>) {
+    let oldest = slots.values().flatten().filter_map(Sweeper::oldest).chain(oldest_counted).min();
+    let wait = oldest.map_or(0, |since| wall_clock().saturating_sub(since));
+    cluster.instance().telemetry.metrics.stored_calls_wait.set(Duration::from_millis(wait));
+}
+
+fn publish_counts(
+    cluster: &ClusterContext,
+    slots: &BTreeMap<u8, [Upkeep; Job::CALLS.len()]>,
+    oldest_counted: &watch::Sender<Option<u64>>,
+) {
+    let censuses = || slots.values().flatten().map(Upkeep::census);
+    let sum = |count: fn(Census) -> u64| censuses().map(count).sum();
+
+    let telemetry = &cluster.instance().telemetry;
+    telemetry.metrics.durable_calls_waiting.set(sum(|census| census.waiting));
+    telemetry.metrics.durable_calls_failing.set(sum(|census| census.failing));
+    telemetry.metrics.durable_calls_scheduled.set(sum(|census| census.scheduled));
+    telemetry.metrics.durable_calls_refused.set(sum(|census| census.refused));
+    oldest_counted.send_replace(censuses().filter_map(|census| census.oldest).min());
+    *lock(&telemetry.durable_calls) = summarize(slots);
+}
+
 fn summarize(slots: &BTreeMap<u8, [Upkeep; Job::CALLS.len()]>) -> CountedCalls {
     let mut all = CountedCalls::default();
     for (slot, tables) in slots {
-        let ends = tables.each_ref().map(Upkeep::summary).map(|(summary, at)| {
+        let mut is_counted = true;
+        for (summary, counted_at) in tables.iter().map(Upkeep::summary) {
             all.summary.merge(summary);
-            at
-        });
-        all.slots |= u32::from(ends.iter().all(Option::is_some)) << slot;
+            is_counted &= counted_at.is_some();
+        }
+        if is_counted {
+            all.slots |= 1 << slot;
+        }
         all.at = tables.iter().filter_map(Upkeep::uncounted_since).chain(all.at).min();
     }
     all
@@ -84,10 +96,17 @@ fn summarize(slots: &BTreeMap<u8, [Upkeep; Job::CALLS.len()]>) -> CountedCalls {
 struct SlotRunner<'a> {
     cluster: &'a ClusterContext,
     storage: &'a Store,
-    wakes: JoinSet<(ClusterIdentity, bool)>,
-    /// The wakes in flight, by grain and whether they are for its schedule.
-    woken: HashSet<(ClusterIdentity, bool)>,
+    wakes: JoinSet<WakeTarget>,
+    /// The wakes in flight.
+    woken: HashSet<WakeTarget>,
     is_failing: bool,
+}
+
+/// The inbox or the schedule of a grain.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct WakeTarget {
+    grain: ClusterIdentity,
+    is_inbox: bool,
 }
 
 impl<'a> SlotRunner<'a> {
@@ -105,11 +124,8 @@ impl<'a> SlotRunner<'a> {
         let mut machines = BTreeMap::new();
         loop {
             for slot in 0..keys::SLOTS {
-                if self
-                    .cluster
-                    .owner((SWEEPER_KIND, slot.to_string()))
-                    .is_none_or(|owner| owner.id != self.cluster.id())
-                {
+                let owner = self.cluster.owner((SWEEPER_KIND, slot.to_string()));
+                if owner.is_none_or(|owner| owner.id != self.cluster.id()) {
                     machines.remove(&slot);
                     continue;
                 }
@@ -131,26 +147,11 @@ impl<'a> SlotRunner<'a> {
         let mut out = Outbox::new();
         while let Some(response) = responses.pop_front() {
             handle(machine, wall_clock(), response, &mut out);
-            out.drain_events().for_each(|event| report(self.cluster.instance(), event));
+            for event in out.drain_events() {
+                report(self.cluster.instance(), event);
+            }
             for request in out.drain_effects() {
-                let response = match request {
-                    Request::Wake(grain, due) => {
-                        self.wake(grain, due).await;
-                        continue;
-                    }
-                    Request::Scan(ranges, limit) => {
-                        self.storage.first_rows_of_each(ranges, limit).await.map(Response::Scanned)
-                    }
-                    Request::ScanIndex(scan) => {
-                        let rows = self.storage.scan_index(&scan).await;
-                        rows.map(|rows| rows.map_or(Response::NoIndex, Response::Scanned))
-                    }
-                    Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
-                    Request::Commit(Write { state, rows, .. }) => {
-                        let commit = Commit::new(state, rows);
-                        self.storage.commit(&commit).await.map(|()| Response::Committed)
-                    }
-                };
+                let Some(response) = self.perform(request).await else { continue };
                 match &response {
                     Err(StorageError::NoTurns) => {
                         lock(&self.cluster.instance().telemetry.durable_calls).slots = CountedCalls::ALL_SLOTS;
@@ -169,9 +170,32 @@ impl<'a> SlotRunner<'a> {
         Some(())
     }
 
-    fn finish(&mut self, woken: Result<(ClusterIdentity, bool), JoinError>) {
+    /// Returns `None` for a wake, which has no response.
+    async fn perform(&mut self, request: Request) -> Option<Result<Response, StorageError>> {
+        let response = match request {
+            Request::Wake(grain, due) => {
+                self.wake(grain, due).await;
+                return None;
+            }
+            Request::Scan(ranges, limit) => self.storage.first_rows_of_each(ranges, limit).await.map(Response::Scanned),
+            Request::ScanIndex(scan) => {
+                let rows = self.storage.scan_index(&scan).await;
+                rows.map(|rows| rows.map_or(Response::NoIndex, Response::Scanned))
+            }
+            Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
+            Request::Commit(Write { state, rows, .. }) => {
+                let commit = Commit::new(state, rows);
+                self.storage.commit(&commit).await.map(|()| Response::Committed)
+            }
+        };
+        Some(response)
+    }
+
+    fn finish(&mut self, woken: Result<WakeTarget, JoinError>) {
         match woken.map_err(JoinError::try_into_panic) {
-            Ok(woken) => drop(self.woken.remove(&woken)),
+            Ok(woken) => {
+                self.woken.remove(&woken);
+            }
             Err(Ok(panic)) => resume_unwind(panic),
             // The runtime is shutting down.
             Err(Err(_)) => {}
@@ -182,8 +206,8 @@ impl<'a> SlotRunner<'a> {
         while let Some(woken) = self.wakes.try_join_next() {
             self.finish(woken);
         }
-        let key = (grain, due.calls.is_empty());
-        if !self.woken.insert(key.clone()) {
+        let target = WakeTarget { grain, is_inbox: due.calls.is_empty() };
+        if !self.woken.insert(target.clone()) {
             return;
         }
         if self.wakes.len() >= MAX_WAKES
@@ -193,8 +217,8 @@ impl<'a> SlotRunner<'a> {
         }
         let cluster = self.cluster.clone();
         self.wakes.spawn(async move {
-            wake(cluster, key.0.clone(), &due).await;
-            key
+            wake(cluster, target.grain.clone(), &due).await;
+            target
         });
     }
 }

@@ -15,6 +15,22 @@ pub(super) const SUBSCRIBERS: &str = "subscribers";
 /// The code with which a full topic rejects a subscriber.
 pub(super) const FULL: &str = crate::call::other_codes::RESOURCE_EXHAUSTED;
 
+/// What a subscriber asks of a topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SubscriptionChange {
+    Subscribe,
+    Unsubscribe,
+}
+
+impl SubscriptionChange {
+    pub(super) const fn method(self) -> &'static str {
+        match self {
+            Self::Subscribe => SUBSCRIBE,
+            Self::Unsubscribe => UNSUBSCRIBE,
+        }
+    }
+}
+
 /// The grain of the typed topic with this name.
 #[cfg(feature = "serde")]
 pub(super) fn typed(name: &str) -> ClusterIdentity {

@@ -35,6 +35,7 @@ use tokio::time::{Instant, timeout};
 pub(crate) use self::actor::MAX_BYTES;
 pub(crate) use self::actor::kind;
 pub(crate) use self::delivery::DeliveryActor;
+use super::protocol::SubscriptionChange;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{DecodeError, NamedMessage};
@@ -133,11 +134,13 @@ impl ClusterContext {
         let subscribe =
             |added| DeliveryMessage::Subscribe { topic: subscription.topic.clone(), sender: sender.clone(), added };
         self.ask_part(|parts| &parts.delivery, subscribe).await.map_err(|_| RequestError::NotRunning)?;
+
         let agreed = timeout(self.node().config.request_timeout, self.agreed_topology()).await;
         if agreed.is_err() {
             logging::warn!(topic = subscription.topic, "subscribed while members see different topologies");
         }
-        self.set_subscribed(&subscription.topic, stream_subscriber(self.id()), true).await?;
+        self.change_subscription(&subscription.topic, stream_subscriber(self.id()), SubscriptionChange::Subscribe)
+            .await?;
         Ok(subscription)
     }
 
@@ -151,11 +154,13 @@ impl ClusterContext {
             if node.agreed.load(Ordering::Relaxed) == hash {
                 return;
             }
+
             let request = TopologyRequest { known_hash: view.content_hash().get() };
             let deadline = Instant::now() + RESPONSE_TIMEOUT;
             let others = view.members().iter().filter(|member| member.id != node.me.id);
             let ask = |member| node.peers.ask(member, Lane::Data, SystemActor::MemberList, &request, deadline);
             let answers: Vec<Result<ClusterTopology, _>> = join_all(others.map(ask)).await;
+
             // A member with a different block list may still have the same members.
             let same = [hash, request.known_hash];
             if answers.iter().flatten().all(|topology| same.contains(&topology.topology_hash)) {
@@ -181,7 +186,7 @@ impl ClusterContext {
         let topic = topic.into();
         let grain = grain.into();
         grain.validate()?;
-        if !grains::store(self, &topic, &grain, true).await? {
+        if !grains::store(self, &topic, &grain, SubscriptionChange::Subscribe).await? {
             warn_throttled!(
                 self.node(),
                 topic,
@@ -189,7 +194,7 @@ impl ClusterContext {
                 "this subscription will end when the topic moves: to store it, give the members a storage backend"
             );
         }
-        self.set_subscribed(&topic, grain_subscriber(grain), true).await
+        self.change_subscription(&topic, grain_subscriber(grain), SubscriptionChange::Subscribe).await
     }
 
     /// Unsubscribes a grain from a topic.
@@ -203,8 +208,8 @@ impl ClusterContext {
     ) -> Result<(), RequestError> {
         let topic = topic.into();
         let grain = grain.into();
-        grains::store(self, &topic, &grain, false).await?;
-        self.set_subscribed(&topic, grain_subscriber(grain), false).await
+        grains::store(self, &topic, &grain, SubscriptionChange::Unsubscribe).await?;
+        self.change_subscription(&topic, grain_subscriber(grain), SubscriptionChange::Unsubscribe).await
     }
 
     /// Publishes a message to every subscriber of a topic on any node, with at-most-once delivery.
@@ -239,18 +244,21 @@ impl ClusterContext {
         publisher::publish(self, topic.into(), batch).await
     }
 
-    async fn set_subscribed(
+    async fn change_subscription(
         &self,
         topic: &str,
         subscriber: SubscriberIdentity,
-        subscribed: bool,
+        change: SubscriptionChange,
     ) -> Result<(), RequestError> {
         let topic = self.grain((TOPIC_KIND, topic)).idempotent();
         let subscriber = Some(subscriber);
-        if subscribed {
-            topic.request(SubscribeRequest { subscriber }).await.map(|_: SubscribeResponse| ())
-        } else {
-            topic.request(UnsubscribeRequest { subscriber }).await.map(|_: UnsubscribeResponse| ())
+        match change {
+            SubscriptionChange::Subscribe => {
+                topic.request(SubscribeRequest { subscriber }).await.map(|_: SubscribeResponse| ())
+            }
+            SubscriptionChange::Unsubscribe => {
+                topic.request(UnsubscribeRequest { subscriber }).await.map(|_: UnsubscribeResponse| ())
+            }
         }
     }
 }

@@ -13,7 +13,7 @@ use gristmill_storage::StorageError;
 use prost::Message as _;
 use smol_str::SmolStr;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 
 use super::JSON;
@@ -45,55 +45,63 @@ pub(super) struct Exchange {
     pub(super) step: Step,
 }
 
+/// What the dispatcher shares with its grain.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// A turn locks it while it holds the lock of the grain's driver, so never take the two in the opposite order.
+    pub(super) exchange: Mutex<Exchange>,
+    /// Asks for a step.
+    pub(super) changed: Notify,
+}
+
+/// The result of a task that a step has started.
+enum Completed {
+    Delivery(Report),
+    Broadcast,
+}
+
 /// A task of the topic's grain. Its deliveries end with it.
 pub(super) struct Dispatcher {
     cluster: ClusterContext,
     topic: Arc<ClusterIdentity>,
     activation: ActivationId,
-    /// The notification asks for a step.
-    shared: Arc<(Mutex<Exchange>, Notify)>,
+    shared: Arc<Shared>,
 }
 
 impl Dispatcher {
-    pub(super) fn new(context: &GrainContext, shared: Arc<(Mutex<Exchange>, Notify)>) -> Self {
-        let cluster = context.cluster().clone();
-        let topic = Arc::clone(&context.identity);
-        Self { cluster, topic, activation: context.activation(), shared }
+    pub(super) fn new(context: &GrainContext, shared: Arc<Shared>) -> Self {
+        Self {
+            cluster: context.cluster().clone(),
+            topic: Arc::clone(&context.identity),
+            activation: context.activation(),
+            shared,
+        }
     }
 
     /// Returns when the topic is idle or its activation is ending.
     pub(super) async fn run(self) {
-        let (exchange, changed) = &*self.shared;
         let mut tasks = JoinSet::new();
-        let mut next = None::<u64>;
+        let mut next = None;
         loop {
-            let delay = Duration::from_millis(next.unwrap_or_default().saturating_sub(wall_clock())).min(MAX_SLEEP);
-            let first = tokio::select! {
-                () = changed.notified() => None,
-                () = sleep(delay), if next.is_some() => None,
-                Some(ended) = tasks.join_next() => Some(ended),
-            };
-            for ended in first.into_iter().chain(std::iter::from_fn(|| tasks.try_join_next())) {
-                match ended {
-                    Ok(Some(report)) => lock(exchange).reports.push(report),
-                    Ok(None) => lock(exchange).has_broadcast = true,
-                    // Without its report, the subscriber would get nothing more from this activation.
-                    Err(_) => return self.cluster.deactivate(self.activation),
-                }
+            // Without the report of a failed task, its subscriber would get nothing more from this activation.
+            if self.wait_for_work(&mut tasks, next).await.is_err() || self.step().await.is_none() {
+                self.cluster.deactivate(self.activation);
+                return;
             }
-            if self.step().await.is_none() {
-                return self.cluster.deactivate(self.activation);
+
+            let step = take(&mut lock(&self.shared.exchange).step);
+            for event in step.events {
+                self.report(event);
             }
-            let step = take(&mut lock(exchange).step);
-            step.events.into_iter().for_each(|event| self.report(event));
             if step.is_idle {
                 return;
             }
+
             next = step.next;
             for delivery in step.deliveries {
                 let cluster = self.cluster.clone();
                 let topic = Arc::clone(&self.topic);
-                tasks.spawn(async move { Some(deliver(&cluster, &topic, &delivery).await) });
+                tasks.spawn(async move { Completed::Delivery(deliver(&cluster, &topic, &delivery).await) });
             }
             if !step.broadcast.is_empty() {
                 tasks.spawn(broadcast(self.cluster.clone(), streams_of(&self.topic), step.broadcast));
@@ -101,13 +109,39 @@ impl Dispatcher {
         }
     }
 
+    /// Waits until the grain asks for a step, the time `next` has come, or a task ends. Then passes the results of all
+    /// finished tasks to the grain.
+    async fn wait_for_work(&self, tasks: &mut JoinSet<Completed>, next: Option<u64>) -> Result<(), JoinError> {
+        let delay = Duration::from_millis(next.unwrap_or_default().saturating_sub(wall_clock())).min(MAX_SLEEP);
+        tokio::select! {
+            () = self.shared.changed.notified() => {}
+            () = sleep(delay), if next.is_some() => {}
+            Some(ended) = tasks.join_next() => self.record(ended?),
+        }
+        while let Some(ended) = tasks.try_join_next() {
+            self.record(ended?);
+        }
+        Ok(())
+    }
+
+    fn record(&self, completed: Completed) {
+        let mut exchange = lock(&self.shared.exchange);
+        match completed {
+            Completed::Delivery(report) => exchange.reports.push(report),
+            Completed::Broadcast => exchange.has_broadcast = true,
+        }
+    }
+
     /// Runs a step as a turn. Its reply follows the commits of all earlier turns, so no message leaves before it is
     /// stored.
     async fn step(&self) -> Option<()> {
         let (caller, answer) = oneshot::channel();
-        let message = SmolStr::new_static(STEP);
-        let reply = ReplyTo::local(caller);
-        let call = Envelope { message, data: Payload::default(), origin: Origin::default(), reply };
+        let call = Envelope {
+            message: SmolStr::new_static(STEP),
+            data: Payload::default(),
+            origin: Origin::default(),
+            reply: ReplyTo::local(caller),
+        };
         self.cluster.activation_handle(self.activation)?.deliver_late(call).ok()?;
         answer.await.ok()?.ok().map(drop)
     }
@@ -150,6 +184,7 @@ async fn deliver(cluster: &ClusterContext, topic: &ClusterIdentity, delivery: &D
         Ok(calls) => calls,
         Err(error) => return delivery.unread(error.to_string()),
     };
+
     // Not idempotent: whether a message may be delivered again is the log's decision.
     let grain = cluster.grain(&delivery.subscription.grain).deadline(DELIVERY_TIMEOUT);
     let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
@@ -179,14 +214,17 @@ fn outcome(published: &Published, answer: Result<Reply, RequestError>, is_reache
 }
 
 /// Has no report, because streams receive a message at most once.
-async fn broadcast(cluster: ClusterContext, topic: String, entries: Vec<Arc<Entry>>) -> Option<Report> {
+async fn broadcast(cluster: ClusterContext, topic: String, entries: Vec<Arc<Entry>>) -> Completed {
     let envelope = |entry: &Arc<Entry>| PubSubEnvelope { message_data: entry.message.clone(), ..Default::default() };
     let batch =
         PubSubBatchTransport { type_names: vec![JSON.into()], envelopes: entries.iter().map(envelope).collect() };
     let error = match publisher::publish(&cluster, topic.clone(), batch.encode_to_vec()).await {
-        Ok(receipt) => format!("{:?}", receipt.failed.iter().find(|(_, status)| *status != NoLongerReachable)?),
+        Ok(receipt) => match receipt.failed.iter().find(|(_, status)| *status != NoLongerReachable) {
+            Some(failure) => format!("{failure:?}"),
+            None => return Completed::Broadcast,
+        },
         Err(error) => error.to_string(),
     };
     warn_throttled!(cluster.instance(), topic, error, "a stream may have missed messages of a topic");
-    None
+    Completed::Broadcast
 }

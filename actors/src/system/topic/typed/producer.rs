@@ -152,9 +152,13 @@ impl<M> fmt::Debug for Producer<M> {
 
 impl Default for ProducerConfig {
     fn default() -> Self {
-        let linger = Duration::from_millis(5);
-        let on_failure = OnFailure::default();
-        Self { max_messages: MAX_MESSAGES, max_bytes: MAX_BYTES, linger, capacity: 4_096, on_failure }
+        Self {
+            max_messages: MAX_MESSAGES,
+            max_bytes: MAX_BYTES,
+            linger: Duration::from_millis(5),
+            capacity: 4_096,
+            on_failure: OnFailure::default(),
+        }
     }
 }
 
@@ -210,31 +214,40 @@ async fn run<M>(
     mut queue: mpsc::Receiver<Queued>,
 ) -> Result<(), ProducerError> {
     while let Some(first) = queue.recv().await {
-        let end = deadline_in(config.linger);
-        let mut bytes = first.message.len();
-        let mut batch = vec![first];
-        while batch.len() < config.max_messages
-            && bytes < config.max_bytes
-            && let Ok(Some(next)) = timeout_at(end, tokio::task::unconstrained(queue.recv())).await
-        {
-            bytes += next.message.len();
-            batch.push(next);
-        }
+        let mut batch = fill_batch(first, &mut queue, &config).await;
         batch.retain(|queued| !queued.is_taken.swap(true, Ordering::Relaxed));
         if batch.is_empty() {
             continue;
         }
+
         let result = publish(&cluster, &topic, &batch, config.on_failure).await;
         let stops = result.is_err() && config.on_failure != OnFailure::Skip;
         if stops {
             queue.close();
         }
-        batch.into_iter().for_each(|queued| drop(queued.result.send(result.clone())));
+        for queued in batch {
+            let _ = queued.result.send(result.clone());
+        }
         if stops {
             return Ok(result?);
         }
     }
     Ok(())
+}
+
+/// Adds messages to the first one until the batch reaches a limit.
+async fn fill_batch(first: Queued, queue: &mut mpsc::Receiver<Queued>, config: &ProducerConfig) -> Vec<Queued> {
+    let end = deadline_in(config.linger);
+    let mut bytes = first.message.len();
+    let mut batch = vec![first];
+    while batch.len() < config.max_messages
+        && bytes < config.max_bytes
+        && let Ok(Some(next)) = timeout_at(end, tokio::task::unconstrained(queue.recv())).await
+    {
+        bytes += next.message.len();
+        batch.push(next);
+    }
+    batch
 }
 
 async fn publish<M>(

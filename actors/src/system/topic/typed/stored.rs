@@ -11,9 +11,8 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_messages::cluster::Subscribers;
 use gristmill_storage::{Order, Sql, StorageError};
 use prost::Message as _;
-use tokio::sync::Notify;
 
-use super::dispatcher::{Dispatcher, Exchange, STEP};
+use super::dispatcher::{Dispatcher, Exchange, STEP, Shared};
 use crate::call::reserved::STORED_TOPIC_KIND;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
@@ -37,7 +36,7 @@ struct StoredTopic {
     /// `None` if the backend has no transactions.
     log: Option<Log>,
     /// Set while the dispatcher runs. Its task keeps the grain from being idle.
-    dispatcher: Option<Arc<(Mutex<Exchange>, Notify)>>,
+    dispatcher: Option<Arc<Shared>>,
 }
 
 impl Grain for StoredTopic {
@@ -66,10 +65,9 @@ impl Grain for StoredTopic {
             let subscribers = log.subscribers().cloned().map(grain_subscriber).collect();
             return Ok(Reply::encoded("", Subscribers { subscribers }.encode_to_vec().into()));
         }
-        let metadata = Running::metadata().entries();
-        let trace = Running::trace();
-        let exchange = self.dispatcher.as_deref().map(|(exchange, _)| exchange);
-        let entry = Entry { metadata, trace, ..Entry::default() };
+
+        let entry = Entry { metadata: Running::metadata().entries(), trace: Running::trace(), ..Entry::default() };
+        let exchange = self.dispatcher.as_deref().map(|shared| &shared.exchange);
         driver.begin_turn();
         let next = driver.turn(|turn| match call.name() {
             ENQUEUE => enqueue(context.identity(), &call, entry, &mut turn.transaction),
@@ -103,12 +101,12 @@ impl Grain for StoredTopic {
 impl StoredTopic {
     /// Asks for a step.
     fn dispatch(&mut self, context: &GrainContext) {
-        let start = || {
+        let shared = self.dispatcher.get_or_insert_with(|| {
             let shared = Arc::default();
             context.spawn(Dispatcher::new(context, Arc::clone(&shared)).run());
             shared
-        };
-        self.dispatcher.get_or_insert_with(start).1.notify_one();
+        });
+        shared.changed.notify_one();
     }
 }
 
@@ -129,7 +127,8 @@ fn enqueue(
     let call = StoredCall::new(topic, PUBLISH, call.data(), rand::random());
     let traceparent = w3c::split(&publisher.trace).0;
     let call = StoredCall { sent: wall_clock(), traceparent: traceparent.into(), metadata: publisher.metadata, ..call };
-    turn.push(Outgoing::Send(call)).map(|_| Some(Next::Nothing)).map_err(GrainError::internal)
+    turn.push(Outgoing::Send(call)).map_err(GrainError::internal)?;
+    Ok(Some(Next::Nothing))
 }
 
 /// Applies a call to the log. `None` if the method is unknown. `publisher` has what a message takes from the call.
@@ -143,33 +142,27 @@ fn apply(
     turn: &mut Transaction<Sql>,
 ) -> Result<Option<Next>, GrainError> {
     let now = wall_clock();
-    match (call.name(), exchange) {
+    let next = match (call.name(), exchange) {
         (PUBLISH, _) => {
             let Publish { messages, is_durable } = call.decode_unnamed()?;
             // A copy, so that a message in memory does not keep the buffer of a connection alive.
             let entry =
                 |message: Bytes| Entry { message: Bytes::copy_from_slice(&message), is_durable, ..publisher.clone() };
             log.publish(messages.into_iter().map(entry), now, turn).map_err(GrainError::internal)?;
+            Next::Dispatch
         }
         (SUBSCRIBE, _) => {
-            return match log.subscribe(call.decode_unnamed()?, turn) {
-                Ok(()) => Ok(Some(Next::Nothing)),
-                Err(full @ SubscribeError::Full) => {
-                    Err(GrainError::new(ErrorCode::Other(FULL.into()), full.to_string()))
-                }
-                Err(error) => Err(GrainError::internal(error)),
-            };
+            log.subscribe(call.decode_unnamed()?, turn).map_err(subscribe_error)?;
+            Next::Nothing
         }
         (UNSUBSCRIBE, _) => {
             log.unsubscribe(&call.decode_unnamed::<Subscription>()?.grain, turn).map_err(GrainError::internal)?;
             // The subscriber may have been the last one to need some messages.
-            if exchange.is_none() {
-                return Ok(Some(Next::Nothing));
-            }
+            if exchange.is_some() { Next::Dispatch } else { Next::Nothing }
         }
         (RESUME, _) => {
             log.resume(now, turn).map_err(GrainError::internal)?;
-            return Ok(Some(Next::Nothing));
+            Next::Nothing
         }
         (STEP, Some(exchange)) => {
             let mut exchange = lock(exchange);
@@ -177,9 +170,16 @@ fn apply(
                 log.broadcast_ended();
             }
             exchange.step = log.step(&mut exchange.reports, now, turn).map_err(GrainError::internal)?;
-            return Ok(Some(if exchange.step.is_idle { Next::Idle } else { Next::Nothing }));
+            if exchange.step.is_idle { Next::Idle } else { Next::Nothing }
         }
         _ => return Ok(None),
+    };
+    Ok(Some(next))
+}
+
+fn subscribe_error(error: SubscribeError) -> GrainError {
+    match error {
+        SubscribeError::Full => GrainError::new(ErrorCode::Other(FULL.into()), error.to_string()),
+        SubscribeError::Limit(_) => GrainError::internal(error),
     }
-    Ok(Some(Next::Dispatch))
 }

@@ -23,7 +23,7 @@ use crate::grain::struct_grain::contract::{Declaration, Described, Visitor};
 use crate::grain::struct_grain::support::Handles;
 use crate::node::Published;
 use crate::node::context::ClusterContext;
-use crate::system::topic::protocol::{self, ENQUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE};
+use crate::system::topic::protocol::{self, ENQUEUE, PUBLISH, SubscriptionChange, UNSUBSCRIBE};
 use crate::system::topic::untyped::Subscription;
 
 /// The maximum size of a message's JSON. With its envelope, it fits into a durable call.
@@ -206,23 +206,27 @@ impl<G: GrainState> Turn<G> {
     where
         G: Handles<M>,
     {
-        let grain = self.identity().clone();
-        let method = G::METHOD.into();
-        let argument = G::ARGUMENT.into();
-        self.set_subscribed(topic, true, log::Subscription { grain, method, argument, start: 0 });
+        let request = log::Subscription {
+            grain: self.identity().clone(),
+            method: G::METHOD.into(),
+            argument: G::ARGUMENT.into(),
+            start: 0,
+        };
+        self.change_subscription(topic, SubscriptionChange::Subscribe, request);
     }
 
     /// Ends a subscription when this turn commits. The grain handles no further message of the topic, not even one that
     /// was published before.
     pub fn unsubscribe<M>(&self, topic: &Topic<M>) {
         let request = log::Subscription { grain: self.identity().clone(), ..log::Subscription::default() };
-        self.set_subscribed(topic, false, request);
+        self.change_subscription(topic, SubscriptionChange::Unsubscribe, request);
     }
 
-    fn set_subscribed<M>(&self, topic: &Topic<M>, is_subscribed: bool, request: log::Subscription) {
+    fn change_subscription<M>(&self, topic: &Topic<M>, change: SubscriptionChange, request: log::Subscription) {
         let keys = SubscriberKeys::new(self.identity(), &topic.grain());
+        let is_subscribed = change == SubscriptionChange::Subscribe;
         self.change(|transaction| keys.set_subscribed(is_subscribed, transaction).map_err(GrainError::internal));
-        self.send(self.call(topic, if is_subscribed { SUBSCRIBE } else { UNSUBSCRIBE }, Ok(request)));
+        self.send(self.call(topic, change.method(), Ok(request)));
     }
 }
 

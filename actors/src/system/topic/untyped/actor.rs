@@ -19,7 +19,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::queue::{DeliveryOutcome, SubscriberQueue, deliver};
+use super::queue::{Accepted, DeliveryOutcome, SubscriberQueue, deliver};
 use super::{RESPONSE_TIMEOUT, grains};
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{Call, ErrorCode, GrainError, Reply};
@@ -55,7 +55,10 @@ pub(super) enum TopicMessage {
 local_message!(TopicMessage);
 
 /// The outcomes of deliveries to one subscriber. It bypasses the mailbox, which is closed while the topic moves.
-type DeliveryReport = (Subscriber, Vec<DeliveryOutcome>);
+struct DeliveryReport {
+    subscriber: Subscriber,
+    outcomes: Vec<DeliveryOutcome>,
+}
 
 impl From<HostedCall> for TopicMessage {
     fn from(call: HostedCall) -> Self {
@@ -110,10 +113,14 @@ impl Actor for TopicActor {
     ) -> Result<TopicState, ActorProcessingErr> {
         let mut idle_check = Timer::default();
         idle_check.repeat(&myself, CONFIG.lease, || TopicMessage::StopIfIdle);
+
         let load = timeout(RESPONSE_TIMEOUT, grains::load(context.cluster(), &context.identity().identity));
         let (members, grains) = tokio::join!(subscribed_members(&context), load);
         let grains = grains.unwrap_or_else(|elapsed| Err(GrainError::internal(elapsed)));
-        let grains = grains.inspect_err(|error| load_later(&context, &myself, error)).ok();
+        if let Err(error) = &grains {
+            load_later(&context, &myself, error);
+        }
+
         let (reporter, reports) = mpsc::unbounded_channel();
         let mut state = TopicState {
             reporter,
@@ -127,7 +134,7 @@ impl Actor for TopicActor {
             queues: BTreeMap::new(),
             seen: TopologyVersion::default(),
             is_owner: true,
-            unsubscribed: grains.is_none().then(BTreeSet::new),
+            unsubscribed: grains.is_err().then(BTreeSet::new),
             timer: Timer::default(),
             _idle_check: idle_check,
         };
@@ -196,7 +203,7 @@ async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
     let ask = async |member: &Member| {
         let subscriber = Subscriber::Member(member.id);
         let asked = timeout(RESPONSE_TIMEOUT, deliver(cluster, &subscriber, topic, Vec::new())).await;
-        asked.is_ok_and(|(_, status)| status == DeliveryStatus::Delivered).then_some(subscriber)
+        asked.is_ok_and(|accepted| accepted.status == DeliveryStatus::Delivered).then_some(subscriber)
     };
     join_all(view.members().iter().map(ask)).await.into_iter().flatten().collect()
 }
@@ -211,7 +218,10 @@ fn load_later(context: &GrainContext, myself: &ActorRef<TopicMessage>, error: &G
     context.spawn(async move {
         loop {
             match grains::load(&cluster, &topic).await {
-                Ok(grains) => return drop(myself.cast(TopicMessage::Loaded(grains))),
+                Ok(grains) => {
+                    let _ = myself.cast(TopicMessage::Loaded(grains));
+                    return;
+                }
                 Err(_) => sleep(RESPONSE_TIMEOUT).await,
             }
         }
@@ -238,13 +248,13 @@ impl TopicRequest {
         } else if call.is::<Publications>() {
             let Publications { batch } = call.decode()?;
             let mut checked = PubSubBatchTransport::default();
-            let malformed = batch.iter().find_map(|one| {
+            for publication in &batch {
                 checked.clear();
-                checked.merge(one.clone()).err()
-            });
-            malformed.map_or(Ok(Self::PublishMany(batch)), |error| {
-                Err(GrainError::new(ErrorCode::InvalidArgument, error.to_string()))
-            })
+                checked
+                    .merge(publication.clone())
+                    .map_err(|error| GrainError::new(ErrorCode::InvalidArgument, error.to_string()))?;
+            }
+            Ok(Self::PublishMany(batch))
         } else {
             // Forwarded unchanged. It must be valid, since subscribers receive it in a batch with others.
             call.decode::<PubSubBatchTransport>()?;
@@ -281,14 +291,16 @@ impl TopicState {
         if let TopicRequest::Subscribe(Subscriber::Member(member)) = asked
             && self.context.cluster().node().view.load().topology().is_blocked(member)
         {
-            return answer.send(Err(GrainError::new(ErrorCode::FailedPrecondition, format!("{member} is blocked"))));
+            answer.send(Err(GrainError::new(ErrorCode::FailedPrecondition, format!("{member} is blocked"))));
+            return;
         }
-        if let (TopicRequest::Unsubscribe(grain @ Subscriber::Grain(_)), Some(unsubscribed)) =
-            (&asked, &mut self.unsubscribed)
+        if let TopicRequest::Unsubscribe(grain @ Subscriber::Grain(_)) = &asked
+            && let Some(unsubscribed) = &mut self.unsubscribed
             && unsubscribed.len() < CONFIG.max_subscribers
         {
             unsubscribed.insert(grain.clone());
         }
+
         let request = self.context.cluster().node().request_id();
         let taken = matches!(asked, TopicRequest::PublishMany(_)).then(BTreeMap::new);
         let (batch, input) = match asked {
@@ -297,18 +309,22 @@ impl TopicState {
             TopicRequest::Publish(batch) => (vec![batch], Input::Publish { publication: request }),
             TopicRequest::PublishMany(batch) => (batch, Input::Publish { publication: request }),
         };
+
         let bytes = self.bytes + size(&batch);
         let publications = self.publications + batch.len();
         if self.bytes > 0 && bytes > MAX_BYTES || publications > CONFIG.max_publications {
-            return answer.refuse(NotDeliveredReason::Overloaded);
+            answer.refuse(NotDeliveredReason::Overloaded);
+            return;
         }
-        (self.bytes, self.publications) = (bytes, publications);
+        self.bytes = bytes;
+        self.publications = publications;
         self.open.insert(request, PendingRequest { answer, batch: batch.into(), taken });
         self.step(myself, input);
     }
 
-    fn delivered(&mut self, myself: &ActorRef<TopicMessage>, (subscriber, outcomes): DeliveryReport) {
-        for (publication, count, status) in outcomes {
+    fn delivered(&mut self, myself: &ActorRef<TopicMessage>, report: DeliveryReport) {
+        let DeliveryReport { subscriber, outcomes } = report;
+        for DeliveryOutcome { publication, accepted: Accepted { count, status } } in outcomes {
             if status != DeliveryStatus::Delivered
                 && let Some(PendingRequest { taken: Some(taken), .. }) = self.open.get_mut(&publication)
             {
@@ -339,41 +355,49 @@ impl TopicState {
 
     fn perform(&mut self, myself: &ActorRef<TopicMessage>, effect: Effect) {
         match effect {
-            Effect::Deliver { publication, subscriber } => {
-                let Some(batch) = self.open.get(&publication).map(|open| Arc::clone(&open.batch)) else { return };
-                let open = || {
-                    let myself = myself.clone();
-                    let reporter = self.reporter.clone();
-                    let of = subscriber.clone();
-                    SubscriberQueue::open(&self.context, &subscriber, move |outcomes| {
-                        let is_running = reporter.send((of.clone(), outcomes)).is_ok();
-                        drop(myself.cast(TopicMessage::Delivered));
-                        is_running
-                    })
-                };
-                self.queues.entry(subscriber.clone()).or_insert_with(open).deliver(publication, batch);
-            }
-            Effect::Answer { request, answer } => {
-                let Some(open) = self.open.remove(&request) else { return };
-                self.bytes -= size(&open.batch);
-                self.publications -= open.batch.len();
-                let reply = match answer {
-                    topic::Answer::Subscribed => Reply::message(&SubscribeResponse {}),
-                    topic::Answer::Unsubscribed => Reply::message(&UnsubscribeResponse {}),
-                    topic::Answer::Published(receipt) => match (PublishResponse::from(&receipt), open.taken) {
-                        (response, None) => Reply::message(&response),
-                        (last, Some(taken)) => {
-                            let taken = receipt.failed.iter().map(|(failed, _)| *taken.get(failed).unwrap_or(&0));
-                            Reply::message(&PublicationsResponse { last: Some(last), taken: taken.collect() })
-                        }
-                    },
-                    topic::Answer::Overloaded => return open.answer.refuse(NotDeliveredReason::Overloaded),
-                };
-                open.answer.send(reply);
-            }
+            Effect::Deliver { publication, subscriber } => self.enqueue(myself, publication, &subscriber),
+            Effect::Answer { request, answer } => self.answer(request, answer),
             Effect::SetTimer(timer) => {
                 self.timer.set(myself, timer.after, move || TopicMessage::Timer(timer.epoch));
             }
         }
+    }
+
+    fn enqueue(&mut self, myself: &ActorRef<TopicMessage>, publication: RequestId, subscriber: &Subscriber) {
+        let Some(batch) = self.open.get(&publication).map(|open| Arc::clone(&open.batch)) else { return };
+        let open = || {
+            let myself = myself.clone();
+            let reporter = self.reporter.clone();
+            let of = subscriber.clone();
+            SubscriberQueue::open(&self.context, subscriber, move |outcomes| {
+                let is_running = reporter.send(DeliveryReport { subscriber: of.clone(), outcomes }).is_ok();
+                let _ = myself.cast(TopicMessage::Delivered);
+                is_running
+            })
+        };
+        self.queues.entry(subscriber.clone()).or_insert_with(open).deliver(publication, batch);
+    }
+
+    fn answer(&mut self, request: RequestId, answer: topic::Answer) {
+        let Some(open) = self.open.remove(&request) else { return };
+        self.bytes -= size(&open.batch);
+        self.publications -= open.batch.len();
+
+        let reply = match answer {
+            topic::Answer::Subscribed => Reply::message(&SubscribeResponse {}),
+            topic::Answer::Unsubscribed => Reply::message(&UnsubscribeResponse {}),
+            topic::Answer::Published(receipt) => match (PublishResponse::from(&receipt), open.taken) {
+                (response, None) => Reply::message(&response),
+                (last, Some(taken)) => {
+                    let taken = receipt.failed.iter().map(|(failed, _)| *taken.get(failed).unwrap_or(&0));
+                    Reply::message(&PublicationsResponse { last: Some(last), taken: taken.collect() })
+                }
+            },
+            topic::Answer::Overloaded => {
+                open.answer.refuse(NotDeliveredReason::Overloaded);
+                return;
+            }
+        };
+        open.answer.send(reply);
     }
 }

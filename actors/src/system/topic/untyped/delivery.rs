@@ -21,6 +21,7 @@ use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::node::{DeliveryMessage, Node, Published, TopicStream, refuse_unknown};
 use crate::runtime::timer::Timer;
+use crate::system::topic::protocol::SubscriptionChange;
 
 /// How long a delivery waits for a subscriber to have capacity. The topic's own timeout is longer.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,26 +72,16 @@ impl Actor for DeliveryActor {
             // The subscriber then asks the next instance.
             DeliveryMessage::Subscribe { .. } if state.is_exported => {}
             DeliveryMessage::Subscribe { topic, sender, added } => {
-                match state.leaving.get_mut(&topic) {
-                    Some(waiting) => waiting.push(added),
-                    None => drop(added.send(())),
-                }
-                state.add(TopicStream { topic, sender });
+                state.subscribe(TopicStream { topic, sender }, added)
             }
             DeliveryMessage::Unsubscribe(topic) => state.unsubscribe(&myself, topic),
-            DeliveryMessage::Unsubscribed(topic) => {
-                for added in state.leaving.remove(&topic).into_iter().flatten() {
-                    let _ = added.send(());
-                }
-            }
+            DeliveryMessage::Unsubscribed(topic) => state.unsubscribed(&topic),
             DeliveryMessage::Deliver(request, reply) => {
                 in_order(state.deliver(request), move |response| drop(reply.send(response)));
             }
             DeliveryMessage::FromPeer(request) if request.is::<DeliverBatchRequestTransport>() => {
                 match request.decode::<DeliverBatchRequestTransport>() {
-                    Ok(batch) => {
-                        in_order(state.deliver(batch), move |response| request.answer(&response));
-                    }
+                    Ok(batch) => in_order(state.deliver(batch), move |response| request.answer(&response)),
                     Err(_) => refuse_unknown(&state.node, request),
                 }
             }
@@ -98,34 +89,33 @@ impl Actor for DeliveryActor {
             DeliveryMessage::Renew => state.renew(),
             DeliveryMessage::TopologyChanged(applied) => {
                 state.renew();
-                drop(applied.send(Ok(())));
+                let _ = applied.send(Ok(()));
             }
             DeliveryMessage::RenewTopic(topic) => {
                 if state.subscribers.contains_key(&topic) {
                     state.renew_topic(&topic);
                 }
             }
-            DeliveryMessage::Export(reply) => drop(reply.send(state.export())),
-            DeliveryMessage::Import(streams) => {
-                for stream in streams.into_iter().filter(|stream| !stream.sender.is_closed()) {
-                    state.add(stream);
-                }
-                state.renew();
+            DeliveryMessage::Export(reply) => {
+                let _ = reply.send(state.export());
             }
-            DeliveryMessage::Close(closed) => {
-                let closed = Arc::new(closed);
-                for topic in std::mem::take(&mut state.subscribers).into_keys() {
-                    let closed = Arc::clone(&closed);
-                    state.update_subscription(&topic, false, move || drop(closed));
-                }
-                // The last task drops the sender, which ends the wait.
-            }
+            DeliveryMessage::Import(streams) => state.import(streams),
+            DeliveryMessage::Close(closed) => state.close(closed),
         }
         Ok(())
     }
 }
 
 impl DeliveryState {
+    fn subscribe(&mut self, stream: TopicStream, added: oneshot::Sender<()>) {
+        if let Some(waiting) = self.leaving.get_mut(&stream.topic) {
+            waiting.push(added);
+        } else {
+            let _ = added.send(());
+        }
+        self.add(stream);
+    }
+
     fn add(&mut self, TopicStream { topic, sender }: TopicStream) {
         let stream = SubscriberStream { messages: sender, is_stuck: AtomicBool::new(false) };
         self.subscribers.entry(topic).or_default().push(Arc::new(stream));
@@ -141,14 +131,23 @@ impl DeliveryState {
         exported
     }
 
+    fn import(&mut self, streams: Vec<TopicStream>) {
+        for stream in streams.into_iter().filter(|stream| !stream.sender.is_closed()) {
+            self.add(stream);
+        }
+        self.renew();
+    }
+
     fn renew(&self) {
-        self.subscribers.keys().for_each(|topic| self.renew_topic(topic));
+        for topic in self.subscribers.keys() {
+            self.renew_topic(topic);
+        }
     }
 
     fn renew_topic(&self, topic: &str) {
         // Otherwise the new subscriber does it.
         if !self.leaving.contains_key(topic) {
-            self.update_subscription(topic, true, || {});
+            self.update_subscription(topic, SubscriptionChange::Subscribe, || {});
         }
     }
 
@@ -165,15 +164,34 @@ impl DeliveryState {
         self.leaving.insert(topic.clone(), Vec::new());
         let myself = myself.clone();
         let left = topic.clone();
-        self.update_subscription(&topic, false, move || drop(myself.cast(DeliveryMessage::Unsubscribed(left))));
+        self.update_subscription(&topic, SubscriptionChange::Unsubscribe, move || {
+            drop(myself.cast(DeliveryMessage::Unsubscribed(left)))
+        });
+    }
+
+    /// Answers the new subscribers that have waited for the topic's acknowledgement.
+    fn unsubscribed(&mut self, topic: &str) {
+        for added in self.leaving.remove(topic).unwrap_or_default() {
+            let _ = added.send(());
+        }
+    }
+
+    /// Unsubscribes from all topics. The last task drops `closed`, which ends the wait.
+    fn close(&mut self, closed: oneshot::Sender<()>) {
+        let closed = Arc::new(closed);
+        for topic in std::mem::take(&mut self.subscribers).into_keys() {
+            let closed = Arc::clone(&closed);
+            self.update_subscription(&topic, SubscriptionChange::Unsubscribe, move || drop(closed));
+        }
     }
 
     /// Subscribes or unsubscribes this node, in a task. After a failure, a renewal retries or the lease expires.
-    fn update_subscription(&self, topic: &str, subscribes: bool, done: impl FnOnce() + Send + 'static) {
+    fn update_subscription(&self, topic: &str, change: SubscriptionChange, done: impl FnOnce() + Send + 'static) {
         let cluster = ClusterContext::new(Arc::clone(&self.node));
         let topic = topic.to_owned();
         tokio::spawn(async move {
-            if let Err(error) = cluster.set_subscribed(&topic, stream_subscriber(cluster.id()), subscribes).await {
+            if let Err(error) = cluster.change_subscription(&topic, stream_subscriber(cluster.id()), change).await {
+                let subscribes = change == SubscriptionChange::Subscribe;
                 logging::debug!(%topic, subscribes, %error, "failed to reach a topic");
             }
             done();
@@ -188,7 +206,7 @@ impl DeliveryState {
             let decoded = DecodedPublications::new(request.batch);
             let publications = decoded.as_ref().map(DecodedPublications::publications);
             let taken = match (&publications, request.subscribers) {
-                (Err(_), _) => vec![(0, DeliveryStatus::OtherError)],
+                (Err(_), _) => vec![Accepted::none(DeliveryStatus::OtherError)],
                 (Ok(publications), Some(grains)) => {
                     let grains = grains.subscribers.into_iter();
                     join_all(grains.map(|grain| deliver_to_grain(&cluster, grain, publications))).await
@@ -198,11 +216,16 @@ impl DeliveryState {
                     join_all(open.map(|stream| stream.take(publications))).await
                 }
             };
-            let least = taken.into_iter().min_by_key(|(taken, _)| *taken);
-            let (delivered, status) = least.unwrap_or((0, DeliveryStatus::SubscriberNoLongerReachable));
-            let subscriber = Some(stream_subscriber(cluster.id()));
-            let reports = vec![SubscriberDeliveryReport { subscriber, status: status.into() }];
-            DeliverBatchResponse { reports, delivered }
+
+            let least = taken
+                .into_iter()
+                .min_by_key(|accepted| accepted.count)
+                .unwrap_or(Accepted::none(DeliveryStatus::SubscriberNoLongerReachable));
+            let report = SubscriberDeliveryReport {
+                subscriber: Some(stream_subscriber(cluster.id())),
+                status: least.status.into(),
+            };
+            DeliverBatchResponse { reports: vec![report], delivered: least.count }
         }
     }
 }
@@ -215,12 +238,24 @@ fn in_order(
     let mut delivery = Box::pin(delivery);
     match delivery.as_mut().now_or_never() {
         Some(response) => done(response),
-        None => drop(tokio::spawn(async move { done(delivery.await) })),
+        None => {
+            tokio::spawn(async move { done(delivery.await) });
+        }
     }
 }
 
-/// The number of publications that a subscriber accepted, and the reason that it did not accept the next one.
-type AcceptedCount = (u32, DeliveryStatus);
+/// The publications that a subscriber has accepted.
+struct Accepted {
+    count: u32,
+    /// The reason that it did not accept the next one.
+    status: DeliveryStatus,
+}
+
+impl Accepted {
+    const fn none(status: DeliveryStatus) -> Self {
+        Self { count: 0, status }
+    }
+}
 
 struct SubscriberStream {
     messages: mpsc::Sender<Published>,
@@ -230,12 +265,16 @@ struct SubscriberStream {
 
 impl SubscriberStream {
     /// Enqueues each publication completely or not at all.
-    async fn take(&self, publications: &[&[Published]]) -> AcceptedCount {
+    async fn take(&self, publications: &[&[Published]]) -> Accepted {
         let mut taken = 0;
         let all = async {
             for &messages in publications {
                 match self.messages.reserve_many(messages.len()).await {
-                    Ok(places) => places.zip(messages).for_each(|(place, message)| place.send(message.clone())),
+                    Ok(places) => {
+                        for (place, message) in places.zip(messages) {
+                            place.send(message.clone());
+                        }
+                    }
                     // A stream that was dropped misses nothing.
                     Err(_) if self.messages.is_closed() => {}
                     // Longer than the buffer, which only another implementation sends.
@@ -247,8 +286,10 @@ impl SubscriberStream {
         let max_wait = if self.is_stuck.load(Ordering::Relaxed) { Duration::ZERO } else { CAPACITY_TIMEOUT };
         let late = timeout(max_wait, unconstrained(all)).await.is_err();
         self.is_stuck.store(late && taken == 0, Ordering::Relaxed);
+
         let missed = (taken as usize) < publications.len();
-        (taken, if missed { DeliveryStatus::Overloaded } else { DeliveryStatus::Delivered })
+        let status = if missed { DeliveryStatus::Overloaded } else { DeliveryStatus::Delivered };
+        Accepted { count: taken, status }
     }
 }
 
@@ -257,8 +298,10 @@ async fn deliver_to_grain(
     cluster: &ClusterContext,
     grain: SubscriberIdentity,
     publications: &[&[Published]],
-) -> AcceptedCount {
-    let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else { return (0, DeliveryStatus::OtherError) };
+) -> Accepted {
+    let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else {
+        return Accepted::none(DeliveryStatus::OtherError);
+    };
     // A message has no metadata, so an interceptor would deny it. The grain's own calls are not intercepted.
     let is_intercepted = cluster.node().config.intercepted.iter().any(|kind| kind.as_str() == grain.kind);
     let grain = if is_intercepted { cluster.grain(&*grain).own() } else { cluster.grain(&*grain) };
@@ -277,5 +320,5 @@ async fn deliver_to_grain(
         Err(_) | Ok(Err(RequestError::Overloaded)) => DeliveryStatus::Overloaded,
         Ok(Err(_)) => DeliveryStatus::OtherError,
     };
-    (taken, status)
+    Accepted { count: taken, status }
 }

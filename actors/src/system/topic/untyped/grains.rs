@@ -16,7 +16,7 @@ use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ErrorCode, GrainError};
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
-use crate::system::topic::protocol::{self, FULL, SUBSCRIBE, SUBSCRIBERS, UNSUBSCRIBE};
+use crate::system::topic::protocol::{self, FULL, SUBSCRIBERS, SubscriptionChange};
 
 /// The grain that stores the list. `None` if no member could host it.
 fn list_of(cluster: &ClusterContext, topic: &str) -> Option<GrainRef> {
@@ -30,12 +30,12 @@ pub(super) async fn store(
     cluster: &ClusterContext,
     topic: &str,
     grain: &ClusterIdentity,
-    is_subscribed: bool,
+    change: SubscriptionChange,
 ) -> Result<bool, RequestError> {
     ClusterIdentity::new(TOPIC_KIND, topic).validate()?;
     let Some(list) = list_of(cluster, topic) else { return Ok(false) };
     let request = Subscription { grain: grain.clone(), ..Subscription::default() }.encode_to_vec().into();
-    match list.request_encoded(if is_subscribed { SUBSCRIBE } else { UNSUBSCRIBE }, request).await {
+    match list.request_encoded(change.method(), request).await {
         Ok(_) => Ok(true),
         Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => Ok(false),
         Err(RequestError::Rejected(error)) if error.code.as_str() == FULL => Err(RequestError::Overloaded),

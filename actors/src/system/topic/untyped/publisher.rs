@@ -99,8 +99,8 @@ fn next_call(waiting: &mut Peekable<impl Iterator<Item = Publication>>, max_byte
 
 async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
     if all.len() > 1 {
-        let call =
-            topic.request_encoded(full_name::<Publications>(), super::batch::join(all.iter().map(|it| &*it.batch)));
+        let publications = super::batch::join(all.iter().map(|it| &*it.batch));
+        let call = topic.request_encoded(full_name::<Publications>(), publications);
         let given_up = async {
             for publication in &mut all {
                 publication.publisher.closed().await;
@@ -113,7 +113,10 @@ async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
         match answer {
             // The topic has moved to a member that uses protocol 4.
             Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => {}
-            answer => return answer_each(all, answer),
+            answer => {
+                answer_each(all, answer);
+                return;
+            }
         }
     }
     let alone = async |Publication { batch, mut publisher }| {
@@ -128,15 +131,22 @@ async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
 fn answer_each(all: Vec<Publication>, answer: Result<PublicationsResponse, RequestError>) {
     let answer = answer.and_then(|answer| Ok((receipt(answer.last.unwrap_or_default())?, answer.taken)));
     for (Publication { publisher, .. }, place) in all.into_iter().zip(0..) {
-        let own = answer.as_ref().map(|(last, taken)| {
-            let mut own = last.clone();
-            let mut taken = taken.iter();
-            own.failed.retain(|_| taken.next().is_none_or(|taken| *taken <= place));
-            own.delivered += u32::try_from(last.failed.len() - own.failed.len()).unwrap_or_default();
-            own
-        });
-        drop(publisher.send(own.map_err(Clone::clone)));
+        let own = match &answer {
+            Ok((last, taken)) => Ok(receipt_at(place, last, taken)),
+            Err(error) => Err(error.clone()),
+        };
+        let _ = publisher.send(own);
     }
+}
+
+/// Derives the receipt of a publication from that of the last one in its call. `taken` has the number of publications
+/// that each failed subscriber has accepted.
+fn receipt_at(place: u32, last: &PublishReceipt, taken: &[u32]) -> PublishReceipt {
+    let mut own = last.clone();
+    let mut taken = taken.iter();
+    own.failed.retain(|_| taken.next().is_none_or(|taken| *taken <= place));
+    own.delivered += u32::try_from(last.failed.len() - own.failed.len()).unwrap_or_default();
+    own
 }
 
 async fn publish_one(topic: &GrainRef, batch: Vec<u8>) -> Result<PublishReceipt, RequestError> {

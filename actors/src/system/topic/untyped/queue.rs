@@ -3,6 +3,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gristmill_core::RequestId;
 use gristmill_core::topic::{DeliveryStatus, Subscriber};
+use gristmill_messages::MemberId;
 use gristmill_messages::cluster::{self, DeliverBatchRequestTransport, DeliverBatchResponse, Subscribers};
 use gristmill_messages::remote::SystemActor;
 use gristmill_transport::Lane;
@@ -10,8 +11,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::grain::GrainContext;
-use crate::node::DeliveryMessage;
 use crate::node::context::ClusterContext;
+use crate::node::{DeliveryMessage, Node};
 use crate::system::topic::CONFIG;
 
 /// The maximum number of publications in one delivery.
@@ -27,10 +28,33 @@ const BATCH_BYTES: usize = 256 * 1024;
 pub(super) struct SubscriberQueue(mpsc::UnboundedSender<QueuedPublication>);
 
 /// The publications of one call.
-type QueuedPublication = (Instant, RequestId, Arc<[Bytes]>);
+struct QueuedPublication {
+    id: RequestId,
+    published: Instant,
+    batch: Arc<[Bytes]>,
+}
 
-/// The outcome for the publications of one call: how many were accepted, and the status of the last.
-pub(super) type DeliveryOutcome = (RequestId, usize, DeliveryStatus);
+/// The publications that a subscriber has accepted.
+pub(super) struct Accepted {
+    pub(super) count: usize,
+    /// The reason that it did not accept the rest.
+    pub(super) status: DeliveryStatus,
+}
+
+/// The outcome for the publications of one call.
+pub(super) struct DeliveryOutcome {
+    pub(super) publication: RequestId,
+    pub(super) accepted: Accepted,
+}
+
+/// Empties a [`SubscriberQueue`].
+struct DeliveryTask {
+    cluster: ClusterContext,
+    topic: String,
+    subscriber: Subscriber,
+    /// Keeps publishers from waiting repeatedly for a node or grain that is stuck.
+    skip_until: Option<Instant>,
+}
 
 impl SubscriberQueue {
     /// Spawns the delivery task, which stops when `delivered` returns false.
@@ -39,96 +63,146 @@ impl SubscriberQueue {
         subscriber: &Subscriber,
         delivered: impl Fn(Vec<DeliveryOutcome>) -> bool + Send + 'static,
     ) -> Self {
-        let (sender, mut publications) = mpsc::unbounded_channel::<QueuedPublication>();
-        let cluster = context.cluster().clone();
-        let topic = context.identity().identity.clone();
-        let subscriber = subscriber.clone();
-        tokio::spawn(async move {
-            let mut queue = Vec::new();
-            let mut skip_until = None;
-            while !queue.is_empty() || publications.recv_many(&mut queue, BATCH).await > 0 {
-                // Their publishers have already received a timeout.
-                queue.retain(|(published, ..)| published.elapsed() < CONFIG.delivery_timeout);
-                if queue.is_empty() {
-                    continue;
-                }
-                let mut bytes = 0;
-                let mut count = 0;
-                let fits = queue.iter().take_while(|(.., data)| {
-                    bytes += data.iter().map(Bytes::len).sum::<usize>();
-                    count += data.len();
-                    bytes <= BATCH_BYTES && count <= BATCH
-                });
-                let fits = fits.count().max(1);
-                let batch = queue.iter().take(fits).flat_map(|(.., data)| data.iter().cloned()).collect();
-                let (mut taken, failure) = if skip_until.is_some_and(|until| Instant::now() < until) {
-                    (0, DeliveryStatus::Overloaded)
-                } else {
-                    let (taken, failure) = deliver(&cluster, &subscriber, &topic, batch).await;
-                    // Keeps publishers from waiting repeatedly for a node or grain that is stuck.
-                    let is_grain = matches!(subscriber, Subscriber::Grain(_));
-                    let is_stuck =
-                        failure == DeliveryStatus::Timeout || is_grain && failure == DeliveryStatus::Overloaded;
-                    skip_until = (taken == 0 && is_stuck).then(|| Instant::now() + CONFIG.delivery_timeout);
-                    (taken, failure)
-                };
-                let outcomes = queue.drain(..fits).map(|(_, id, data)| {
-                    let own = taken.min(data.len());
-                    taken -= own;
-                    (id, own, if own == data.len() { DeliveryStatus::Delivered } else { failure })
-                });
-                if !delivered(outcomes.collect()) {
-                    return;
-                }
-            }
-        });
+        let (sender, publications) = mpsc::unbounded_channel();
+        let task = DeliveryTask {
+            cluster: context.cluster().clone(),
+            topic: context.identity().identity.clone(),
+            subscriber: subscriber.clone(),
+            skip_until: None,
+        };
+        tokio::spawn(task.run(publications, delivered));
         Self(sender)
     }
 
     pub(super) fn deliver(&self, publication: RequestId, batch: Arc<[Bytes]>) {
         // The task ends only with the topic.
-        drop(self.0.send((Instant::now(), publication, batch)));
+        let _ = self.0.send(QueuedPublication { id: publication, published: Instant::now(), batch });
     }
 }
 
-/// Returns the number of publications that the subscriber accepted, and the reason that it did not accept the rest.
+impl Accepted {
+    const fn none(status: DeliveryStatus) -> Self {
+        Self { count: 0, status }
+    }
+
+    /// Takes the share of the next call, which has this many publications.
+    fn take(&mut self, publications: usize) -> Self {
+        let count = self.count.min(publications);
+        self.count -= count;
+        let status = if count == publications { DeliveryStatus::Delivered } else { self.status };
+        Self { count, status }
+    }
+}
+
+impl DeliveryTask {
+    async fn run(
+        mut self,
+        mut publications: mpsc::UnboundedReceiver<QueuedPublication>,
+        delivered: impl Fn(Vec<DeliveryOutcome>) -> bool,
+    ) {
+        let mut queue = Vec::new();
+        while !queue.is_empty() || publications.recv_many(&mut queue, BATCH).await > 0 {
+            // Their publishers have already received a timeout.
+            queue.retain(|queued| queued.published.elapsed() < CONFIG.delivery_timeout);
+            if queue.is_empty() {
+                continue;
+            }
+
+            let calls = calls_that_fit(&queue);
+            let batch = queue.iter().take(calls).flat_map(|queued| queued.batch.iter().cloned()).collect();
+            let mut accepted = self.deliver_unless_stuck(batch).await;
+
+            let outcomes = queue
+                .drain(..calls)
+                .map(|queued| DeliveryOutcome { publication: queued.id, accepted: accepted.take(queued.batch.len()) });
+            if !delivered(outcomes.collect()) {
+                return;
+            }
+        }
+    }
+
+    async fn deliver_unless_stuck(&mut self, batch: Vec<Bytes>) -> Accepted {
+        if self.skip_until.is_some_and(|until| Instant::now() < until) {
+            return Accepted::none(DeliveryStatus::Overloaded);
+        }
+
+        let accepted = deliver(&self.cluster, &self.subscriber, &self.topic, batch).await;
+        let is_grain = matches!(self.subscriber, Subscriber::Grain(_));
+        let is_stuck =
+            accepted.status == DeliveryStatus::Timeout || is_grain && accepted.status == DeliveryStatus::Overloaded;
+        self.skip_until = (accepted.count == 0 && is_stuck).then(|| Instant::now() + CONFIG.delivery_timeout);
+        accepted
+    }
+}
+
+/// The number of calls in the next delivery, which is at least one.
+fn calls_that_fit(queue: &[QueuedPublication]) -> usize {
+    let mut bytes = 0;
+    let mut count = 0;
+    for (index, queued) in queue.iter().enumerate() {
+        bytes += queued.batch.iter().map(Bytes::len).sum::<usize>();
+        count += queued.batch.len();
+        if bytes > BATCH_BYTES || count > BATCH {
+            return index.max(1);
+        }
+    }
+    queue.len()
+}
+
+/// Sends publications to the node of a subscriber.
 pub(super) async fn deliver(
     cluster: &ClusterContext,
     subscriber: &Subscriber,
     topic: &str,
     batch: Vec<Bytes>,
-) -> (usize, DeliveryStatus) {
+) -> Accepted {
     let here = cluster.node();
     let (node, subscribers) = match subscriber {
         Subscriber::Member(node) => (*node, None),
         Subscriber::Grain(grain) => match here.owner(grain) {
             Some(owner) => (owner.id, Some(Subscribers { subscribers: vec![subscriber.into()] })),
-            None => return (0, DeliveryStatus::Failed),
+            None => return Accepted::none(DeliveryStatus::Failed),
         },
     };
     let request = DeliverBatchRequestTransport { subscribers, batch, topic: topic.into() };
-    let response: DeliverBatchResponse = if node == here.me.id {
-        let Some(parts) = here.parts() else { return (0, DeliveryStatus::NoLongerReachable) };
-        match parts.delivery.ask(|reply| DeliveryMessage::Deliver(request, reply)).await {
-            Some(response) => response,
-            None => return (0, DeliveryStatus::NoLongerReachable),
+
+    let response =
+        if node == here.me.id { ask_locally(here, request).await } else { ask_peer(here, node, &request).await };
+    match response {
+        Ok(DeliverBatchResponse { reports, delivered }) => {
+            let status = reports.first().and_then(|report| cluster::DeliveryStatus::try_from(report.status).ok());
+            Accepted { count: delivered as usize, status: status.map_or(DeliveryStatus::Failed, DeliveryStatus::from) }
         }
-    } else {
-        let view = Arc::clone(here.view.load().topology());
-        let endpoint = match view.member(node) {
-            Some(member) => Some(here.peers.endpoint(member.id, &member.address)),
-            None if view.is_blocked(node) => None,
-            // A client, or a member that is not in the topology yet.
-            None => here.peers.known(node).filter(|peer| peer.is_connected()),
-        };
-        let Some(endpoint) = endpoint else { return (0, DeliveryStatus::NoLongerReachable) };
-        let deadline = Instant::now() + CONFIG.delivery_timeout;
-        match here.peers.ask_peer(&endpoint, Lane::Data, SystemActor::Delivery, &request, deadline).await {
-            Ok(response) => response,
-            Err(_) if Instant::now() >= deadline => return (0, DeliveryStatus::Timeout),
-            Err(_) => return (0, DeliveryStatus::Failed),
-        }
+        Err(status) => Accepted::none(status),
+    }
+}
+
+async fn ask_locally(
+    here: &Node,
+    request: DeliverBatchRequestTransport,
+) -> Result<DeliverBatchResponse, DeliveryStatus> {
+    let parts = here.parts().ok_or(DeliveryStatus::NoLongerReachable)?;
+    parts.delivery.ask(|reply| DeliveryMessage::Deliver(request, reply)).await.ok_or(DeliveryStatus::NoLongerReachable)
+}
+
+async fn ask_peer(
+    here: &Node,
+    node: MemberId,
+    request: &DeliverBatchRequestTransport,
+) -> Result<DeliverBatchResponse, DeliveryStatus> {
+    let view = Arc::clone(here.view.load().topology());
+    let endpoint = match view.member(node) {
+        Some(member) => Some(here.peers.endpoint(member.id, &member.address)),
+        None if view.is_blocked(node) => None,
+        // A client, or a member that is not in the topology yet.
+        None => here.peers.known(node).filter(|peer| peer.is_connected()),
     };
-    let failure = response.reports.first().and_then(|report| cluster::DeliveryStatus::try_from(report.status).ok());
-    (response.delivered as usize, failure.map_or(DeliveryStatus::Failed, DeliveryStatus::from))
+    let endpoint = endpoint.ok_or(DeliveryStatus::NoLongerReachable)?;
+
+    let deadline = Instant::now() + CONFIG.delivery_timeout;
+    match here.peers.ask_peer(&endpoint, Lane::Data, SystemActor::Delivery, request, deadline).await {
+        Ok(response) => Ok(response),
+        Err(_) if Instant::now() >= deadline => Err(DeliveryStatus::Timeout),
+        Err(_) => Err(DeliveryStatus::Failed),
+    }
 }
