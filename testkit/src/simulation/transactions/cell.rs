@@ -8,9 +8,14 @@ use super::host::Future;
 use super::reads::{Arrival, History, State};
 use super::storage::Statement;
 
-/// The storage error: whether the commit may have been stored.
-pub(super) type IsUnknown = bool;
-pub(super) type Input = transaction::Input<Caller, Statement, IsUnknown>;
+pub(super) type Input = transaction::Input<Caller, Statement, StorageFault>;
+
+/// The error of a storage operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StorageFault {
+    NotStored,
+    MayBeStored,
+}
 
 #[derive(Debug)]
 pub(super) struct Cell {
@@ -19,7 +24,7 @@ pub(super) struct Cell {
     /// The true time at which the activation began.
     pub(super) activated: u64,
     /// `None` once the activation has stopped.
-    pub(super) machine: Option<Machine<Caller, Statement, IsUnknown>>,
+    pub(super) machine: Option<Machine<Caller, Statement, StorageFault>>,
     pub(super) mailbox: VecDeque<Mail>,
     pub(super) phase: Phase,
     pub(super) is_draining: bool,
@@ -47,14 +52,14 @@ pub(super) enum Phase {
 
 #[derive(Debug, Clone)]
 pub(super) enum Mail {
-    Request(Request),
+    Request(GrainRequest),
     Wake(Due),
     Ticket,
 }
 
 /// The request of a client or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Request {
+pub(super) enum GrainRequest {
     /// Carries the latest state that had been acknowledged when it was sent.
     Read(u64),
     Save,
@@ -70,7 +75,7 @@ pub(super) enum Request {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Caller {
-    pub(super) request: Option<Request>,
+    pub(super) request: Option<GrainRequest>,
     /// The caller's turn, if it succeeded.
     pub(super) turn: Option<usize>,
     /// The state that the caller read. For the turn of a struct grain, the state after it.
@@ -82,6 +87,6 @@ pub(super) struct Caller {
 
 impl Mail {
     pub(super) const fn is_read(&self) -> bool {
-        matches!(self, Self::Request(Request::Read(_)))
+        matches!(self, Self::Request(GrainRequest::Read(_)))
     }
 }

@@ -45,12 +45,19 @@ pub(super) struct Host {
     pub(super) has_claims: bool,
     pub(super) supervisor: Supervisor,
     pub(super) sends_heartbeats: bool,
-    /// The replies that are outstanding, and whether their heartbeat has released all jobs.
-    pub(super) heartbeats: Vec<(Future, bool)>,
+    pub(super) heartbeats: Vec<PendingHeartbeat>,
     /// When the last heartbeat was answered, or the handover began.
     pub(super) reached: u64,
     /// The grace period of a process that leaves.
     pub(super) grace: Option<Future>,
+}
+
+/// A heartbeat whose reply is outstanding.
+#[derive(Debug)]
+pub(super) struct PendingHeartbeat {
+    pub(super) reply: Future,
+    /// It has released all jobs.
+    pub(super) is_last: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -82,7 +89,7 @@ pub(super) struct Run {
     pub(super) branches: Vec<Branch>,
     pub(super) is_halted: bool,
     pub(super) failure: Option<Request>,
-    pub(super) queue: VecDeque<(Request, Option<StepId>, Future)>,
+    pub(super) queue: VecDeque<QueuedRequest>,
     pub(super) sending: Option<Sending>,
     /// The update that is being sent, until its turn takes it.
     pub(super) closure: Option<StepId>,
@@ -101,6 +108,15 @@ pub(super) enum RunPhase {
 }
 
 #[derive(Debug)]
+pub(super) struct QueuedRequest {
+    pub(super) request: Request,
+    /// The step, if the request is an update.
+    pub(super) closure: Option<StepId>,
+    /// What the sender of the request awaits.
+    pub(super) done: Future,
+}
+
+#[derive(Debug)]
 pub(super) struct Sending {
     pub(super) message: Message,
     /// The reply, or the pause before the next try.
@@ -114,9 +130,15 @@ pub(super) struct Branch {
     /// The number of operations that have returned.
     pub(super) index: usize,
     pub(super) step: Step,
-    /// The deadline of a wait, and its timer.
-    pub(super) deadline: Option<(u64, Future)>,
+    pub(super) deadline: Option<Deadline>,
     pub(super) at: Await,
+}
+
+/// The deadline of a wait.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Deadline {
+    pub(super) end: u64,
+    pub(super) timer: Future,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -139,7 +161,8 @@ pub(super) enum Await {
 
 impl Run {
     pub(super) fn halt(&mut self, failure: Option<Request>) -> Await {
-        (self.is_halted, self.failure) = (true, self.failure.take().or(failure));
+        self.is_halted = true;
+        self.failure = self.failure.take().or(failure);
         Await::Halted
     }
 
@@ -153,7 +176,7 @@ impl Run {
     /// The first deadline, if the function only waits and has seen the state after this many changes.
     pub(super) fn waits_until(&self, changes: u64) -> Option<u64> {
         let end = |branch: &Branch| match (branch.at, branch.deadline) {
-            (Await::Waiting(seen, _), Some((end, _))) if seen.changes == changes => Some(end),
+            (Await::Waiting(seen, _), Some(Deadline { end, .. })) if seen.changes == changes => Some(end),
             _ => None,
         };
         let first = self.branches.iter().filter(|branch| branch.at != Await::Done).map(end).min().flatten();

@@ -43,7 +43,7 @@ pub(super) enum JobAction {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Job {
+pub(super) struct TrackedJob {
     /// The function joins these branches.
     pub(super) branches: Vec<Vec<Operation>>,
     pub(super) label: u64,
@@ -59,8 +59,10 @@ pub(super) struct Job {
     begun: BTreeSet<StepId>,
     /// The turn that was stored for each update.
     updates: BTreeMap<StepId, usize>,
-    /// By step, and whether the value is the deadline of a wait.
-    records: BTreeMap<(StepId, bool), Recorded>,
+    /// The results of its steps.
+    records: BTreeMap<StepId, Recorded>,
+    /// The deadlines of its waits.
+    deadlines: BTreeMap<StepId, Recorded>,
 }
 
 #[derive(Debug)]
@@ -72,7 +74,7 @@ struct Recorded {
 
 #[derive(Debug, Default)]
 pub(super) struct JobOracle {
-    pub(super) jobs: Vec<Job>,
+    pub(super) jobs: Vec<TrackedJob>,
     /// By the number of the turn.
     pub(super) actions: BTreeMap<usize, Vec<JobAction>>,
     /// The history has planned moves, and no faults.
@@ -120,6 +122,21 @@ impl Found {
     }
 }
 
+/// What a commit does to jobs.
+#[derive(Default)]
+struct JobChanges {
+    changed: BTreeSet<usize>,
+    /// The job that it appends to an inbox.
+    retried: Option<usize>,
+    /// The steps that it records, each with its job.
+    recorded: Vec<(usize, StepId)>,
+    /// The jobs whose own update deletes the grain. They end without a fallback.
+    deleting: Vec<usize>,
+    /// The labels that it cancels. Their jobs may have started in the same commit.
+    cancelled: Vec<u64>,
+    is_deletion: bool,
+}
+
 impl JobOracle {
     /// Checks a commit just after it was applied. `cell` is the activation that waits for it.
     pub(super) fn committed(
@@ -130,63 +147,77 @@ impl JobOracle {
         storage: &Storage,
     ) -> Checked {
         self.commits += 1;
-        self.last_commits.extend(cell.filter(|_| write.state.is_some()).map(|cell| (cell, self.commits)));
-        let grain = &oracle.grains[WORKER].clone();
-        let turns = turns_in(write);
+        if let Some(cell) = cell
+            && write.state.is_some()
+        {
+            self.last_commits.insert(cell, self.commits);
+        }
+
+        let mut changes = JobChanges::default();
+        self.check_rows(write, oracle, &mut changes)?;
+        for turn in turns_in(write) {
+            changes.is_deletion |= oracle.turns[turn].deletes && oracle.turns[turn].grain == WORKER;
+            for action in self.actions.remove(&turn).unwrap_or_default() {
+                self.stored(turn, action, oracle, storage, &mut changes)?;
+            }
+        }
+
+        for &(job, step) in &changes.recorded {
+            self.check_update(job, step)?;
+        }
+        for &job in &changes.changed {
+            self.check_changed(job, &changes, oracle, storage)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the steps and the calls that a commit writes.
+    fn check_rows(&mut self, write: &Write<Statement>, oracle: &mut Oracle, changes: &mut JobChanges) -> Checked {
+        let grain = &oracle.grains[WORKER];
         let rows = keys::jobs(grain, &[]);
         let dead_letters = Table::DeadLetters.key(grain, &[]);
-        let mut changed = BTreeSet::new();
-        let mut retried = None;
-        let mut recorded = Vec::new();
         for (key, change) in &write.rows {
             let row = key.strip_prefix(&*rows).and_then(<[u8]>::split_first);
             let job = row.map(|(_, id)| id).or_else(|| key.strip_prefix(&*dead_letters)).and_then(job_number);
-            changed.extend(job);
+            changes.changed.extend(job);
             match (row, job, change) {
-                (Some((b'S', _)), Some(job), RowChange::Set(step)) => recorded.push((job, self.record(job, step)?)),
+                (Some((b'S', _)), Some(job), RowChange::Set(step)) => {
+                    changes.recorded.push((job, self.record(job, step)?))
+                }
                 (_, _, RowChange::Append(call)) => {
                     let call = StoredCall::decode(call.clone()).unwrap_or_default();
-                    retried = retried.or(job_number(&call.id));
+                    changes.retried = changes.retried.or(job_number(&call.id));
                     self.appended(&call, oracle)?;
                 }
                 _ => {}
             }
         }
-        // The jobs that may end without a fallback, and the labels of those that may have started in this commit.
-        let mut excused = Vec::new();
-        let mut labels = Vec::new();
-        for &turn in &turns {
-            for action in self.actions.remove(&turn).unwrap_or_default() {
-                self.stored(turn, action, oracle, storage, &mut changed)?;
-                match action {
-                    JobAction::Cancel { label } => labels.push(label),
-                    JobAction::Update(job, _) if oracle.turns[turn].deletes => excused.push(job),
-                    JobAction::Send(_) | JobAction::Update(..) => {}
-                }
-            }
-        }
-        recorded.into_iter().try_for_each(|(job, step)| self.check_update(job, step))?;
-        let is_deletion = turns.iter().any(|turn| oracle.turns[*turn].deletes && oracle.turns[*turn].grain == WORKER);
-        for number in changed {
-            let found = Found::new(number, grain, storage);
-            let job = &mut self.jobs[number];
-            let was_running = std::mem::replace(&mut job.is_running, found.is_running);
-            rule(!job.is_cancelled || !found.is_running, "J5", || format!("the cancelled job {number} remains"))?;
-            if found.is_running || found.is_dead_letter || retried == Some(number) {
-                continue;
-            }
-            rule(found.any.is_none(), "J8", || format!("job {number} has ended, and left {:?}", found.any))?;
-            let fallback = job.fallback.map(|call| &oracle.calls[call]);
-            let has_fallen_back = fallback.is_some_and(|call| call.sent.is_some());
-            let is_deleted = is_deletion && fallback.is_none_or(|call| call.target == WORKER);
-            let is_excused = job.has_returned || job.may_be_discarded || labels.contains(&job.label) || is_deleted;
-            let holds = match excused.contains(&number) {
-                true => !has_fallen_back,
-                false => !was_running || is_excused || has_fallen_back,
-            };
-            rule(holds, "J9", || format!("job {number} has ended: {job:?}"))?;
-        }
         Ok(())
+    }
+
+    /// Checks what a commit has left of a job that it has changed.
+    fn check_changed(&mut self, number: usize, changes: &JobChanges, oracle: &Oracle, storage: &Storage) -> Checked {
+        let grain = &oracle.grains[WORKER];
+        let found = Found::new(number, grain, storage);
+        let job = &mut self.jobs[number];
+        let was_running = std::mem::replace(&mut job.is_running, found.is_running);
+        rule(!job.is_cancelled || !found.is_running, "J5", || format!("the cancelled job {number} remains"))?;
+        if found.is_running || found.is_dead_letter || changes.retried == Some(number) {
+            return Ok(());
+        }
+
+        rule(found.any.is_none(), "J8", || format!("job {number} has ended, and left {:?}", found.any))?;
+        let fallback = job.fallback.map(|call| &oracle.calls[call]);
+        let has_fallen_back = fallback.is_some_and(|call| call.sent.is_some());
+        let is_deleted = changes.is_deletion && fallback.is_none_or(|call| call.target == WORKER);
+        let is_excused =
+            job.has_returned || job.may_be_discarded || changes.cancelled.contains(&job.label) || is_deleted;
+        let holds = if changes.deleting.contains(&number) {
+            !has_fallen_back
+        } else {
+            !was_running || is_excused || has_fallen_back
+        };
+        rule(holds, "J9", || format!("job {number} has ended: {job:?}"))
     }
 
     /// Checks an attempt that begins.
@@ -198,7 +229,7 @@ impl JobOracle {
     pub(super) fn begins(&mut self, number: usize, step: StepId, cell: usize, has_overlapped: bool) -> Checked {
         let job = &mut self.jobs[number];
         let is_unseen = |record: &Recorded| has_overlapped && self.last_commits.get(&cell) < Some(&record.commit);
-        let holds = job.records.get(&(step, false)).is_none_or(is_unseen);
+        let holds = job.records.get(&step).is_none_or(is_unseen);
         rule(holds, "J1", || format!("cell {cell} begins the recorded step {step:?} of job {number}"))?;
         let is_first = job.begun.insert(step);
         rule(is_first || !self.is_fault_free, "J6", || format!("step {step:?} of job {number} is repeated"))
@@ -208,16 +239,15 @@ impl JobOracle {
     pub(super) fn returns(&self, number: usize, step: StepId, value: &Bytes) -> Checked {
         let job = &self.jobs[number];
         // The commit that ends a job may also be the one that has accepted the result.
-        let holds = job.records.get(&(step, false)).map_or(!job.is_running, |record| record.value == value);
+        let holds = job.records.get(&step).map_or(!job.is_running, |record| record.value == value);
         rule(holds, "J2", || format!("step {step:?} of job {number} returns {value:?}: {job:?}"))
     }
 
     /// A job that has work left. One that waits only for the approval counts if that `is_approved`.
     pub(super) fn unfinished(&self, is_approved: bool, grain: &ClusterIdentity, storage: &Storage) -> Option<String> {
-        let is_blocked = |job: &Job| {
+        let is_blocked = |job: &TrackedJob| {
             let next = |(branch, operations): (usize, &Vec<Operation>)| {
-                let index =
-                    (0..operations.len()).find(|index| !job.records.contains_key(&((branch, *index), false)))?;
+                let index = (0..operations.len()).find(|index| !job.records.contains_key(&(branch, *index)))?;
                 Some(operations[index])
             };
             let mut next = job.branches.iter().enumerate().filter_map(next).peekable();
@@ -240,7 +270,8 @@ impl JobOracle {
         let job = &mut self.jobs[number];
         let id = step_id(&step);
         rule(!job.is_cancelled, "J5", || format!("the cancelled job {number} records {step:?}"))?;
-        let first = job.records.insert((id, step.is_deadline), Recorded { value: step.value, commit: self.commits });
+        let records = if step.is_deadline { &mut job.deadlines } else { &mut job.records };
+        let first = records.insert(id, Recorded { value: step.value, commit: self.commits });
         rule(first.is_none(), "J2", || format!("step {id:?} of job {number} is recorded after {first:?}"))?;
         Ok(id)
     }
@@ -248,7 +279,7 @@ impl JobOracle {
     /// The result of an update is the number of its turn.
     fn check_update(&self, number: usize, step @ (branch, index): StepId) -> Checked {
         let job = &self.jobs[number];
-        let turn = job.records.get(&(step, false)).map(|record| decode(&record.value) as usize);
+        let turn = job.records.get(&step).map(|record| decode(&record.value) as usize);
         let holds = job.branches[branch][index] != Operation::Update || job.updates.get(&step) == turn.as_ref();
         rule(holds, "J3", || format!("update {step:?} of job {number} is recorded without its turn"))
     }
@@ -268,23 +299,30 @@ impl JobOracle {
         action: JobAction,
         oracle: &Oracle,
         storage: &Storage,
-        changed: &mut BTreeSet<usize>,
+        changes: &mut JobChanges,
     ) -> Checked {
         match action {
             JobAction::Send(job) => {
-                (self.jobs[job].is_sent, self.jobs[job].is_running) = (true, oracle.turns[turn].grain == WORKER);
-                changed.extend(self.jobs[job].is_running.then_some(job));
+                self.jobs[job].is_sent = true;
+                self.jobs[job].is_running = oracle.turns[turn].grain == WORKER;
+                if self.jobs[job].is_running {
+                    changes.changed.insert(job);
+                }
             }
             JobAction::Cancel { label } => {
+                changes.cancelled.push(label);
                 for (number, job) in self.jobs.iter_mut().enumerate().filter(|(_, job)| job.label == label) {
                     // An earlier turn of the same commit may have rejected it.
                     if job.is_running && !Found::new(number, &oracle.grains[WORKER], storage).is_dead_letter {
                         job.is_cancelled = true;
-                        changed.insert(number);
+                        changes.changed.insert(number);
                     }
                 }
             }
             JobAction::Update(number, step) => {
+                if oracle.turns[turn].deletes {
+                    changes.deleting.push(number);
+                }
                 let job = &mut self.jobs[number];
                 rule(!job.is_cancelled, "J5", || format!("turn {turn} is an update of the cancelled job {number}"))?;
                 let first = job.updates.insert(step, turn);

@@ -68,9 +68,24 @@ pub(super) struct Call {
     /// The method returned an error or an operator retried the call, so it has lost its due time and position.
     pub(super) has_failed: bool,
     pub(super) was_rejected: bool,
-    /// The call's position in the global send order, and the time at which the send was stored.
-    pub(super) sent: Option<(usize, u64)>,
+    pub(super) sent: Option<Sent>,
     pub(super) is_done: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Sent {
+    /// The call's position in the global send order.
+    position: usize,
+    /// When the send was stored.
+    at: u64,
+}
+
+/// A change of the record or the rows of a grain.
+#[derive(Debug)]
+struct Written {
+    at: u64,
+    /// The activation that has waited for it.
+    cell: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -93,8 +108,8 @@ pub(super) struct Oracle {
     /// The names that the current commit cancels or replaces.
     changing: Vec<(usize, u64)>,
     pub(super) sent: usize,
-    /// For each grain, when its record or rows were changed, and by which activation.
-    writes: [Vec<(u64, Option<usize>)>; 4],
+    /// By grain.
+    writes: [Vec<Written>; 4],
 }
 
 pub(super) fn rule(holds: bool, rule: &'static str, what: impl FnOnce() -> String) -> Checked {
@@ -110,7 +125,7 @@ pub(super) fn number_of(call: &StoredCall) -> Option<usize> {
 pub(super) fn turns_in(write: &Write<Statement>) -> Vec<usize> {
     let journal = write.rows.iter().filter_map(|(key, _)| key.strip_prefix(&[JOURNAL])?.try_into().ok());
     let mut turns: Vec<_> = journal.map(usize::from_be_bytes).collect();
-    turns.extend(write.statements.iter().map(|(turn, _)| *turn));
+    turns.extend(write.statements.iter().map(|statement| statement.turn));
     turns.dedup();
     turns
 }
@@ -149,14 +164,26 @@ impl Oracle {
     ) -> Result<Option<usize>, (&'static str, String)> {
         let turns = turns_in(write);
         let deleted = turns.iter().map(|turn| &self.turns[*turn]).find(|turn| turn.deletes).map(|turn| turn.grain);
-        let names = |turn: &Turn| {
-            let name = |action: &Action| match *action {
-                Action::Schedule(name, _) | Action::Cancel(name) => Some((turn.grain, name)),
-                Action::Send(_) => None,
-            };
-            turn.actions.iter().filter_map(name).collect::<Vec<_>>()
-        };
-        self.changing = turns.iter().flat_map(|turn| names(&self.turns[*turn])).collect();
+        self.changing.clear();
+        for turn in turns.iter().map(|turn| &self.turns[*turn]) {
+            for action in &turn.actions {
+                if let Action::Schedule(name, _) | Action::Cancel(name) = *action {
+                    self.changing.push((turn.grain, name));
+                }
+            }
+        }
+
+        self.check_written_calls(write, deleted, now)?;
+        for turn in turns {
+            self.stored(turn, now)?;
+        }
+        if let Some(grain) = deleted {
+            self.check_deleted_calls(write, grain, storage)?;
+        }
+        Ok(deleted)
+    }
+
+    fn check_written_calls(&mut self, write: &Write<Statement>, deleted: Option<usize>, now: u64) -> Checked {
         for (key, change) in &write.rows {
             let (RowChange::Set(value) | RowChange::Append(value)) = change else { continue };
             let Some((number, stored)) = call_in(key, value) else { continue };
@@ -173,21 +200,22 @@ impl Oracle {
                 self.appended(number, deleted, now)?;
             }
         }
-        turns.into_iter().try_for_each(|turn| self.stored(turn, now))?;
-        if deleted.is_some() {
-            let removed = write.rows.iter().filter(|(key, change)| {
-                matches!(change, RowChange::Clear | RowChange::Remove) && !Table::DeadLetters.has(key)
-            });
-            for (number, _) in removed.filter_map(|(key, _)| call_in(key, storage.rows.get(key)?)) {
-                let call = &self.calls[number];
-                let is_owed =
-                    !call.is_done && call.fallback.is_some() && call.due.is_none() && Some(call.sender) != deleted;
-                rule(!is_owed, "T1", || format!("call {number} was deleted without its fallback"))?;
-                self.calls[number].is_done = true;
-                self.schedule.retain(|_, other| *other != number);
-            }
+        Ok(())
+    }
+
+    /// Checks the calls that are removed with a deleted grain.
+    fn check_deleted_calls(&mut self, write: &Write<Statement>, deleted: usize, storage: &Storage) -> Checked {
+        let removed = write.rows.iter().filter(|(key, change)| {
+            matches!(change, RowChange::Clear | RowChange::Remove) && !Table::DeadLetters.has(key)
+        });
+        for (number, _) in removed.filter_map(|(key, _)| call_in(key, storage.rows.get(key)?)) {
+            let call = &self.calls[number];
+            let is_owed = !call.is_done && call.fallback.is_some() && call.due.is_none() && call.sender != deleted;
+            rule(!is_owed, "T1", || format!("call {number} was deleted without its fallback"))?;
+            self.calls[number].is_done = true;
+            self.schedule.retain(|_, other| *other != number);
         }
-        Ok(deleted)
+        Ok(())
     }
 
     /// Checks the stored rows just after a grain with a record was deleted. New calls may have arrived.
@@ -209,15 +237,15 @@ impl Oracle {
         let grains = rows.filter_map(|(key, _)| Some(keys::parse(key)?.0));
         let grains: Vec<_> = grains.chain(write.state.as_ref().map(|state| state.grain.clone())).collect();
         for (_, writes) in self.grains.iter().zip(&mut self.writes).filter(|(grain, _)| grains.contains(grain)) {
-            writes.push((now, cell));
+            writes.push(Written { at: now, cell });
         }
     }
 
     /// Checks that a rejected commit is due to another writer, and not to a shortcut of the activation.
     pub(super) fn conflicted(&self, grain: usize, cell: usize, activated: u64) -> Checked {
         // An activation compares the clock of a sender with its own, to tell whether a call is older than itself.
-        let mut recent = self.writes[grain].iter().rev().take_while(|(at, _)| at + 2 * self.skew >= activated);
-        rule(recent.any(|(_, writer)| *writer != Some(cell)), "T8", || format!("cell {cell} conflicts with nobody"))
+        let mut recent = self.writes[grain].iter().rev().take_while(|write| write.at + 2 * self.skew >= activated);
+        rule(recent.any(|write| write.cell != Some(cell)), "T8", || format!("cell {cell} conflicts with nobody"))
     }
 
     /// Records that a caller received a confirmation of this turn, or a reply that depends on it.
@@ -250,7 +278,9 @@ impl Oracle {
     /// Records a call that is stored before the history starts.
     pub(super) fn plant(&mut self, number: usize, name: Option<u64>) {
         self.send(number, 0);
-        self.schedule.extend(name.map(|name| ((self.calls[number].sender, name), number)));
+        if let Some(name) = name {
+            self.schedule.insert((self.calls[number].sender, name), number);
+        }
     }
 
     /// A call that was sent and has not taken effect.
@@ -263,7 +293,7 @@ impl Oracle {
     fn appended(&mut self, number: usize, deleted: Option<usize>, now: u64) -> Checked {
         if let Some(first) = self.calls[number].replaces {
             let call = &self.calls[first];
-            let is_old = call.sent.is_some_and(|(_, at)| now + 2 * self.skew > at + DAY);
+            let is_old = call.sent.is_some_and(|Sent { at, .. }| now + 2 * self.skew > at + DAY);
             let holds =
                 call.was_rejected || call.chargeable_crashes >= MAX_DEATHS || is_old || deleted == Some(call.target);
             rule(holds, "F1", || format!("the fallback of call {first} was sent: {call:?}"))?;
@@ -276,16 +306,8 @@ impl Oracle {
     }
 
     fn stored(&mut self, number: usize, now: u64) -> Checked {
-        let turn = &mut self.turns[number];
-        let Turn { grain, count, call, key, deletes, is_denied, .. } = &*turn;
-        let actions = turn.actions.clone();
-        let grain = *grain;
-        let count = *count;
-        let call = *call;
-        let key = *key;
-        let deletes = *deletes;
-        let is_denied = *is_denied;
-        turn.is_stored = true;
+        self.turns[number].is_stored = true;
+        let Turn { grain, count, call, key, deletes, is_denied, .. } = self.turns[number];
         rule(!is_denied, "T3", || format!("turn {number} was stored after it was reported as not stored"))?;
         if let Some(call) = call {
             self.applied(call, now)?;
@@ -293,6 +315,7 @@ impl Oracle {
         if let Some(first) = key.and_then(|key| self.keys.insert((grain, key), number)) {
             return Err(("T4", format!("the turns {first} and {number} were stored for one key")));
         }
+
         let stored = self.counts[grain];
         rule(grain == RELAY || count == stored, "T6", || {
             format!("turn {number} ran on state {count} instead of {stored}")
@@ -301,21 +324,28 @@ impl Oracle {
         if deletes {
             self.keys.retain(|(other, _), _| *other != grain);
         }
-        for action in actions {
-            let replaced = match action {
-                Action::Send(call) => {
-                    self.send(call, now);
-                    None
-                }
-                Action::Schedule(name, call) => {
-                    self.send(call, now);
-                    self.schedule.insert((grain, name), call)
-                }
-                Action::Cancel(name) => self.schedule.remove(&(grain, name)),
-            };
-            replaced.into_iter().for_each(|call| self.calls[call].is_done = true);
+
+        for action in self.turns[number].actions.clone() {
+            self.record_action(grain, action, now);
         }
         Ok(())
+    }
+
+    fn record_action(&mut self, grain: usize, action: Action, now: u64) {
+        let replaced = match action {
+            Action::Send(call) => {
+                self.send(call, now);
+                None
+            }
+            Action::Schedule(name, call) => {
+                self.send(call, now);
+                self.schedule.insert((grain, name), call)
+            }
+            Action::Cancel(name) => self.schedule.remove(&(grain, name)),
+        };
+        if let Some(call) = replaced {
+            self.calls[call].is_done = true;
+        }
     }
 
     fn applied(&mut self, number: usize, now: u64) -> Checked {
@@ -324,6 +354,7 @@ impl Oracle {
             self.delivered(number, now)?;
         }
         self.end(number)?;
+
         let is_ordered =
             |call: &Call| call.due.is_none() && call.replaces.is_none() && !call.has_failed && !call.was_rejected;
         // Without a state, nothing keeps the commits of two activations from running concurrently.
@@ -344,13 +375,14 @@ impl Oracle {
         rule(call.has_failed || now + self.skew >= due, "S2", || {
             format!("call {number} came early, at {now}: {call:?}")
         })?;
+
         // A call is unordered if its commit was not yet confirmed when this one became due.
         let is_before = |other: &Call| {
             // At equal times the calls of an older activation come first, even if it overlapped with a newer one.
             if other.due == call.due && other.cell > call.cell {
                 return false;
             }
-            let was_known = other.sent.is_some_and(|(_, at)| at > 0 && at + self.skew + MAX_LATENCY < due);
+            let was_known = other.sent.is_some_and(|Sent { at, .. }| at > 0 && at + self.skew + MAX_LATENCY < due);
             let is_same_route = (other.sender, other.target) == (call.sender, call.target);
             is_same_route
                 && was_known
@@ -369,7 +401,7 @@ impl Oracle {
 
     fn send(&mut self, call: usize, now: u64) {
         self.sent += 1;
-        self.calls[call].sent = Some((self.sent, now));
+        self.calls[call].sent = Some(Sent { position: self.sent, at: now });
     }
 
     fn end(&mut self, number: usize) -> Checked {

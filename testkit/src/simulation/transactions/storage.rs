@@ -11,8 +11,12 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 use prost::bytes::Bytes;
 
-/// An SQL statement: the turn that it belongs to, and whether it violates a constraint.
-pub(super) type Statement = (usize, bool);
+/// An SQL statement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Statement {
+    pub(super) turn: usize,
+    pub(super) violates_constraint: bool,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Storage {
@@ -62,18 +66,21 @@ impl Storage {
 
     /// Assigns the sequence numbers of a commit, whose rows become visible later.
     pub(super) fn begin(&mut self, write: &Write<Statement>) -> Vec<Appended> {
-        let inboxes = write.rows.iter().filter(|(_, change)| matches!(change, RowChange::Append(_)));
-        let assign = |(inbox, _): &(Bytes, _)| {
+        let mut positions = Vec::new();
+        for (inbox, _) in write.rows.iter().filter(|(_, change)| matches!(change, RowChange::Append(_))) {
             self.appended += 1;
             self.unfinished.insert(self.appended);
-            Appended { number: self.appended, is_first: self.scan(&keys::prefixed(inbox.clone()), 1).is_empty() }
-        };
-        inboxes.map(assign).collect()
+            let is_first = self.scan(&keys::prefixed(inbox.clone()), 1).is_empty();
+            positions.push(Appended { number: self.appended, is_first });
+        }
+        positions
     }
 
     /// Ends a commit, before it is applied or rejected.
     pub(super) fn end(&mut self, appended: &[Appended]) {
-        appended.iter().for_each(|position| _ = self.unfinished.remove(&position.number));
+        for position in appended {
+            self.unfinished.remove(&position.number);
+        }
     }
 
     pub(super) fn check(&self, Write { state, rows, statements }: &Write<Statement>) -> Result<(), CommitRefusal> {
@@ -85,27 +92,44 @@ impl Storage {
         if !state.iter().all(|state| self.version(&state.grain) == state.old) || !rows.iter().all(holds) {
             return Err(CommitRefusal::Conflict);
         }
-        if statements.iter().any(|(_, violates)| *violates) { Err(CommitRefusal::Constraint) } else { Ok(()) }
+        if statements.iter().any(|statement| statement.violates_constraint) {
+            Err(CommitRefusal::Constraint)
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn apply(&mut self, Write { state, rows, .. }: &Write<Statement>, appended: &[Appended]) {
-        let mut numbers = appended.iter().map(|position| position.number.to_be_bytes());
         if let Some(StateChange { grain, new, .. }) = state {
             match new {
-                NewState::Record(record) => drop(self.records.insert(grain.clone(), record.clone())),
-                NewState::Version(version) => {
-                    self.records.get_mut(grain).into_iter().for_each(|old| old.version = *version)
+                NewState::Record(record) => {
+                    self.records.insert(grain.clone(), record.clone());
                 }
-                NewState::Nothing => drop(self.records.remove(grain)),
+                NewState::Version(version) => {
+                    if let Some(record) = self.records.get_mut(grain) {
+                        record.version = *version;
+                    }
+                }
+                NewState::Nothing => {
+                    self.records.remove(grain);
+                }
             }
         }
+
+        let mut numbers = appended.iter().map(|position| position.number.to_be_bytes());
         for (key, change) in rows {
             match change {
-                RowChange::Add(value) | RowChange::Set(value) => drop(self.rows.insert(key.clone(), value.clone())),
-                RowChange::Append(value) => {
-                    self.rows.extend(numbers.next().map(|number| ([key, &number[..]].concat().into(), value.clone())));
+                RowChange::Add(value) | RowChange::Set(value) => {
+                    self.rows.insert(key.clone(), value.clone());
                 }
-                RowChange::Remove | RowChange::Clear => drop(self.rows.remove(key)),
+                RowChange::Append(value) => {
+                    if let Some(number) = numbers.next() {
+                        self.rows.insert([key, &number[..]].concat().into(), value.clone());
+                    }
+                }
+                RowChange::Remove | RowChange::Clear => {
+                    self.rows.remove(key);
+                }
             }
         }
     }

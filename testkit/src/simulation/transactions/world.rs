@@ -25,7 +25,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::io::{Owner, Query};
 use self::job_io::JobEvent;
 use self::job_load::JobWorld;
-use super::cell::{Caller, Cell, Input, Mail, Request};
+use super::cell::{Caller, Cell, GrainRequest, Input, Mail};
 use super::jobs::WORKER;
 use super::oracle::{BROKEN, Checked, DAY, Oracle, RELAY, number_of};
 use super::storage::{Statement, Storage};
@@ -160,11 +160,10 @@ enum Event {
     Job(JobEvent),
 }
 
-impl World {
-    pub(super) fn new(seed: u64, defect: Option<Defect>, logs: bool) -> Self {
-        let mut random = StdRng::seed_from_u64(seed);
+impl Faults {
+    fn draw(random: &mut StdRng) -> Self {
         let mut draw = |share, most: f64| if random.random_bool(share) { random.random_range(0.0..most) } else { 0.0 };
-        let faults = Faults {
+        Self {
             crash: draw(0.5, 0.01),
             method: draw(0.6, 0.3),
             deletion: draw(0.25, 0.06),
@@ -179,8 +178,15 @@ impl World {
             full_disk: draw(0.3, 0.03),
             late_wake: draw(0.4, 0.5),
             snapshot: draw(0.3, 0.05),
-            ..Faults::default()
-        };
+            ..Self::default()
+        }
+    }
+}
+
+impl World {
+    pub(super) fn new(seed: u64, defect: Option<Defect>, logs: bool) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let faults = Faults::draw(&mut random);
         let skew = [0, 0, 300, 300, 3_000, 120_000][random.random_range(0..6)];
         let process = |_| ProcessSlot {
             id: MemberId::new(random.random()),
@@ -217,6 +223,7 @@ impl World {
             report,
             logs,
         };
+
         if defect.map_or(seed.is_multiple_of(JOB_SHARE), Defect::needs_jobs) {
             world.enable_jobs();
         }
@@ -224,22 +231,31 @@ impl World {
         if world.random.random_bool(0.3) {
             slots.push(world.plant_legacy_rows());
         }
+        world.add_sweeps(slots);
+        world
+    }
+
+    fn add_sweeps(&mut self, mut slots: Vec<u8>) {
         slots.sort_unstable();
         slots.dedup();
         // While members disagree, a slot has two owners.
-        for slot in slots.repeat(if world.faults.overlap > 0.0 { 2 } else { 1 }) {
+        let owners = if self.faults.overlap > 0.0 { 2 } else { 1 };
+        for slot in slots.repeat(owners) {
             let sweep = |job| Sweep { slot, job, process: 0, machine: None, is_waiting: false };
-            world.sweeps.extend([None, Some(Job::Answers { retention: DAY })].map(sweep));
-            world.sweeps.extend(Job::CALLS.map(Some).map(sweep));
+            self.sweeps.push(sweep(None));
+            self.sweeps.push(sweep(Some(Job::Answers { retention: DAY })));
+            self.sweeps.extend(Job::CALLS.map(Some).map(sweep));
         }
-        world
     }
 
     pub(super) fn run(mut self) -> Report {
         self.schedule(0, Event::Disturb);
         self.schedule(0, Event::Tick);
-        self.run_until(START + if self.jobs.is_enabled { FAULT_PHASE_WITH_JOBS } else { FAULT_PHASE }, |_| false);
-        (self.is_faulty, self.jobs.is_unattended) = (false, self.jobs.is_enabled);
+        let fault_phase = if self.jobs.is_enabled { FAULT_PHASE_WITH_JOBS } else { FAULT_PHASE };
+        self.run_until(START + fault_phase, |_| false);
+
+        self.is_faulty = false;
+        self.jobs.is_unattended = self.jobs.is_enabled;
         // Late commits are applied.
         self.run_until(self.now + io::MAX_LATENESS, |_| false);
         self.drain_inboxes();
@@ -248,27 +264,30 @@ impl World {
         self.drain(|world| world.oracle.pending(|call| call.target != BROKEN).map(|call| format!("call {call}")));
         self.drain(|world| world.unanswered.first_key_value().map(|(key, _)| format!("the call with key {key}")));
         self.drain_jobs();
+        self.drain_reads();
+
+        self.now += DAY + 10 * 60 * 1_000;
+        self.drain(|world| world.oracle.pending(|_| true).map(|call| format!("call {call}")));
+        self.drain(Self::leftover_row);
+
+        let turns = self.oracle.turns.iter().filter(|turn| turn.is_stored).count();
+        Report { violation: self.violation, turns, calls: self.oracle.sent, ..self.report }
+    }
+
+    /// Runs until a read of each grain with state has found the stored state.
+    fn drain_reads(&mut self) {
         self.last_read = [None; 4];
         let is_stale = |world: &Self, grain: &usize| world.last_read[*grain] != Some(world.oracle.counts[*grain]);
         self.drain(|world| {
             (0..RELAY).find(|grain| is_stale(world, grain)).map(|grain| format!("a read of grain {grain}"))
         });
-        self.now += DAY + 10 * 60 * 1_000;
-        self.drain(|world| world.oracle.pending(|_| true).map(|call| format!("call {call}")));
-        self.drain(|world| {
-            let is_left = |key: &&_| {
-                [Table::Inbox, Table::Schedule, Table::Due, Table::Answers].iter().any(|table| table.has(key))
-            };
-            world
-                .storage
-                .rows
-                .keys()
-                .map(|key| &key[..])
-                .find(is_left)
-                .map(|key| format!("the row {}", key.escape_ascii()))
-        });
-        let turns = self.oracle.turns.iter().filter(|turn| turn.is_stored).count();
-        Report { violation: self.violation, turns, calls: self.oracle.sent, ..self.report }
+    }
+
+    /// A row that must not remain once all work has drained.
+    fn leftover_row(&self) -> Option<String> {
+        let tables = [Table::Inbox, Table::Schedule, Table::Due, Table::Answers];
+        let key = self.storage.rows.keys().find(|key| tables.iter().any(|table| table.has(key)))?;
+        Some(format!("the row {}", key.escape_ascii()))
     }
 
     fn schedule(&mut self, after: u64, event: Event) {
@@ -294,7 +313,9 @@ impl World {
     }
 
     fn check(&mut self, checked: Checked) {
-        if let (Err((rule, what)), None) = (checked, &self.violation) {
+        if let Err((rule, what)) = checked
+            && self.violation.is_none()
+        {
             self.log(|| format!("{rule}: {what}"));
             self.violation = Some(Violation { at: Timestamp::from_millis(self.now - START), rule, what });
         }
@@ -310,7 +331,9 @@ impl World {
         let longest = if self.happens(self.faults.late_wake) { 1_500 } else { 5 };
         let grain = self.oracle.grains.iter().position(|other| other == grain);
         let latency = self.random.random_range(0..longest);
-        if let Some(grain) = grain.filter(|_| !self.happens(self.faults.lost_wake)) {
+        if let Some(grain) = grain
+            && !self.happens(self.faults.lost_wake)
+        {
             self.schedule(latency, Event::Deliver(grain, Mail::Wake(due)));
         }
     }
@@ -319,7 +342,7 @@ impl World {
         if grain == WORKER && self.jobs.is_unattended {
             return;
         }
-        self.schedule(latency, Event::Deliver(grain, Mail::Request(Request::Read(self.oracle.answered[grain]))));
+        self.schedule(latency, Event::Deliver(grain, Mail::Request(GrainRequest::Read(self.oracle.answered[grain]))));
     }
 
     /// Kills a process, and starts another one in its place.
@@ -327,7 +350,9 @@ impl World {
         self.log(|| format!("process {process} is killed"));
         self.report.crashes += 1;
         for cell in self.cells.iter_mut().filter(|cell| cell.process == process && cell.machine.is_some()) {
-            cell.marked.iter().for_each(|call| self.oracle.calls[*call].chargeable_crashes += 1);
+            for call in &cell.marked {
+                self.oracle.calls[*call].chargeable_crashes += 1;
+            }
             cell.machine = None;
         }
         self.jobs.hosts.retain(|cell, _| self.cells[*cell].process != process);
@@ -337,7 +362,9 @@ impl World {
     fn restart(&mut self, process: usize) {
         self.processes[process] =
             ProcessSlot { id: MemberId::new(self.random.random()), is_leaving: false, ..self.processes[process] };
-        self.sweeps.iter_mut().filter(|sweep| sweep.process == process).for_each(|sweep| sweep.machine = None);
+        for sweep in self.sweeps.iter_mut().filter(|sweep| sweep.process == process) {
+            sweep.machine = None;
+        }
     }
 
     /// Checks that the calls now in the inboxes are found without a pass over all rows, which an old snapshot delays.
@@ -346,7 +373,9 @@ impl World {
         let rows: Vec<_> = inboxes.flat_map(|inbox| Entry::all(self.storage.scan(&inbox, 1))).collect();
         let left = |world: &Self| rows.iter().find(|entry| world.storage.rows.contains_key(&entry.key));
         self.run_until(self.now + INBOX_TIMEOUT, |world| left(world).is_none());
-        self.check(left(self).map_or(Ok(()), |entry| Err(("T7", format!("{entry:?} is not found")))));
+        if let Some(entry) = left(self) {
+            self.check(Err(("T7", format!("{entry:?} is not found"))));
+        }
     }
 
     /// Runs until `left` reports no remaining work.
@@ -356,7 +385,9 @@ impl World {
 
     fn drain_by(&mut self, rule: &'static str, left: impl Fn(&Self) -> Option<String>) {
         self.run_until(self.now + DRAIN_TIMEOUT, |world| left(world).is_none());
-        self.check(left(self).map_or(Ok(()), |left| Err((rule, format!("{left} is stuck")))));
+        if let Some(left) = left(self) {
+            self.check(Err((rule, format!("{left} is stuck"))));
+        }
     }
 
     /// Runs until `end`, or until `is_done`, which is checked after each tick.
@@ -367,7 +398,8 @@ impl World {
             && !(has_ticked && is_done(self))
             && let Some(((time, _), event)) = self.events.pop_first()
         {
-            (self.now, has_ticked) = (self.now.max(time), matches!(event, Event::Tick));
+            self.now = self.now.max(time);
+            has_ticked = matches!(event, Event::Tick);
             if let Some(cell) = self.dispatch(event) {
                 self.step(cell);
                 self.run_jobs(cell);
@@ -432,44 +464,21 @@ impl World {
         self.schedule(100, Event::Disturb);
         let grain = self.random.random_range(0..BROKEN);
         let process = self.random.random_range(0..self.processes.len());
+
+        let has_requests = self.random.random_bool(self.load);
         // Requests come in bursts, so that they share commits.
-        for _ in 0..usize::from(self.random.random_bool(self.load)) * [1, 1, 4][self.random.random_range(0..3)] {
-            let request = match self.random.random_range(0..10) {
-                0..2 => Request::Read(self.oracle.answered[grain]),
-                2 if self.is_struct[grain] => Request::ChangeInMemory,
-                2 if grain != RELAY => Request::Save,
-                2..6 => Request::Turn,
-                _ => Request::Keyed(self.scheduled as usize),
-            };
-            let copies = if let Request::Keyed(key) = request {
-                self.unanswered.insert(key, grain);
-                self.random.random_range(1..3)
-            } else {
-                1
-            };
-            for _ in 0..copies {
-                let latency = self.random.random_range(0..30);
-                self.schedule(latency, Event::Deliver(grain, Mail::Request(request)));
+        let burst = [1, 1, 4][self.random.random_range(0..3)];
+        if has_requests {
+            for _ in 0..burst {
+                self.send_request(grain);
             }
         }
-        if let Some(cell) = self.current[grain] {
-            if self.happens(self.faults.deactivation) {
-                self.schedule(0, Event::Drain(cell));
-            } else if self.happens(self.faults.overlap) {
-                let lasts = self.random.random_range(0..if self.jobs.is_enabled { 20_000 } else { 3_000 });
-                self.current[grain] = None;
-                self.schedule(lasts, Event::Drain(cell));
-            }
-        }
+
+        self.disturb_activation(grain);
         // A job is handed over to a process that stays.
         let is_last = self.jobs.is_enabled && self.processes.iter().filter(|process| !process.is_leaving).count() == 1;
         if self.happens(self.faults.restart) && !is_last {
-            self.processes[process].is_leaving = true;
-            for cell in 0..self.cells.len() {
-                if self.cells[cell].process == process && self.cells[cell].machine.is_some() {
-                    self.schedule(0, Event::Drain(cell));
-                }
-            }
+            self.begin_leaving(process);
         }
         if self.happens(self.faults.operator) {
             self.retry_failing_call();
@@ -479,6 +488,47 @@ impl World {
         self.has_snapshot ^= self.happens(self.faults.snapshot);
         if self.happens(self.faults.full_disk) {
             self.full_until = self.now + self.random.random_range(0..8_000);
+        }
+    }
+
+    fn send_request(&mut self, grain: usize) {
+        let request = match self.random.random_range(0..10) {
+            0..2 => GrainRequest::Read(self.oracle.answered[grain]),
+            2 if self.is_struct[grain] => GrainRequest::ChangeInMemory,
+            2 if grain != RELAY => GrainRequest::Save,
+            2..6 => GrainRequest::Turn,
+            _ => GrainRequest::Keyed(self.scheduled as usize),
+        };
+        let copies = if let GrainRequest::Keyed(key) = request {
+            self.unanswered.insert(key, grain);
+            self.random.random_range(1..3)
+        } else {
+            1
+        };
+        for _ in 0..copies {
+            let latency = self.random.random_range(0..30);
+            self.schedule(latency, Event::Deliver(grain, Mail::Request(request)));
+        }
+    }
+
+    /// May deactivate the grain, or let its next activation overlap with the current one.
+    fn disturb_activation(&mut self, grain: usize) {
+        let Some(cell) = self.current[grain] else { return };
+        if self.happens(self.faults.deactivation) {
+            self.schedule(0, Event::Drain(cell));
+        } else if self.happens(self.faults.overlap) {
+            let lasts = self.random.random_range(0..if self.jobs.is_enabled { 20_000 } else { 3_000 });
+            self.current[grain] = None;
+            self.schedule(lasts, Event::Drain(cell));
+        }
+    }
+
+    fn begin_leaving(&mut self, process: usize) {
+        self.processes[process].is_leaving = true;
+        for cell in 0..self.cells.len() {
+            if self.cells[cell].process == process && self.cells[cell].machine.is_some() {
+                self.schedule(0, Event::Drain(cell));
+            }
         }
     }
 
@@ -510,24 +560,32 @@ impl World {
             self.tick_jobs();
         }
         for (key, grain) in self.unanswered.clone() {
-            self.schedule(0, Event::Deliver(grain, Mail::Request(Request::Keyed(key))));
+            self.schedule(0, Event::Deliver(grain, Mail::Request(GrainRequest::Keyed(key))));
         }
-        for grain in (0..RELAY).filter(|_| pause % 4 == 0) {
-            self.send_read(0, grain);
+        if pause % 4 == 0 {
+            for grain in 0..RELAY {
+                self.send_read(0, grain);
+            }
         }
         for number in 0..self.sweeps.len() {
-            let Sweep { slot, job, is_waiting, .. } = self.sweeps[number];
-            if is_waiting || self.has(if job.is_some() { Defect::NoUpkeep } else { Defect::NoSweeper }) {
-                continue;
-            }
-            if self.sweeps[number].machine.is_none() {
-                let upkeep = job.map(|job| Box::new(Upkeep::new(job, slot, self.random.random())));
-                self.sweeps[number].machine =
-                    Some(upkeep.map_or_else(|| SweepMachine::Sweeper(Sweeper::new(slot)), SweepMachine::Upkeep));
-                self.sweeps[number].process = self.random.random_range(0..self.processes.len());
-            }
-            self.sweep(number, Response::Tick(self.horizon()));
+            self.tick_sweep(number);
         }
+    }
+
+    fn tick_sweep(&mut self, number: usize) {
+        let Sweep { slot, job, is_waiting, .. } = self.sweeps[number];
+        if is_waiting || self.has(if job.is_some() { Defect::NoUpkeep } else { Defect::NoSweeper }) {
+            return;
+        }
+        if self.sweeps[number].machine.is_none() {
+            let machine = match job {
+                Some(job) => SweepMachine::Upkeep(Box::new(Upkeep::new(job, slot, self.random.random()))),
+                None => SweepMachine::Sweeper(Sweeper::new(slot)),
+            };
+            self.sweeps[number].machine = Some(machine);
+            self.sweeps[number].process = self.random.random_range(0..self.processes.len());
+        }
+        self.sweep(number, Response::Tick(self.horizon()));
     }
 
     fn sweep(&mut self, number: usize, response: Response) {
@@ -547,7 +605,7 @@ impl World {
                     self.wake(&grain, due);
                     continue;
                 }
-                SweepRequest::Scan(ranges, limit) => Query::Scan(None, ranges, limit, Vec::new()),
+                SweepRequest::Scan(ranges, limit) => Query::scan(None, ranges, limit),
                 SweepRequest::ScanIndex(scan) => Query::Index(scan),
                 SweepRequest::Load(record) => Query::Record(record),
                 SweepRequest::Commit(Write { state, rows, .. }) => {

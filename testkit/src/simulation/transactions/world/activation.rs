@@ -5,7 +5,8 @@ use std::mem::take;
 use std::sync::Arc;
 
 use gristmill_core::transaction::{
-    self, Appended, CommitError, Environment, IdempotencyKey, Load, Machine, Outcome, RowChange, StoredCall, Verdict,
+    self, Appended, CommitError, Environment, IdempotencyKey, Load, Machine, Outcome, Record, RowChange, StoredCall,
+    Verdict, Write,
 };
 use gristmill_messages::{ActivationEpoch, MemberId};
 use prost::Message as _;
@@ -13,17 +14,17 @@ use rand::RngExt as _;
 
 use super::io::{Owner, Query};
 use super::job_io::JobEvent;
-use super::job_turns::Rest;
+use super::job_turns::{Rest, Update};
 use super::turn::{MethodResult, journal, state};
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
-use crate::simulation::transactions::cell::{Caller, Cell, Input, IsUnknown, Mail, Phase, Request};
-use crate::simulation::transactions::jobs::WORKER;
-use crate::simulation::transactions::oracle::{BROKEN, RELAY, Turn, number_of};
+use crate::simulation::transactions::cell::{Caller, Cell, GrainRequest, Input, Mail, Phase, StorageFault};
+use crate::simulation::transactions::jobs::{WORKER, decode};
+use crate::simulation::transactions::oracle::{BROKEN, Checked, RELAY, Turn, number_of};
 use crate::simulation::transactions::reads::State;
 use crate::simulation::transactions::storage::Statement;
 
-type Effect = transaction::Effect<Caller, Statement, IsUnknown>;
+type Effect = transaction::Effect<Caller, Statement, StorageFault>;
 
 impl World {
     /// The activation that a message for the grain reaches.
@@ -38,7 +39,8 @@ impl World {
         let number = self.cells.len();
         let mut has_overlapped = false;
         for other in self.cells.iter_mut().filter(|other| other.grain == grain && other.machine.is_some()) {
-            (other.has_overlapped, has_overlapped) = (true, true);
+            other.has_overlapped = true;
+            has_overlapped = true;
         }
         let epoch = if self.has(Defect::FallingEpochs) { u64::MAX - number as u64 } else { number as u64 + 1 };
         let identity = Arc::new(self.oracle.grains[grain].clone());
@@ -104,7 +106,8 @@ impl World {
         let is_immortal = self.has(Defect::ImmortalProcesses);
         let is_alive = |id: MemberId| is_immortal || self.processes.iter().any(|process| process.id == id);
         let horizon = self.horizon();
-        let (Some(machine), mut out) = (&mut self.cells[cell].machine, transaction::Out::new()) else { return };
+        let Some(machine) = &mut self.cells[cell].machine else { return };
+        let mut out = transaction::Out::new();
         machine.handle(Environment { now, is_alive: &is_alive, horizon: &|| horizon }, input, &mut out);
         for effect in out.drain_effects() {
             if self.happens(self.faults.crash) {
@@ -118,18 +121,19 @@ impl World {
     }
 
     /// Handles the result of a load.
-    pub(super) fn loaded(&mut self, number: usize, load: Load, record: Result<Option<(u64, u64)>, IsUnknown>) {
-        let mut version = record.map(|record| record.map(|(version, _)| version));
+    pub(super) fn loaded(&mut self, number: usize, load: Load, record: Result<Option<Record>, StorageFault>) {
+        let mut version = record.clone().map(|record| record.map(|record| record.version));
         let cell = &mut self.cells[number];
         match (load, record) {
             (Load::Grain(_), Ok(record)) => {
-                let (found, count) = record.unzip();
-                (cell.version, cell.phase) = (found, Phase::Idle);
-                cell.state = State { count: count.unwrap_or_default(), ..State::default() };
+                cell.version = record.as_ref().map(|record| record.version);
+                cell.phase = Phase::Idle;
+                cell.state = State { count: record.map_or(0, |record| decode(&record.data)), ..State::default() };
             }
             (Load::Grain(_), Err(_)) => {
                 cell.phase = Phase::Idle;
-                return self.close(number);
+                self.close(number);
+                return;
             }
             (Load::Check(0), Ok(_)) if self.defect == Some(Defect::BlindCheck) => version = Ok(cell.version),
             (Load::Check(_) | Load::Resolve, _) => {}
@@ -147,42 +151,68 @@ impl World {
     }
 
     /// Handles the completion of a turn's method.
-    pub(super) fn end_turn(&mut self, number: usize, mut caller: Caller, call: Option<usize>) {
+    pub(super) fn end_turn(&mut self, number: usize, caller: Caller, call: Option<usize>) {
         let update = match self.end_job_turn(number, caller) {
             Rest::Nothing => return,
             Rest::Method => None,
             Rest::Update(update) => Some(update),
         };
-        let (Cell { grain, state, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
-        if caller.request == Some(Request::ChangeInMemory) {
-            let outcome = self.draw_outcome(0);
-            let mut transaction = Box::default();
-            self.cells[number].phase = Phase::Idle;
-            self.end_method(number, &outcome, &mut transaction);
-            return self.end_change(number, caller, outcome, transaction);
+        if self.violation.is_some() {
+            return;
         }
-        let key = if let Some(Request::Keyed(key)) = caller.request { Some(key) } else { None };
-        let turn = Turn { grain: *grain, count: state.count, call, key, ..Turn::default() };
+        if caller.request == Some(GrainRequest::ChangeInMemory) {
+            self.end_turn_in_memory(number, caller);
+        } else {
+            self.end_transactional_turn(number, caller, call, update);
+        }
+    }
+
+    fn end_turn_in_memory(&mut self, number: usize, caller: Caller) {
+        let outcome = self.draw_outcome(0);
+        let mut transaction = Box::default();
+        self.cells[number].phase = Phase::Idle;
+        self.end_method(number, &outcome, &mut transaction);
+        self.end_change(number, caller, outcome, transaction);
+    }
+
+    fn end_transactional_turn(
+        &mut self,
+        number: usize,
+        mut caller: Caller,
+        call: Option<usize>,
+        update: Option<Update>,
+    ) {
+        let Cell { grain, state, process, .. } = self.cells[number];
+        let key = if let Some(GrainRequest::Keyed(key)) = caller.request { Some(key) } else { None };
+        let turn = Turn { grain, count: state.count, call, key, ..Turn::default() };
+        if let Some(update) = update {
+            self.jobs.oracle.actions.insert(self.oracle.turns.len(), vec![update.action]);
+        }
+
         let known = self.oracle.calls.len();
-        self.jobs.oracle.actions.extend(update.map(|update| (self.oracle.turns.len(), vec![update.action])));
-        let MethodResult { outcome, mut transaction, turn } = self.run_method(turn, self.clock(*process));
-        self.oracle.calls[known..].iter_mut().for_each(|call| call.cell = number);
+        let MethodResult { outcome, mut transaction, turn } = self.run_method(turn, self.clock(process));
+        for call in &mut self.oracle.calls[known..] {
+            call.cell = number;
+        }
+
         let cell = &mut self.cells[number];
         let has_succeeded = matches!(outcome, Outcome::Returned { .. });
-        (caller.turn, caller.is_final) =
-            (has_succeeded.then_some(turn), !matches!(outcome, Outcome::Failed(_) | Outcome::Interrupted));
+        caller.turn = has_succeeded.then_some(turn);
+        caller.is_final = !matches!(outcome, Outcome::Failed(_) | Outcome::Interrupted);
         cell.state =
             State { count: cell.state.count + 1, last_turn: caller.turn.or(cell.state.last_turn), ..cell.state };
         cell.phase = if transaction.is_exclusive() { Phase::Paused } else { Phase::Idle };
+
         if self.has(Defect::EarlyReply) {
             self.reply(number, caller, Verdict::Confirmed);
         }
         if self.cells[number].history.is_some() {
             if let Some(update) = update {
-                self.end_update(number, update, (turn, &outcome), &mut transaction);
+                self.end_update(number, update, turn, &outcome, &mut transaction);
             }
             self.end_method(number, &outcome, &mut transaction);
-            return self.end_change(number, caller, outcome, transaction);
+            self.end_change(number, caller, outcome, transaction);
+            return;
         }
         self.handle(number, Input::TurnEnded(caller, outcome, Some(transaction)));
     }
@@ -199,15 +229,20 @@ impl World {
     fn receive(&mut self, number: usize, mail: Mail) {
         let Cell { grain, state: State { count, .. }, .. } = self.cells[number];
         let request = match mail {
-            Mail::Wake(due) => return self.handle(number, Input::Wake(due)),
-            Mail::Ticket => return self.handle(number, Input::Ticket),
+            Mail::Wake(due) => {
+                self.handle(number, Input::Wake(due));
+                return;
+            }
+            Mail::Ticket => {
+                self.handle(number, Input::Ticket);
+                return;
+            }
             Mail::Request(request) => request,
         };
         let caller = Caller { request: Some(request), state: self.cells[number].state, ..Caller::default() };
-        let key = |key: usize| IdempotencyKey::new(&self.oracle.grains[grain], "run", &key.to_string(), b"");
         match request {
-            Request::Read(_) => self.end_plain_turn(number, caller),
-            Request::Save => {
+            GrainRequest::Read(_) => self.end_plain_turn(number, caller),
+            GrainRequest::Save => {
                 let turn = self.oracle.turns.len();
                 self.oracle.turns.push(Turn { grain, count, ..Turn::default() });
                 self.cells[number].phase = Phase::Busy;
@@ -216,29 +251,37 @@ impl World {
                     Input::Save(Caller { turn: Some(turn), ..caller }, state(count + 1), vec![journal(turn)]),
                 );
             }
-            Request::Turn | Request::ChangeInMemory | Request::Job(_) => self.begin_turn(number, caller, None),
-            Request::Snapshot(_) => {}
-            Request::Keyed(first) => {
-                let (cell, Some(first)) = (&self.cells[number], key(first)) else { return };
-                if !cell.machine.as_ref().is_some_and(|machine| machine.needs_lookup(&first)) {
-                    return self.handle(number, Input::KeyedCall(first, caller));
-                }
-                let behind = cell.mailbox.iter().filter_map(|mail| match mail {
-                    Mail::Request(Request::Keyed(other)) => key(*other),
-                    _ => None,
-                });
-                let keys = [first].into_iter().chain(behind).collect();
-                self.cells[number].mailbox.push_front(Mail::Request(request));
-                self.cells[number].phase = Phase::Busy;
-                self.handle(number, Input::LookUp(keys));
+            GrainRequest::Turn | GrainRequest::ChangeInMemory | GrainRequest::Job(_) => {
+                self.begin_turn(number, caller, None)
             }
+            GrainRequest::Snapshot(_) => {}
+            GrainRequest::Keyed(key) => self.receive_keyed(number, key, caller),
         }
+    }
+
+    fn receive_keyed(&mut self, number: usize, key_number: usize, caller: Caller) {
+        let cell = &self.cells[number];
+        let key = |key: usize| IdempotencyKey::new(&self.oracle.grains[cell.grain], "run", &key.to_string(), b"");
+        let Some(first) = key(key_number) else { return };
+        if !cell.machine.as_ref().is_some_and(|machine| machine.needs_lookup(&first)) {
+            self.handle(number, Input::KeyedCall(first, caller));
+            return;
+        }
+        let behind = cell.mailbox.iter().filter_map(|mail| match mail {
+            Mail::Request(GrainRequest::Keyed(other)) => key(*other),
+            _ => None,
+        });
+        let keys = [first].into_iter().chain(behind).collect();
+        self.cells[number].mailbox.push_front(Mail::Request(GrainRequest::Keyed(key_number)));
+        self.cells[number].phase = Phase::Busy;
+        self.handle(number, Input::LookUp(keys));
     }
 
     pub(super) fn end_plain_turn(&mut self, number: usize, caller: Caller) {
         let now = self.machine_clock(self.cells[number].process);
         if self.cells[number].machine.as_mut().is_some_and(|machine| machine.end_plain_turn(|| now)) {
-            return self.reply(number, caller, Verdict::Confirmed);
+            self.reply(number, caller, Verdict::Confirmed);
+            return;
         }
         self.handle(
             number,
@@ -260,39 +303,21 @@ impl World {
                 let delay = self.random.random_range(0..2);
                 self.schedule(delay, Event::Input(number, Input::Flush));
             }
-            Effect::Commit(write) => {
-                let written = write.rows.iter().filter_map(|(_, change)| match change {
-                    RowChange::Set(value) => StoredCall::decode(value.clone()).ok(),
-                    _ => None,
-                });
-                cell.marked
-                    .extend(written.filter(|call| !call.running_on.is_empty()).filter_map(|call| number_of(&call)));
-                self.ask(Owner::Cell(number), Query::Commit(write));
-            }
-            Effect::Scan(scan, ranges, limit) => {
-                self.ask(Owner::Cell(number), Query::Scan(Some(scan), ranges, limit, Vec::new()))
-            }
+            Effect::Commit(write) => self.send_commit(number, write),
+            Effect::Scan(scan, ranges, limit) => self.ask(Owner::Cell(number), Query::scan(Some(scan), ranges, limit)),
             Effect::Load(load) => self.ask(Owner::Cell(number), Query::Load(load)),
-            Effect::Enqueue => cell.mailbox.extend((!cell.is_draining).then_some(Mail::Ticket)),
+            Effect::Enqueue => {
+                if !cell.is_draining {
+                    cell.mailbox.push_back(Mail::Ticket);
+                }
+            }
             Effect::Pause => {
                 cell.mailbox.push_front(Mail::Ticket);
                 cell.phase = Phase::Paused;
             }
-            Effect::RunTurn(call) => {
-                cell.mailbox.push_front(Mail::Ticket);
-                let (Some(call), process) = (number_of(&call), cell.process) else {
-                    // It starts a job, or is a wake-up.
-                    return self.begin_turn(number, Caller::default(), None);
-                };
-                let checked = self.oracle.begins(call, self.clock(process));
-                self.check(checked);
-                if self.oracle.calls[call].is_poison {
-                    return self.crash(process);
-                }
-                self.begin_turn(number, Caller::default(), Some(call));
-            }
+            Effect::RunTurn(call) => self.run_durable_call(number, &call),
             Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
-            Effect::Reply(Caller { request: Some(Request::Snapshot(future)), .. }, verdict) => {
+            Effect::Reply(Caller { request: Some(GrainRequest::Snapshot(future)), .. }, verdict) => {
                 self.answer_snapshot(number, future, &verdict);
             }
             Effect::Reply(caller, verdict) if caller.arrival.is_some() => self.answer_read(number, caller, verdict),
@@ -301,51 +326,104 @@ impl World {
             Effect::WakeGrain(grain, due) => self.wake(&grain, due),
             Effect::Reload if cell.history.is_some() => self.check(Err(("R7", format!("cell {number} is reloaded")))),
             Effect::Reload if self.defect == Some(Defect::NoReload) => {}
-            Effect::Reload => (cell.must_reload, cell.phase) = (true, Phase::Paused),
+            Effect::Reload => {
+                cell.must_reload = true;
+                cell.phase = Phase::Paused;
+            }
             Effect::Deactivate => cell.is_draining = true,
         }
     }
 
-    pub(super) fn reply(&mut self, number: usize, caller: Caller, verdict: Verdict<IsUnknown>) {
-        let Cell { grain, has_overlapped, .. } = self.cells[number];
-        if let (Some(history), Verdict::Confirmed) = (&mut self.cells[number].history, &verdict) {
+    /// Sends a commit, and records its attempt markers.
+    fn send_commit(&mut self, number: usize, write: Write<Statement>) {
+        for (_, change) in &write.rows {
+            if let RowChange::Set(value) = change
+                && let Ok(call) = StoredCall::decode(value.clone())
+                && !call.running_on.is_empty()
+                && let Some(call) = number_of(&call)
+            {
+                self.cells[number].marked.push(call);
+            }
+        }
+        self.ask(Owner::Cell(number), Query::Commit(write));
+    }
+
+    fn run_durable_call(&mut self, number: usize, call: &StoredCall) {
+        self.cells[number].mailbox.push_front(Mail::Ticket);
+        let process = self.cells[number].process;
+        let Some(call) = number_of(call) else {
+            // It starts a job, or is a wake-up.
+            self.begin_turn(number, Caller::default(), None);
+            return;
+        };
+        let checked = self.oracle.begins(call, self.clock(process));
+        self.check(checked);
+        if self.oracle.calls[call].is_poison {
+            self.crash(process);
+            return;
+        }
+        self.begin_turn(number, Caller::default(), Some(call));
+    }
+
+    pub(super) fn reply(&mut self, number: usize, caller: Caller, verdict: Verdict<StorageFault>) {
+        if let Some(history) = &mut self.cells[number].history
+            && verdict == Verdict::Confirmed
+        {
             history.confirmed(caller.state);
         }
         let Caller { request: Some(request), turn, state, is_final, .. } = caller else { return };
-        let State { count, last_turn, .. } = state;
+        let checked = self.check_reply(number, caller, request, &verdict);
+        self.check(checked);
+
         let is_answered = matches!(verdict, Verdict::Duplicate(_)) || verdict == Verdict::Confirmed && is_final;
-        let checked = match (&verdict, request) {
-            (Verdict::Confirmed, Request::Read(answered)) => {
+        match request {
+            GrainRequest::Keyed(key) if is_answered => {
+                self.unanswered.remove(&key);
+                self.send_read(1, self.cells[number].grain);
+            }
+            GrainRequest::Save => {
+                let cell = &mut self.cells[number];
+                if verdict == Verdict::Confirmed {
+                    cell.state = State { count: state.count + 1, last_turn: turn, ..state };
+                }
+                self.schedule(0, Event::EndSave(number));
+            }
+            GrainRequest::Job(call) => self.answer_message(number, call, &verdict),
+            GrainRequest::Keyed(_)
+            | GrainRequest::Read(_)
+            | GrainRequest::Turn
+            | GrainRequest::ChangeInMemory
+            | GrainRequest::Snapshot(_) => {}
+        }
+    }
+
+    fn check_reply(
+        &mut self,
+        number: usize,
+        caller: Caller,
+        request: GrainRequest,
+        verdict: &Verdict<StorageFault>,
+    ) -> Checked {
+        let Cell { grain, has_overlapped, .. } = self.cells[number];
+        let Caller { turn, state: State { count, last_turn, .. }, .. } = caller;
+        match (verdict, request) {
+            (Verdict::Confirmed, GrainRequest::Read(answered)) => {
                 self.last_read[grain] = Some(count);
                 let is_stored = last_turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn));
                 is_stored.and(self.oracle.read(grain, count, if has_overlapped { 0 } else { answered }))
             }
-            (Verdict::Confirmed, Request::ChangeInMemory) => {
+            (Verdict::Confirmed, GrainRequest::ChangeInMemory) => {
                 last_turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn))
             }
             (Verdict::Confirmed, _) => turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn)),
             (Verdict::Duplicate(answer), _) if answer.error.is_empty() => {
                 self.oracle.confirmed(u64::decode(answer.data.clone()).unwrap_or_default() as usize)
             }
-            (Verdict::Duplicate(_) | Verdict::Read(_) | Verdict::Failed(true), _) => Ok(()),
-            (Verdict::Failed(false) | Verdict::Aborted, _) => turn.map_or(Ok(()), |turn| self.oracle.denied(turn)),
+            (Verdict::Duplicate(_) | Verdict::Read(_) | Verdict::Failed(StorageFault::MayBeStored), _) => Ok(()),
+            (Verdict::Failed(StorageFault::NotStored) | Verdict::Aborted, _) => {
+                turn.map_or(Ok(()), |turn| self.oracle.denied(turn))
+            }
             (Verdict::KeyReused, _) => Err(("T4", "a duplicate was mistaken for a different call".into())),
-        };
-        self.check(checked);
-        match request {
-            Request::Keyed(key) if is_answered => {
-                self.unanswered.remove(&key);
-                self.send_read(1, grain);
-            }
-            Request::Save => {
-                let cell = &mut self.cells[number];
-                if verdict == Verdict::Confirmed {
-                    cell.state = State { count: count + 1, last_turn: turn, ..state };
-                }
-                self.schedule(0, Event::EndSave(number));
-            }
-            Request::Job(call) => self.answer_message(number, call, &verdict),
-            Request::Keyed(_) | Request::Read(_) | Request::Turn | Request::ChangeInMemory | Request::Snapshot(_) => {}
         }
     }
 
@@ -359,18 +437,24 @@ impl World {
     pub(super) fn committed(
         &mut self,
         number: usize,
-        result: Result<Vec<Appended>, CommitError<IsUnknown>>,
+        result: Result<Vec<Appended>, CommitError<StorageFault>>,
         has_state: bool,
     ) {
         let cell = &self.cells[number];
         if result.is_err() && !has_state {
             // The marker remains, and counts as a crash if the process stops before the next attempt.
-            cell.marked.iter().for_each(|call| self.oracle.calls[*call].chargeable_crashes += 1);
+            for call in &cell.marked {
+                self.oracle.calls[*call].chargeable_crashes += 1;
+            }
         }
-        let rejected = self.cells[number].history.as_mut().and_then(|history| {
+
+        let mut rejected = None;
+        if let Some(history) = &mut self.cells[number].history {
             history.commits += 1;
-            matches!(result, Err(CommitError::Statement(..))).then(|| history.rejected())
-        });
+            if matches!(result, Err(CommitError::Statement(..))) {
+                rejected = Some(history.rejected());
+            }
+        }
         self.handle(number, Input::Committed(result));
         if let Some(state) = rejected.filter(|_| self.has(Defect::NoRestore)) {
             self.set_snapshot(number, state);

@@ -13,7 +13,7 @@ use rand::RngExt as _;
 use super::turn::rejection;
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
-use crate::simulation::transactions::cell::{Input, IsUnknown, Phase};
+use crate::simulation::transactions::cell::{Input, Phase, StorageFault};
 use crate::simulation::transactions::oracle::MAX_LATENCY;
 use crate::simulation::transactions::storage::{CommitRefusal, Statement};
 
@@ -32,18 +32,45 @@ pub(super) enum Query {
     /// A commit that has its sequence numbers.
     Begun(Write<Statement>, Vec<Appended>),
     Index(IndexScan),
-    /// The remaining ranges and the rows so far. Each range is read at a different time.
-    Scan(Option<Scan>, Vec<Range<Bytes>>, usize, Rows),
+    Scan(PendingScan),
     Load(Load),
     Record(ClusterIdentity),
 }
 
+/// A scan in progress. Each range is read at a different time.
+pub(super) struct PendingScan {
+    /// `None` for a sweep.
+    purpose: Option<Scan>,
+    remaining: Vec<Range<Bytes>>,
+    limit: usize,
+    rows: Rows,
+}
+
 pub(super) enum Answer {
-    /// The result, and whether the commit included state.
-    Committed(Result<Vec<Appended>, CommitError<IsUnknown>>, bool),
+    Committed { result: Result<Vec<Appended>, CommitError<StorageFault>>, has_state: bool },
     NoIndex,
-    Scanned(Option<Scan>, Result<Rows, IsUnknown>),
-    Loaded(Option<Load>, Result<Option<Record>, IsUnknown>),
+    Scanned(Option<Scan>, Result<Rows, StorageFault>),
+    Loaded(Option<Load>, Result<Option<Record>, StorageFault>),
+}
+
+impl Query {
+    pub(super) const fn scan(purpose: Option<Scan>, ranges: Vec<Range<Bytes>>, limit: usize) -> Self {
+        Self::Scan(PendingScan { purpose, remaining: ranges, limit, rows: Vec::new() })
+    }
+}
+
+impl Answer {
+    fn into_response(self) -> Response {
+        match self {
+            Self::Committed { result: Ok(_), .. } => Response::Committed,
+            Self::NoIndex => Response::NoIndex,
+            Self::Scanned(_, Ok(rows)) => Response::Scanned(rows),
+            Self::Loaded(_, Ok(record)) => Response::Loaded(record),
+            Self::Committed { result: Err(_), .. } | Self::Scanned(_, Err(_)) | Self::Loaded(_, Err(_)) => {
+                Response::Failed
+            }
+        }
+    }
 }
 
 impl World {
@@ -59,52 +86,77 @@ impl World {
             (Query::Commit(write), _) => {
                 let appended = self.storage.begin(&write);
                 let takes = self.latency() / 2;
-                return self.schedule(takes, Event::Query(owner, Query::Begun(write, appended)));
+                self.schedule(takes, Event::Query(owner, Query::Begun(write, appended)));
+                return;
             }
-            (Query::Begun(write, mut appended), _) => {
-                let has_state = write.state.is_some();
-                self.storage.end(&appended);
-                let result = self.try_commit(owner, write, &appended, fails);
-                appended.iter_mut().for_each(|position| position.is_first |= self.has(Defect::AlwaysFirst));
-                appended.retain(|_| self.has_shortcuts);
-                Answer::Committed(result.map(|()| appended), has_state)
-            }
+            (Query::Begun(write, appended), _) => self.end_commit(owner, write, appended, fails),
             (Query::Index(_), _) if !self.has_shortcuts => Answer::NoIndex,
-            (Query::Index(_), _) if fails => Answer::Scanned(None, Err(false)),
+            (Query::Index(_), _) if fails => Answer::Scanned(None, Err(StorageFault::NotStored)),
             (Query::Index(scan), _) => {
                 let is_blind = self.has(Defect::EmptyIndex) && matches!(scan, IndexScan::Inbox { .. });
                 Answer::Scanned(None, Ok(if is_blind { Vec::new() } else { self.storage.scan_index(&scan) }))
             }
-            (Query::Scan(scan, ..), _) if fails => Answer::Scanned(scan, Err(false)),
-            (Query::Scan(scan, mut ranges, limit, mut rows), _) => {
-                if !ranges.is_empty() {
-                    let range = ranges.swap_remove(self.random.random_range(0..ranges.len()));
-                    let is_page = scan == Some(Scan::Answers) && range.end != keys::after(&range.start);
-                    let is_blind = is_page && self.has(Defect::EmptyKeyFilter);
-                    rows.extend(self.storage.scan(&range, if is_blind { 0 } else { limit }));
-                }
-                if !ranges.is_empty() {
+            (Query::Scan(scan), _) if fails => Answer::Scanned(scan.purpose, Err(StorageFault::NotStored)),
+            (Query::Scan(mut scan), _) => {
+                self.read_next_range(&mut scan);
+                if !scan.remaining.is_empty() {
                     let latency = self.random.random_range(0..2);
-                    return self.schedule(latency, Event::Query(owner, Query::Scan(scan, ranges, limit, rows)));
+                    self.schedule(latency, Event::Query(owner, Query::Scan(scan)));
+                    return;
                 }
-                match self.defect {
-                    Some(Defect::ReversedInbox) if scan == Some(Scan::Inbox) => rows.reverse(),
-                    Some(Defect::ShallowDeletion) if scan == Some(Scan::Commit) && limit > 2 => rows.clear(),
-                    _ => {}
-                }
-                Answer::Scanned(scan, Ok(rows))
+                self.end_scan(scan)
             }
             (Query::Load(load), Owner::Cell(cell)) => {
                 let record = self.storage.records.get(&self.oracle.grains[self.cells[cell].grain]).cloned();
-                Answer::Loaded(Some(load), if fails { Err(false) } else { Ok(record) })
+                Answer::Loaded(Some(load), if fails { Err(StorageFault::NotStored) } else { Ok(record) })
             }
             (Query::Record(record), _) if !fails => {
                 Answer::Loaded(None, Ok(self.storage.records.get(&record).cloned()))
             }
-            (Query::Record(_) | Query::Load(_), _) => Answer::Loaded(None, Err(false)),
+            (Query::Record(_) | Query::Load(_), _) => Answer::Loaded(None, Err(StorageFault::NotStored)),
         };
         let latency = self.latency();
         self.schedule(latency, Event::Answer(owner, answer));
+    }
+
+    fn end_commit(
+        &mut self,
+        owner: Owner,
+        write: Write<Statement>,
+        mut appended: Vec<Appended>,
+        fails: bool,
+    ) -> Answer {
+        let has_state = write.state.is_some();
+        self.storage.end(&appended);
+        let result = self.try_commit(owner, write, &appended, fails);
+        for position in &mut appended {
+            position.is_first |= self.has(Defect::AlwaysFirst);
+        }
+        if !self.has_shortcuts {
+            appended.clear();
+        }
+        Answer::Committed { result: result.map(|()| appended), has_state }
+    }
+
+    fn read_next_range(&mut self, scan: &mut PendingScan) {
+        if scan.remaining.is_empty() {
+            return;
+        }
+        let range = scan.remaining.swap_remove(self.random.random_range(0..scan.remaining.len()));
+        let is_page = scan.purpose == Some(Scan::Answers) && range.end != keys::after(&range.start);
+        let is_blind = is_page && self.has(Defect::EmptyKeyFilter);
+        if !is_blind {
+            scan.rows.extend(self.storage.scan(&range, scan.limit));
+        }
+    }
+
+    fn end_scan(&self, PendingScan { purpose, limit, mut rows, .. }: PendingScan) -> Answer {
+        match self.defect {
+            Some(Defect::ReversedInbox) if purpose == Some(Scan::Inbox) => rows.reverse(),
+            Some(Defect::ShallowDeletion) if purpose == Some(Scan::Commit) && limit > 2 => rows.clear(),
+            _ => {}
+        }
+        Answer::Scanned(purpose, Ok(rows))
     }
 
     /// Returns the activation that may continue.
@@ -112,35 +164,24 @@ impl World {
         let cell = match owner {
             Owner::Cell(cell) => Some(cell).filter(|cell| self.cells[*cell].machine.is_some())?,
             Owner::Sweep(sweep) => {
-                let response = match answer {
-                    Answer::Committed(Ok(_), _) => Response::Committed,
-                    Answer::NoIndex => Response::NoIndex,
-                    Answer::Scanned(_, Ok(rows)) => Response::Scanned(rows),
-                    Answer::Loaded(_, Ok(record)) => Response::Loaded(record),
-                    Answer::Committed(Err(_), _) | Answer::Scanned(_, Err(_)) | Answer::Loaded(_, Err(_)) => {
-                        Response::Failed
-                    }
-                };
-                self.sweep(sweep, response);
+                self.sweep(sweep, answer.into_response());
                 return None;
             }
         };
         match answer {
-            Answer::Committed(result, has_state) => self.committed(cell, result, has_state),
+            Answer::Committed { result, has_state } => self.committed(cell, result, has_state),
             Answer::NoIndex => {}
             Answer::Scanned(scan, result) => {
                 if scan == Some(Scan::Answers) {
                     self.cells[cell].phase = Phase::Idle;
-                    // The caller gets the error.
-                    result.is_err().then(|| self.cells[cell].mailbox.pop_front());
+                    if result.is_err() {
+                        // The caller gets the error.
+                        self.cells[cell].mailbox.pop_front();
+                    }
                 }
                 self.handle(cell, Input::Scanned(scan?, result));
             }
-            Answer::Loaded(load, record) => {
-                let count =
-                    |record: Record| (record.version, record.data.first_chunk().copied().map_or(0, u64::from_be_bytes));
-                self.loaded(cell, load?, record.map(|record| record.map(count)));
-            }
+            Answer::Loaded(load, record) => self.loaded(cell, load?, record),
         }
         Some(cell)
     }
@@ -169,18 +210,25 @@ impl World {
         self.log(|| format!("storage: {checked:?} for {write:?}"));
         // A stopping activation tries to remove a marker even if it has failed to store it.
         let is_open = |cell: &usize| self.cells[*cell].machine.as_ref().is_some_and(Machine::is_open);
-        if let (Err(CommitRefusal::Conflict), Some(cell)) = (checked, cell.filter(is_open)) {
+        if checked == Err(CommitRefusal::Conflict)
+            && let Some(cell) = cell.filter(is_open)
+        {
             self.check(self.oracle.conflicted(self.cells[cell].grain, cell, self.cells[cell].activated));
         }
         checked?;
+
         self.oracle.wrote(cell, write, self.now);
         let hasher = StableHasher::new().u64(self.report.trace).u64(self.now);
         self.report.trace = write.rows.iter().fold(hasher, |hasher, (key, _)| hasher.field(key)).finish();
         let deleted = self.oracle.commit(write, &self.storage, self.now);
         self.storage.apply(write, appended);
+
         let had_record = write.state.as_ref().is_some_and(|state| state.old.is_some());
-        let deleted = deleted.map(|grain| grain.filter(|_| had_record));
-        self.check(deleted.and_then(|grain| grain.map_or(Ok(()), |grain| self.oracle.deleted(grain, &self.storage))));
+        match deleted {
+            Ok(Some(grain)) if had_record => self.check(self.oracle.deleted(grain, &self.storage)),
+            Ok(_) => {}
+            Err(violation) => self.check(Err(violation)),
+        }
         if self.jobs.is_enabled {
             self.check_jobs(cell, write);
         }
@@ -193,27 +241,29 @@ impl World {
         mut write: Write<Statement>,
         appended: &[Appended],
         fails: bool,
-    ) -> Result<(), CommitError<IsUnknown>> {
+    ) -> Result<(), CommitError<StorageFault>> {
         let cell = if let Owner::Cell(cell) = owner { Some(cell) } else { None };
         self.inject_defect(&mut write);
         self.inject_job_defect(&mut write);
         // On a full disk, only commits without new state succeed.
         let has_data = write.state.as_ref().is_some_and(|state| matches!(state.new, NewState::Record(_)));
         if self.is_faulty && self.now < self.full_until && has_data {
-            return Err(CommitError::NotStored(false));
+            return Err(CommitError::NotStored(StorageFault::NotStored));
         }
-        match fails.then(|| self.random.random_range(0..5)) {
-            None => self.commit(cell, &write, appended).map_err(|refusal| match refusal {
-                CommitRefusal::Conflict => CommitError::Conflict(false),
-                CommitRefusal::Constraint => CommitError::Statement(false, rejection()),
-            }),
-            Some(0) => Err(CommitError::NotStored(false)),
-            Some(1) => Err(CommitError::Unknown(true)),
-            Some(draw) => {
+        if !fails {
+            return self.commit(cell, &write, appended).map_err(|refusal| match refusal {
+                CommitRefusal::Conflict => CommitError::Conflict(StorageFault::NotStored),
+                CommitRefusal::Constraint => CommitError::Statement(StorageFault::NotStored, rejection()),
+            });
+        }
+        match self.random.random_range(0..5) {
+            0 => Err(CommitError::NotStored(StorageFault::NotStored)),
+            1 => Err(CommitError::Unknown(StorageFault::MayBeStored)),
+            draw => {
                 let longest = [0, 200, MAX_LATENESS][draw - 2];
                 let lateness = self.random.random_range(0..=longest);
                 self.schedule(lateness, Event::LateCommit(write));
-                Err(CommitError::Unknown(true))
+                Err(CommitError::Unknown(StorageFault::MayBeStored))
             }
         }
     }
@@ -221,7 +271,9 @@ impl World {
     fn inject_defect(&self, Write { state, rows, .. }: &mut Write<Statement>) {
         match self.defect {
             Some(Defect::AnyVersion) => {
-                state.iter_mut().for_each(|state| state.old = self.storage.version(&state.grain))
+                if let Some(state) = state {
+                    state.old = self.storage.version(&state.grain);
+                }
             }
             Some(Defect::LostAnswer) => rows.retain(|(_, change)| !matches!(change, RowChange::Add(_))),
             Some(Defect::LostCancellation) => {
@@ -230,9 +282,11 @@ impl World {
                 });
             }
             Some(Defect::UnconditionalRemove) => {
-                rows.iter_mut()
-                    .filter(|(_, change)| *change == RowChange::Remove)
-                    .for_each(|row| row.1 = RowChange::Clear);
+                for (_, change) in rows {
+                    if *change == RowChange::Remove {
+                        *change = RowChange::Clear;
+                    }
+                }
             }
             _ => {}
         }

@@ -8,7 +8,7 @@ use prost::bytes::Bytes;
 use rand::RngExt as _;
 
 use super::{Event, World};
-use crate::simulation::transactions::cell::{Caller, Input, IsUnknown, Mail, Request};
+use crate::simulation::transactions::cell::{Caller, GrainRequest, Input, Mail, StorageFault};
 use crate::simulation::transactions::host::{Failure, Future, Output};
 use crate::simulation::transactions::jobs::WORKER;
 use crate::simulation::transactions::reads::State;
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    pub(super) fn answer_snapshot(&mut self, cell: usize, future: Future, verdict: &Verdict<IsUnknown>) {
+    pub(super) fn answer_snapshot(&mut self, cell: usize, future: Future, verdict: &Verdict<StorageFault>) {
         match verdict {
             Verdict::Read(snapshot) => self.found_snapshot(cell, future, snapshot.get().copied()),
             _ => self.try_snapshot(cell, future),
@@ -132,7 +132,8 @@ impl World {
     pub(super) fn send_message(&mut self, sender: usize, message: &Message) -> Future {
         let future = self.pending();
         self.log(|| format!("cell {sender} sends {message:?}"));
-        for _ in 0..1 + usize::from(self.happens(self.faults.message)) {
+        let copies = if self.happens(self.faults.message) { 2 } else { 1 };
+        for _ in 0..copies {
             if let Some(latency) = self.transmit() {
                 self.schedule(latency, Event::Job(JobEvent::Deliver(self.jobs.calls.len())));
                 self.jobs.calls.push(JobCall { sender, future, message: message.clone(), reply: Ok(Vec::new()) });
@@ -145,15 +146,15 @@ impl World {
         future
     }
 
-    pub(super) fn answer_message(&mut self, cell: usize, call: usize, verdict: &Verdict<IsUnknown>) {
+    pub(super) fn answer_message(&mut self, cell: usize, call: usize, verdict: &Verdict<StorageFault>) {
         let JobCall { message, reply, .. } = &self.jobs.calls[call];
         let is_update = matches!(message.request, Some(JobRequest::Update(_)));
         let is_open = self.cells[cell].machine.as_ref().is_some_and(Machine::is_open);
         let reply = match verdict {
             Verdict::Confirmed => reply.clone(),
-            Verdict::Failed(true) => Err(Failure::MayHaveCommitted),
+            Verdict::Failed(StorageFault::MayBeStored) => Err(Failure::MayHaveCommitted),
             // Only a rejected statement leaves the activation open.
-            Verdict::Failed(false) if is_update && is_open => Err(Failure::Final),
+            Verdict::Failed(StorageFault::NotStored) if is_update && is_open => Err(Failure::Final),
             _ => Err(Failure::NotCommitted),
         };
         self.send_reply(call, reply);
@@ -163,10 +164,12 @@ impl World {
     fn deliver_message(&mut self, cell: usize, call: usize) {
         let now = self.clock(self.cells[cell].process);
         let message = &self.jobs.calls[call].message;
-        if let (Some(host), Some(JobRequest::Heartbeat(_))) = (self.jobs.hosts.get_mut(&cell), &message.request) {
+        if let Some(host) = self.jobs.hosts.get_mut(&cell)
+            && matches!(message.request, Some(JobRequest::Heartbeat(_)))
+        {
             host.runners.heard(message.runner, now);
         }
-        self.deliver(cell, Mail::Request(Request::Job(call)));
+        self.deliver(cell, Mail::Request(GrainRequest::Job(call)));
     }
 
     fn send_reply(&mut self, call: usize, reply: Result<Vec<JobId>, Failure>) {
@@ -187,7 +190,7 @@ impl World {
         let machine = self.cells[cell].machine.as_ref().filter(|machine| machine.is_open());
         match machine.map(|machine| machine.stored_snapshot(|| now).and_then(|snapshot| snapshot.get().copied())) {
             Some(None) => {
-                let caller = Caller { request: Some(Request::Snapshot(future)), ..Caller::default() };
+                let caller = Caller { request: Some(GrainRequest::Snapshot(future)), ..Caller::default() };
                 self.schedule(0, Event::Input(cell, Input::Read(caller)));
             }
             found => self.found_snapshot(cell, future, found.flatten()),
@@ -198,7 +201,8 @@ impl World {
     fn found_snapshot(&mut self, cell: usize, future: Future, state: Option<State>) {
         if self.happens(self.faults.stall) {
             let stall = self.random.random_range(0..MAX_DELAY);
-            return self.complete_after(stall, cell, future, Output::Snapshot(state));
+            self.complete_after(stall, cell, future, Output::Snapshot(state));
+            return;
         }
         self.complete(future, Output::Snapshot(state));
     }

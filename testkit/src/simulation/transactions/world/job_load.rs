@@ -15,9 +15,9 @@ use super::io::MAX_LATENESS;
 use super::job_io::JobCall;
 use super::{Event, Faults, World};
 use crate::simulation::transactions::Defect;
-use crate::simulation::transactions::cell::{Mail, Request};
+use crate::simulation::transactions::cell::{GrainRequest, Mail};
 use crate::simulation::transactions::host::{Host, Output};
-use crate::simulation::transactions::jobs::{Job, JobAction, JobOracle, Operation, WORKER, job_id};
+use crate::simulation::transactions::jobs::{JobAction, JobOracle, Operation, TrackedJob, WORKER, job_id};
 use crate::simulation::transactions::oracle::{Turn, number_of};
 use crate::simulation::transactions::storage::Statement;
 
@@ -47,7 +47,8 @@ pub(super) struct JobWorld {
 impl World {
     /// Makes this a history with jobs.
     pub(super) fn enable_jobs(&mut self) {
-        (self.jobs.is_enabled, self.jobs.tables) = (true, vec![Jobs::default()]);
+        self.jobs.is_enabled = true;
+        self.jobs.tables = vec![Jobs::default()];
         // Under low load, jobs wait undisturbed.
         self.load = [0.02, 0.06][self.random.random_range(0..2)];
         // The search for a defect skips the mixes of faults that would seldom reveal it.
@@ -59,8 +60,11 @@ impl World {
         }
         self.jobs.crashes_at_approval = self.random.random_bool(0.5);
         let mut draw = |most: f64| if self.random.random_bool(0.5) { self.random.random_range(0.0..most) } else { 0.0 };
-        (self.faults.step, self.faults.operator) = (draw(0.7), draw(0.6));
-        (self.faults.message, self.faults.stall, self.faults.burst) = (draw(0.15), draw(0.2), 0.0);
+        self.faults.step = draw(0.7);
+        self.faults.operator = draw(0.6);
+        self.faults.message = draw(0.15);
+        self.faults.stall = draw(0.2);
+        self.faults.burst = 0.0;
         // Activations have to last long enough for a wake-up.
         self.faults.restart /= 4.0;
         self.faults.deactivation /= 4.0;
@@ -72,8 +76,12 @@ impl World {
     /// Lets a method send and cancel jobs.
     pub(super) fn draw_job_actions(&mut self, turn: &Turn, clock: u64, transaction: &mut Transaction<Statement>) {
         let grain = turn.grain;
+        if !self.jobs.is_enabled || turn.deletes && grain == WORKER {
+            return;
+        }
+
         let number = self.oracle.turns.len();
-        for _ in 0..if self.jobs.is_enabled && !(turn.deletes && grain == WORKER) { 2 } else { 0 } {
+        for _ in 0..2 {
             let label = self.random.random_range(0..4_u64);
             let name = StoredCall::hash_of_name(&format!("job {label}"));
             let (action, outgoing) = if self.happens(if grain == WORKER { 0.1 } else { 0.03 }) {
@@ -105,9 +113,12 @@ impl World {
 
     /// An operator discards a job that has started. The message may be lost, repeated or delayed.
     pub(super) fn discard_running_job(&mut self) {
-        let job = self.jobs.oracle.jobs.iter().position(|job| job.is_running);
-        let cell = self.current[WORKER];
-        let Some((job, cell)) = job.zip(cell).filter(|_| self.defect.is_none() && self.happens(0.1)) else { return };
+        let Some(job) = self.jobs.oracle.jobs.iter().position(|job| job.is_running) else { return };
+        let Some(cell) = self.current[WORKER] else { return };
+        if self.defect.is_some() || !self.happens(0.1) {
+            return;
+        }
+
         self.jobs.oracle.jobs[job].may_be_discarded = true;
         let job = Bytes::copy_from_slice(&job_id(job).to_be_bytes());
         let request = Some(JobRequest::Discard(()));
@@ -123,7 +134,7 @@ impl World {
             self.schedule(0, Event::Drain(cell));
         }
         if self.jobs.approval == Some(self.oracle.counts[WORKER]) {
-            self.schedule(0, Event::Deliver(WORKER, Mail::Request(Request::Turn)));
+            self.schedule(0, Event::Deliver(WORKER, Mail::Request(GrainRequest::Turn)));
         }
     }
 
@@ -132,7 +143,11 @@ impl World {
         let checked = self.jobs.oracle.committed(cell, write, &mut self.oracle, &self.storage);
         self.check(checked);
         let is_approved = self.jobs.approval.is_some_and(|count| self.oracle.counts[WORKER] > count);
-        if let Some(cell) = cell.filter(|_| is_approved && std::mem::take(&mut self.jobs.crashes_at_approval)) {
+        if let Some(cell) = cell
+            && is_approved
+            && self.jobs.crashes_at_approval
+        {
+            self.jobs.crashes_at_approval = false;
             self.crash(self.cells[cell].process);
         }
     }
@@ -169,11 +184,14 @@ impl World {
                 !jobs.iter().any(|job| job.fallback == call && call.is_some())
             }),
             Some(Defect::StaleCommand) if state.is_none() => {
-                for (key, _) in
-                    rows.iter_mut().filter(|row| Table::DeadLetters.has(&row.0) && row.1 == RowChange::Remove)
-                {
+                for (key, change) in rows {
+                    if !Table::DeadLetters.has(key) || *change != RowChange::Remove {
+                        continue;
+                    }
                     let any_steps = keys::prefixed(key.slice(..key.len() - size_of::<u32>()));
-                    self.storage.scan(&any_steps, 1).into_iter().for_each(|(stored, _)| *key = stored);
+                    if let Some((stored, _)) = self.storage.scan(&any_steps, 1).pop() {
+                        *key = stored;
+                    }
                 }
             }
             _ => {}
@@ -182,17 +200,19 @@ impl World {
 
     fn new_job(&mut self, sender: usize, label: u64, clock: u64) -> (usize, StoredCall) {
         let number = self.jobs.oracle.jobs.len();
-        let mut job = Job::default();
-        let mut or = None;
+        let mut job = TrackedJob::default();
         job.label = label;
         for _ in 0..self.random.random_range(1..3) {
             job.branches.push((0..self.random.random_range(1..5)).map(|_| self.draw_operation()).collect());
         }
+
+        let mut or = None;
         if self.random.random_bool(0.3) {
             let (fallback, call) = self.new_call(sender, sender, 0);
             // It has no position among the calls of its sender.
             self.oracle.calls[fallback].has_failed = true;
-            (job.fallback, or) = (Some(fallback), Some(Box::new(call)));
+            job.fallback = Some(fallback);
+            or = Some(Box::new(call));
         }
         self.jobs.oracle.jobs.push(job);
         let call = StoredCall::new(&self.oracle.grains[WORKER], "job", Bytes::new(), job_id(number));

@@ -7,7 +7,7 @@ use gristmill_core::transaction::{Machine, Outcome, Transaction};
 
 use super::World;
 use crate::simulation::transactions::Defect;
-use crate::simulation::transactions::cell::{Caller, Phase, Request};
+use crate::simulation::transactions::cell::{Caller, GrainRequest, Phase};
 use crate::simulation::transactions::host::{Failure, Host, Supervisor};
 use crate::simulation::transactions::jobs::{JobAction, WORKER, encode, step_id};
 use crate::simulation::transactions::storage::Statement;
@@ -36,7 +36,8 @@ impl World {
         let jobs = Jobs::load(grain, self.storage.scan(&range, limit));
         self.cells[cell].phase = Phase::Idle;
         let Some(jobs) = jobs.ok().filter(|_| !self.happens(self.faults.storage / 5.0)) else {
-            return self.close(cell);
+            self.close(cell);
+            return;
         };
         let me = Runner::new(self.processes[process].id, cell as u64);
         let host = Host {
@@ -60,16 +61,17 @@ impl World {
         let durable = self.cells[cell].machine.as_ref().and_then(Machine::running_call);
         let scheduled = durable.filter(|call| call.method == JOB).cloned();
         let (call, start) = match (caller.request, durable) {
-            (Some(Request::Job(call)), _) => (Some(call), None),
+            (Some(GrainRequest::Job(call)), _) => (Some(call), None),
             (_, Some(call)) if call.method == JOB => (None, None),
             (_, Some(call)) if call.job.is_some() => (None, Some(call.clone())),
             _ => return Rest::Method,
         };
+
         let state = self.cells[cell].state;
         let mut jobs = self.jobs.tables[state.jobs].clone();
-        let mut transaction = Box::default();
         let message = call.map(|call| self.jobs.calls[call].message.clone()).unwrap_or_default();
-        (self.cells[cell].phase, caller.state) = (Phase::Idle, state);
+        self.cells[cell].phase = Phase::Idle;
+        caller.state = state;
         match (call, &message.request) {
             (Some(call), Some(JobRequest::Heartbeat(heartbeat))) => {
                 let lost = heartbeat.running.iter().filter(|job| !jobs.is_claimed(job, message.runner));
@@ -82,8 +84,12 @@ impl World {
             }
             _ => {}
         }
+
+        let mut transaction = Box::default();
         self.in_turn(cell, &mut transaction, |world, turn| match start {
-            Some(call) => drop(jobs.start(call, turn)),
+            Some(call) => {
+                let _ = jobs.start(call, turn);
+            }
             None if message.request.is_none() => {
                 if let Some(call) = &scheduled {
                     jobs.woken(call, turn);
@@ -102,7 +108,8 @@ impl World {
         &mut self,
         cell: usize,
         Update { call, is_recorded, .. }: Update,
-        (turn, outcome): (usize, &Outcome),
+        turn: usize,
+        outcome: &Outcome,
         transaction: &mut Transaction<Statement>,
     ) {
         let mut message = self.jobs.calls[call].message.clone();
@@ -111,7 +118,9 @@ impl World {
             (Outcome::Returned { .. }, _) if is_recorded => {}
             (Outcome::Returned { .. }, Some(JobRequest::Update(step))) => {
                 step.value = encode(turn as u64);
-                run.into_iter().for_each(|run| run.updated = step.value.clone());
+                if let Some(run) = run {
+                    run.updated = step.value.clone();
+                }
                 let mut jobs = self.jobs.tables[self.cells[cell].state.jobs].clone();
                 self.in_turn(cell, transaction, |_, turn| jobs.apply(message, turn));
                 self.set_jobs(cell, jobs);

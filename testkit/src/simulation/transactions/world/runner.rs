@@ -8,7 +8,9 @@ use rand::RngExt as _;
 
 use super::World;
 use crate::simulation::transactions::Defect;
-use crate::simulation::transactions::host::{Await, Branch, Failure, Future, Output, Run, RunPhase, Sending};
+use crate::simulation::transactions::host::{
+    Await, Branch, Deadline, Failure, Future, Output, QueuedRequest, Run, RunPhase, Sending,
+};
 use crate::simulation::transactions::jobs::{Operation, StepId, decode, encode, job_number};
 use crate::simulation::transactions::oracle::DAY;
 use crate::simulation::transactions::reads::State;
@@ -21,9 +23,10 @@ impl World {
         let job = job_number(&id).unwrap_or_default();
         self.check(self.jobs.oracle.starts(job));
         let branches = self.jobs.oracle.jobs[job].branches.iter().map(|_| Branch::default()).collect();
-        let phase = match position.steps > 0 && !self.has(Defect::NoReplay) {
-            true => RunPhase::Loading(self.load_journal(cell, &id, position.steps)),
-            false => RunPhase::Running,
+        let phase = if position.steps > 0 && !self.has(Defect::NoReplay) {
+            RunPhase::Loading(self.load_journal(cell, &id, position.steps))
+        } else {
+            RunPhase::Running
         };
         Run { id, job, phase, position, branches, ..Run::default() }
     }
@@ -62,12 +65,14 @@ impl World {
                 if run.branches.iter().all(|branch| branch.at == Await::Done) {
                     self.jobs.oracle.jobs[run.job].has_returned = true;
                     Some(Request::Returned(()))
+                } else if run.is_halted && !run.is_busy() {
+                    run.failure.take()
                 } else {
-                    (run.is_halted && !run.is_busy()).then(|| run.failure.take())?
+                    return None;
                 }
             }
-            RunPhase::Ending(last) => self.is_ready(last).then_some(None)?,
-            RunPhase::Ended => return None,
+            RunPhase::Ending(last) if self.is_ready(last) => None,
+            RunPhase::Ending(_) | RunPhase::Ended => return None,
         };
         Some(end.map_or(RunPhase::Ended, |end| RunPhase::Ending(self.request(run, end, None))))
     }
@@ -80,59 +85,36 @@ impl World {
         };
         Some(match at {
             Await::Next => self.begin_operation(cell, run, branch, operation),
-            Await::Checking(read) => {
-                let jobs = self.snapshot_of(cell, read)?.map(|state| &self.jobs.tables[state.jobs]);
-                match jobs.filter(|jobs| !run.is_halted && jobs.get(&run.id).is_some()) {
-                    Some(jobs) if jobs.is_claimed(&run.id, me) && operation == Operation::Update => {
-                        let update = Request::Update(run.branches[branch].step.clone());
-                        Await::Recording(self.request(run, update, Some((branch, index))))
-                    }
-                    Some(jobs)
-                        if jobs.is_claimed(&run.id, me)
-                            || self.has(Defect::NoClaim) && operation == Operation::Step =>
-                    {
-                        self.begin_work(cell, run.job, (branch, index))
-                    }
-                    Some(_) => Await::Claiming(self.request(run, Request::Claim(()), None)),
-                    None => run.halt(None),
-                }
-            }
+            Await::Checking(read) => match self.snapshot_of(cell, read)? {
+                Some(state) => self.check_claim(cell, me, run, branch, operation, state),
+                None => run.halt(None),
+            },
             Await::Claiming(claim) => match self.output(claim)? {
                 Output::Accepted(Some(_)) => Await::Checking(self.read_snapshot(cell)),
                 _ => run.halt(None),
             },
             Await::Working(work) => {
                 self.output(work)?;
-                match self.happens(self.faults.step).then(|| self.random.random_bool(0.4)) {
-                    None => self.record(run, branch, encode(work as u64)),
-                    Some(true) => run.halt(Some(Request::Failed("on purpose".into()))),
-                    Some(false) => run.halt(Some(Request::Rejected("on purpose".into()))),
-                }
+                self.end_work(run, branch, work)
             }
             Await::Recording(request) => {
                 let Output::Accepted(Some(updated)) = self.output(request)? else { return Some(run.halt(None)) };
                 let step = &mut run.branches[branch].step;
                 let value = if operation == Operation::Update { updated } else { take(&mut step.value) };
-                match take(&mut step.is_deadline) {
-                    true => self.begin_wait(cell, &mut run.branches[branch], Some(value)),
-                    false => self.end_operation(run, branch, &value),
+                if take(&mut step.is_deadline) {
+                    self.begin_wait(cell, &mut run.branches[branch], Some(value))
+                } else {
+                    self.end_operation(run, branch, &value)
                 }
             }
-            Await::Reading(read) => {
-                let Some(state) = self.snapshot_of(cell, read)? else { return Some(run.halt(None)) };
-                let now = self.clock(self.cells[cell].process);
-                let (is_met, timeout) = self.evaluate(operation, state);
-                let is_over = is_met || deadline.is_some_and(|(end, _)| end <= now);
-                match deadline {
-                    Some(_) if !is_over => Await::Waiting(state, None),
-                    _ if run.is_halted => Await::Halted,
-                    _ => {
-                        run.branches[branch].step.is_deadline = !is_over;
-                        self.record(run, branch, encode(if is_over { read as u64 } else { now + timeout + 1 }))
-                    }
-                }
-            }
-            Await::Waiting(_, read) if read.into_iter().chain(deadline.unzip().1).any(|it| self.is_ready(it)) => {
+            Await::Reading(read) => match self.snapshot_of(cell, read)? {
+                Some(state) => self.check_condition(cell, run, branch, operation, state, read),
+                None => run.halt(None),
+            },
+            Await::Waiting(_, read)
+                if read.is_some_and(|read| self.is_ready(read))
+                    || deadline.is_some_and(|deadline| self.is_ready(deadline.timer)) =>
+            {
                 Await::Reading(self.read_snapshot(cell))
             }
             Await::Waiting(seen, None) if self.has_changed(cell, seen.revision) => {
@@ -167,6 +149,33 @@ impl World {
         Await::Next
     }
 
+    /// Begins a step or an update if the stored `state` shows the claim of this runner, and otherwise claims the job.
+    fn check_claim(
+        &mut self,
+        cell: usize,
+        me: Runner,
+        run: &mut Run,
+        branch: usize,
+        operation: Operation,
+        state: State,
+    ) -> Await {
+        let jobs = &self.jobs.tables[state.jobs];
+        if run.is_halted || jobs.get(&run.id).is_none() {
+            return run.halt(None);
+        }
+
+        let is_claimed = jobs.is_claimed(&run.id, me);
+        let step = (branch, run.branches[branch].index);
+        if is_claimed && operation == Operation::Update {
+            let update = Request::Update(run.branches[branch].step.clone());
+            Await::Recording(self.request(run, update, Some(step)))
+        } else if is_claimed || self.has(Defect::NoClaim) && operation == Operation::Step {
+            self.begin_work(cell, run.job, step)
+        } else {
+            Await::Claiming(self.request(run, Request::Claim(()), None))
+        }
+    }
+
     fn begin_work(&mut self, cell: usize, job: usize, step: StepId) -> Await {
         let checked = self.jobs.oracle.begins(job, step, cell, self.cells[cell].has_overlapped);
         self.check(checked);
@@ -176,20 +185,51 @@ impl World {
         Await::Working(self.sleep(cell, takes))
     }
 
+    fn end_work(&mut self, run: &mut Run, branch: usize, work: Future) -> Await {
+        if !self.happens(self.faults.step) {
+            self.record(run, branch, encode(work as u64))
+        } else if self.random.random_bool(0.4) {
+            run.halt(Some(Request::Failed("on purpose".into())))
+        } else {
+            run.halt(Some(Request::Rejected("on purpose".into())))
+        }
+    }
+
     fn begin_wait(&mut self, cell: usize, branch: &mut Branch, deadline: Option<Bytes>) -> Await {
         let now = self.clock(self.cells[cell].process);
         let end = deadline.map(|end| decode(&end));
-        branch.deadline = end.map(|end| (end, self.sleep(cell, end.saturating_sub(now))));
+        branch.deadline = end.map(|end| Deadline { end, timer: self.sleep(cell, end.saturating_sub(now)) });
         Await::Reading(self.read_snapshot(cell))
     }
 
-    /// Whether the condition of a wait holds, and its timeout.
-    fn evaluate(&self, operation: Operation, state: State) -> (bool, u64) {
-        match operation {
+    /// Evaluates a wait on the `state` that `read` has found. Records its result, or its deadline if it has none yet.
+    fn check_condition(
+        &mut self,
+        cell: usize,
+        run: &mut Run,
+        branch: usize,
+        operation: Operation,
+        state: State,
+        read: Future,
+    ) -> Await {
+        let (is_met, timeout) = match operation {
             Operation::Sleep(duration) => (false, duration),
             Operation::Until(timeout) => (state.count % 8 == 7, timeout),
             _ => (self.jobs.approval.is_some_and(|count| state.count > count), 1_000 * DAY),
+        };
+        let now = self.clock(self.cells[cell].process);
+        let deadline = run.branches[branch].deadline;
+        let is_over = is_met || deadline.is_some_and(|deadline| deadline.end <= now);
+        if deadline.is_some() && !is_over {
+            return Await::Waiting(state, None);
         }
+        if run.is_halted {
+            return Await::Halted;
+        }
+
+        run.branches[branch].step.is_deadline = !is_over;
+        let value = if is_over { read as u64 } else { now + timeout + 1 };
+        self.record(run, branch, encode(value))
     }
 
     fn record(&mut self, run: &mut Run, branch: usize, value: Bytes) -> Await {
@@ -200,55 +240,65 @@ impl World {
 
     fn request(&mut self, run: &mut Run, request: Request, closure: Option<StepId>) -> Future {
         let done = self.pending();
-        run.queue.push_back((request, closure, done));
+        run.queue.push_back(QueuedRequest { request, closure, done });
         done
     }
 
     /// Sends the requests one at a time. Returns `None` if it has to wait.
     fn send_requests(&mut self, cell: usize, me: Runner, run: &mut Run) -> Option<()> {
-        let Some(Sending { message, awaited, done }) = run.sending.take_if(|sending| self.is_ready(sending.awaited))
-        else {
-            let (request, closure, done) = run.queue.pop_front_if(|_| run.sending.is_none())?;
-            let message = Message {
-                runner: me,
-                job: run.id.clone(),
-                position: run.position,
-                request: Some(request),
-                ..Message::default()
-            };
-            run.closure = closure;
-            run.sending = Some(Sending { awaited: self.send_message(cell, &message), message, done });
+        if let Some(sending) = &run.sending {
+            let output = self.output(sending.awaited)?;
+            let sending = run.sending.take()?;
+            self.continue_sending(cell, run, sending, output);
             return Some(());
+        }
+
+        let QueuedRequest { request, closure, done } = run.queue.pop_front()?;
+        let message = Message {
+            runner: me,
+            job: run.id.clone(),
+            position: run.position,
+            request: Some(request),
+            ..Message::default()
         };
+        run.closure = closure;
+        run.sending = Some(Sending { awaited: self.send_message(cell, &message), message, done });
+        Some(())
+    }
+
+    /// Handles the reply to a request, or the end of the pause before its next try.
+    fn continue_sending(&mut self, cell: usize, run: &mut Run, Sending { message, done, .. }: Sending, output: Output) {
         let is_update = matches!(message.request, Some(Request::Update(_)));
         let is_step = is_update || matches!(message.request, Some(Request::Record(_)));
         let has_run = is_update && run.closure.is_none();
-        let failure = match self.output(awaited)? {
+        match output {
             Output::Reply(Ok(lost)) if lost.is_empty() => {
                 if is_step {
                     run.position = Position { steps: message.position.steps + 1, failures: 0 };
                 }
                 self.complete(done, Output::Accepted(Some(take(&mut run.updated))));
-                return Some(());
             }
-            Output::Reply(Ok(_)) if !is_update => {
-                run.phase = RunPhase::Ended;
-                return Some(());
+            Output::Reply(Ok(_)) if !is_update => run.phase = RunPhase::Ended,
+            Output::Reply(Ok(_)) if !has_run => self.give_up(run, done, None),
+            Output::Reply(Ok(_) | Err(Failure::NotCommitted)) if has_run => {
+                self.give_up(run, done, Some(Request::Failed("undone".into())));
             }
-            Output::Reply(Ok(_)) if !has_run => None,
-            Output::Reply(Ok(_) | Err(Failure::NotCommitted)) if has_run => Some(Request::Failed("undone".into())),
-            Output::Reply(Err(Failure::Final)) if has_run => Some(Request::Rejected("rejected".into())),
+            Output::Reply(Err(Failure::Final)) if has_run => {
+                self.give_up(run, done, Some(Request::Rejected("rejected".into())));
+            }
             output => {
                 let awaited = match output {
                     Output::Elapsed => self.send_message(cell, &message),
                     _ => self.sleep(cell, RETRY_DELAY),
                 };
                 run.sending = Some(Sending { message, awaited, done });
-                return Some(());
             }
-        };
+        }
+    }
+
+    /// Halts the attempt, because the grain has not accepted its request.
+    fn give_up(&mut self, run: &mut Run, done: Future, failure: Option<Request>) {
         run.halt(failure);
         self.complete(done, Output::Accepted(None));
-        Some(())
     }
 }

@@ -8,7 +8,7 @@ use rand::RngExt as _;
 
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
-use crate::simulation::transactions::cell::{Caller, Cell, Input, IsUnknown, Mail, Request};
+use crate::simulation::transactions::cell::{Caller, Cell, GrainRequest, Input, Mail, StorageFault};
 use crate::simulation::transactions::jobs::WORKER;
 use crate::simulation::transactions::reads::{History, State};
 use crate::simulation::transactions::storage::Statement;
@@ -27,7 +27,9 @@ impl World {
         cell.history = Some(History::new(state));
         let (reads, others): (VecDeque<_>, _) = take(&mut cell.mailbox).into_iter().partition(Mail::is_read);
         cell.mailbox = others;
-        reads.into_iter().for_each(|read| self.deliver(number, read));
+        for read in reads {
+            self.deliver(number, read);
+        }
     }
 
     /// Puts mail into the mailbox. A read of a loaded struct grain bypasses it, also while the activation drains.
@@ -38,11 +40,12 @@ impl World {
         let is_queued = self.has(Defect::QueuedRead);
         let cell = &mut self.cells[number];
         match (mail, &cell.history) {
-            (Mail::Request(request @ Request::Read(_)), Some(history)) if !is_queued => {
+            (Mail::Request(request @ GrainRequest::Read(_)), Some(history)) if !is_queued => {
                 let arrival = Some(history.arrives(&self.oracle));
                 self.read(number, Caller { request: Some(request), arrival, ..Caller::default() });
             }
-            (mail, _) => cell.mailbox.extend((!cell.is_draining).then_some(mail)),
+            _ if cell.is_draining => {}
+            (mail, _) => cell.mailbox.push_back(mail),
         }
     }
 
@@ -68,13 +71,13 @@ impl World {
         }
     }
 
-    pub(super) fn answer_read(&mut self, number: usize, caller: Caller, verdict: Verdict<IsUnknown>) {
+    pub(super) fn answer_read(&mut self, number: usize, caller: Caller, verdict: Verdict<StorageFault>) {
         let Cell { grain, has_overlapped, machine: Some(machine), history: Some(history), .. } =
             &mut self.cells[number]
         else {
             return;
         };
-        let Caller { request: Some(Request::Read(answered)), arrival: Some(arrival), .. } = caller else { return };
+        let Caller { request: Some(GrainRequest::Read(answered)), arrival: Some(arrival), .. } = caller else { return };
         history.waiting -= 1;
         let snapshot = match (&verdict, self.defect) {
             (Verdict::Read(_), Some(Defect::SettledRead)) if !machine.is_settled() => None,
@@ -107,7 +110,8 @@ impl World {
 
     /// Clones the snapshot for a turn, if the grain is a struct grain.
     pub(super) fn begin_change(&mut self, number: usize) {
-        let (Some(state), Some(history)) = (self.snapshot(number), &self.cells[number].history) else { return };
+        let Some(state) = self.snapshot(number) else { return };
+        let Some(history) = &self.cells[number].history else { return };
         self.check(history.begins(state));
         self.cells[number].state = state;
         // Most turns and commits are so short that the clients' own reads would seldom meet them.
@@ -144,13 +148,16 @@ impl World {
                 _ => machine.end_turn_in_memory(&mut transaction, || now),
             };
         if is_done {
-            return self.reply(number, caller, Verdict::Confirmed);
+            self.reply(number, caller, Verdict::Confirmed);
+            return;
         }
         self.handle(number, Input::TurnEnded(caller, outcome, Some(transaction)));
     }
 
     pub(super) fn set_snapshot(&mut self, number: usize, state: State) {
-        self.cells[number].machine.iter_mut().for_each(|machine| machine.set_snapshot(Snapshot::new(state)));
+        if let Some(machine) = &mut self.cells[number].machine {
+            machine.set_snapshot(Snapshot::new(state));
+        }
     }
 
     pub(super) fn snapshot(&self, number: usize) -> Option<State> {

@@ -5,7 +5,7 @@ use rand::RngExt as _;
 
 use super::World;
 use crate::simulation::transactions::Defect;
-use crate::simulation::transactions::host::{Host, Output, Run, RunPhase, Supervisor};
+use crate::simulation::transactions::host::{Future, Host, Output, PendingHeartbeat, Run, RunPhase, Supervisor};
 use crate::simulation::transactions::reads::State;
 
 /// How long running steps continue while their grain cannot be reached.
@@ -16,7 +16,9 @@ impl World {
     pub(super) fn run_jobs(&mut self, cell: usize) {
         let Some(mut host) = self.jobs.hosts.remove(&cell) else { return };
         loop {
-            host.runs.values_mut().for_each(|run| self.run_attempt(cell, host.me, run));
+            for run in host.runs.values_mut() {
+                self.run_attempt(cell, host.me, run);
+            }
             let Some(next) = self.supervise(cell, &mut host) else { break };
             host.supervisor = next;
         }
@@ -53,25 +55,36 @@ impl World {
             },
             Supervisor::Watching { revision, wake_up: None, timer } => {
                 let is_due = self.has_changed(cell, revision) || timer.is_some_and(|timer| self.is_ready(timer));
-                (is_due || forget(host)).then(|| Supervisor::Reading(self.read_snapshot(cell)))?
-            }
-            Supervisor::HandingOver(timer) => {
-                for (reply, is_last) in host.heartbeats.extract_if(.., |it| self.is_ready(it.0)).collect::<Vec<_>>() {
-                    match self.output(reply) {
-                        Some(Output::Reply(Ok(_))) if is_last => return Some(Supervisor::Stopped),
-                        Some(Output::Reply(Ok(lost))) => {
-                            host.reached = self.now;
-                            abort(host, &lost);
-                        }
-                        _ => {}
-                    }
+                if !is_due && !forget(host) {
+                    return None;
                 }
-                if host.grace.is_some_and(|grace| self.is_ready(grace)) {
-                    host.runs.values_mut().for_each(|run| run.phase = RunPhase::Ended);
-                }
-                (forget(host) || self.is_ready(timer)).then(|| self.send_heartbeat(cell, host))?
+                Supervisor::Reading(self.read_snapshot(cell))
             }
+            Supervisor::HandingOver(timer) => self.continue_handover(cell, host, timer)?,
         })
+    }
+
+    /// Returns `None` if no heartbeat is due.
+    fn continue_handover(&mut self, cell: usize, host: &mut Host, timer: Future) -> Option<Supervisor> {
+        let answered: Vec<_> = host.heartbeats.extract_if(.., |heartbeat| self.is_ready(heartbeat.reply)).collect();
+        for PendingHeartbeat { reply, is_last } in answered {
+            match self.output(reply) {
+                Some(Output::Reply(Ok(_))) if is_last => return Some(Supervisor::Stopped),
+                Some(Output::Reply(Ok(lost))) => {
+                    host.reached = self.now;
+                    abort(host, &lost);
+                }
+                _ => {}
+            }
+        }
+        if host.grace.is_some_and(|grace| self.is_ready(grace)) {
+            for run in host.runs.values_mut() {
+                run.phase = RunPhase::Ended;
+            }
+        }
+
+        let has_ended_attempts = forget(host);
+        if has_ended_attempts || self.is_ready(timer) { Some(self.send_heartbeat(cell, host)) } else { None }
     }
 
     fn plan(&mut self, cell: usize, host: &mut Host, state: State) -> Supervisor {
@@ -93,7 +106,9 @@ impl World {
     fn hand_over(&mut self, cell: usize, host: &mut Host) -> Supervisor {
         self.log(|| format!("cell {cell} hands over its jobs"));
         host.reached = self.now;
-        host.runs.values_mut().for_each(|run| _ = run.halt(None));
+        for run in host.runs.values_mut() {
+            run.halt(None);
+        }
         if self.has(Defect::AbortOnMove) {
             host.runs.clear();
         }
@@ -106,8 +121,8 @@ impl World {
     fn send_heartbeat(&mut self, cell: usize, host: &mut Host) -> Supervisor {
         let is_last = host.runs.is_empty();
         // After the silence, the next activation takes the jobs without a last heartbeat.
-        let patience = if is_last { HEARTBEAT_TIMEOUT } else { MAX_UNREACHABLE };
-        let is_over = if host.sends_heartbeats { self.now - host.reached > patience } else { is_last };
+        let timeout = if is_last { HEARTBEAT_TIMEOUT } else { MAX_UNREACHABLE };
+        let is_over = if host.sends_heartbeats { self.now - host.reached > timeout } else { is_last };
         if is_over {
             host.runs.clear();
             return Supervisor::Stopped;
@@ -115,14 +130,16 @@ impl World {
         if host.sends_heartbeats {
             let request = Some(Request::Heartbeat(Heartbeat { running: host.runs.keys().cloned().collect() }));
             let reply = self.send_message(cell, &Message { runner: host.me, request, ..Message::default() });
-            host.heartbeats.push((reply, is_last));
+            host.heartbeats.push(PendingHeartbeat { reply, is_last });
         }
         Supervisor::HandingOver(self.sleep(cell, HEARTBEAT_INTERVAL))
     }
 }
 
 fn abort(host: &mut Host, jobs: &[JobId]) {
-    host.runs.values_mut().filter(|run| jobs.contains(&run.id)).for_each(|run| run.phase = RunPhase::Ended);
+    for run in host.runs.values_mut().filter(|run| jobs.contains(&run.id)) {
+        run.phase = RunPhase::Ended;
+    }
 }
 
 /// Forgets the attempts that have ended. Returns whether there were any.

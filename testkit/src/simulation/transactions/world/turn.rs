@@ -41,6 +41,28 @@ impl World {
             self.oracle.may_be_deleted[grain] = true;
             transaction.delete_grain(Vec::new());
         }
+        self.draw_writes(&turn, number, &mut transaction);
+
+        let runs_sql = turn.deletes || grain != RELAY && self.random.random_bool(0.1);
+        let violates = runs_sql && self.happens(self.faults.method);
+        if runs_sql {
+            transaction.execute(Statement { turn: number, violates_constraint: violates }, 0).ok();
+        }
+        self.draw_actions(&mut turn, clock, &mut transaction);
+        self.draw_job_actions(&turn, clock, &mut transaction);
+
+        let outcome = self.draw_outcome(number);
+        if let Some(call) = turn.call.map(|call| &mut self.oracle.calls[call]) {
+            call.has_failed |= matches!(outcome, Outcome::Failed(_));
+            call.was_rejected |= violates || matches!(outcome, Outcome::Rejected(_));
+        }
+        self.oracle.turns.push(turn);
+        MethodResult { outcome, transaction, turn: number }
+    }
+
+    /// Lets a method change its state and its rows. `number` is that of the turn.
+    fn draw_writes(&mut self, turn: &Turn, number: usize, transaction: &mut Transaction<Statement>) {
+        let grain = turn.grain;
         if grain == RELAY {
             let (key, change) = journal(number);
             transaction.change_row(key, change).ok();
@@ -51,37 +73,35 @@ impl World {
                 transaction.change_row(row, RowChange::Set(Bytes::new())).ok();
             }
         }
-        let runs_sql = turn.deletes || grain != RELAY && self.random.random_bool(0.1);
-        let violates = runs_sql && self.happens(self.faults.method);
-        if runs_sql {
-            transaction.execute((number, violates), 0).ok();
+    }
+
+    /// Lets a method send, schedule and cancel calls.
+    fn draw_actions(&mut self, turn: &mut Turn, clock: u64, transaction: &mut Transaction<Statement>) {
+        let probability = if turn.call.is_some() { 0.25 } else { 0.7 };
+        let mut actions = if self.happens(probability) { self.random.random_range(1..4) } else { 0 };
+        if turn.call.is_none() && self.happens(self.faults.burst) {
+            actions = 150;
         }
-        let actions =
-            if self.happens(if turn.call.is_some() { 0.25 } else { 0.7 }) { self.random.random_range(1..4) } else { 0 };
-        let is_burst = turn.call.is_none() && self.happens(self.faults.burst);
-        for _ in 0..if is_burst { 150 } else { actions } {
-            let (action, outgoing) = self.draw_action(grain, clock);
+
+        for _ in 0..actions {
+            let (action, outgoing) = self.draw_action(turn.grain, clock);
             transaction.push(outgoing).ok();
-            let is_kept = matches!(action, Action::Send(call) if self.oracle.calls[call].target != grain);
-            turn.actions.extend((!turn.deletes || is_kept).then_some(action));
+            let is_kept = matches!(action, Action::Send(call) if self.oracle.calls[call].target != turn.grain);
+            if !turn.deletes || is_kept {
+                turn.actions.push(action);
+            }
         }
-        self.draw_job_actions(&turn, clock, &mut transaction);
-        let outcome = self.draw_outcome(number);
-        if let Some(call) = turn.call.map(|call| &mut self.oracle.calls[call]) {
-            call.has_failed |= matches!(outcome, Outcome::Failed(_));
-            call.was_rejected |= violates || matches!(outcome, Outcome::Rejected(_));
-        }
-        self.oracle.turns.push(turn);
-        MethodResult { outcome, transaction, turn: number }
     }
 
     /// Draws how a method ends. If it succeeds, it returns `reply`.
     pub(super) fn draw_outcome(&mut self, reply: usize) -> Outcome {
-        match self.happens(self.faults.method).then(|| self.random.random_range(0..3)) {
-            None => Outcome::Returned { name: String::new(), data: Payload::encode(&(reply as u64)) },
-            Some(0) => rejection(),
-            Some(1) => Outcome::Failed("on purpose".into()),
-            Some(_) => Outcome::Interrupted,
+        if !self.happens(self.faults.method) {
+            return Outcome::Returned { name: String::new(), data: Payload::encode(&(reply as u64)) };
+        }
+        match self.random.random_range(0..3) {
+            0 => rejection(),
+            1 => Outcome::Failed("on purpose".into()),
+            _ => Outcome::Interrupted,
         }
     }
 
@@ -117,7 +137,8 @@ impl World {
         let (number, mut call) = self.new_call(sender, target, clock);
         if target == BROKEN || self.random.random_bool(0.3) {
             let (fallback, or) = self.new_call(sender, sender, 0);
-            (self.oracle.calls[number].fallback, self.oracle.calls[fallback].replaces) = (Some(fallback), Some(number));
+            self.oracle.calls[number].fallback = Some(fallback);
+            self.oracle.calls[fallback].replaces = Some(number);
             call.or = Some(Box::new(or));
         }
         if kind >= 5 {
