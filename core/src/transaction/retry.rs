@@ -49,7 +49,7 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
     let mut call = entry.call.clone();
     call.failures = call.failures.saturating_add(1);
     let backoff = backoff(call.failures);
-    call.last_error = truncated(&error).into();
+    call.set_own_error(truncated(&error));
     call.next = now + backoff;
     call.sequence = Some(sequence);
     call.running_on = Bytes::new();

@@ -169,7 +169,7 @@ impl Reader {
         let is_gone = |other| other != member && !is_alive(other);
         if entry.has_marker || MemberId::try_from(&*call.running_on).is_ok_and(is_gone) {
             call.deaths = call.deaths.saturating_add(1);
-            call.last_error = DEATH.into();
+            call.set_own_error(DEATH);
             if call.deaths >= MAX_DEATHS {
                 let entry = Entry { call, ..entry.clone() };
                 let batch = self.batch(pipeline);

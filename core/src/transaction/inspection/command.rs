@@ -15,7 +15,7 @@ use gristmill_messages::ClusterIdentity;
 
 use crate::transaction::changes::Entry;
 use crate::transaction::stored::commit::{NewState, Rows, StateChange, Write};
-use crate::transaction::stored::format::{encoded, hash_128};
+use crate::transaction::stored::format::{StoredCall, encoded, hash_128};
 use crate::transaction::stored::keys;
 
 /// A command for calls that one grain stores.
@@ -44,7 +44,9 @@ impl Listed {
     /// Remembers a call.
     #[must_use]
     pub fn new(entry @ Entry { key, call, .. }: &Entry) -> Self {
-        let digest = hash_128(&[&encoded(call)]).to_vec().into();
+        // Another member may compare the digest, so it covers only the fields that version 0.1.2 knows.
+        let compared = StoredCall { failing_job: None, ..call.clone() };
+        let digest = hash_128(&[&encoded(&compared)]).to_vec().into();
         Self { key: key.clone(), digest, needs_version: entry.is_scheduled() && call.next == call.due }
     }
 }

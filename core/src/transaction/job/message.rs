@@ -6,9 +6,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::MemberId;
 
-/// The name of a [`Message`], and the method of the wake-up.
-pub const JOB: &str = "+job";
-
 /// The id of the call that has started a job.
 pub type JobId = Bytes;
 

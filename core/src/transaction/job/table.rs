@@ -14,13 +14,13 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
 use super::failures::Failures;
-use super::message::{JOB, JobId, Message, Position, Request, Runner};
+use super::message::{JobId, Message, Position, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::changes::MAX_DEATHS;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry::{self, FALLBACK_TIMEOUT, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::format::{StoredCall, StoredJob, encoded, hash_128};
+use crate::transaction::stored::format::{JOB, StoredCall, StoredJob, encoded, hash_128};
 use crate::transaction::stored::keys;
 
 /// The number of jobs that a grain may have at a time.
@@ -153,7 +153,13 @@ impl Jobs {
 
     /// The method and the error of the failing job that a [wake-up](Self::schedule_wake_up) names.
     pub(crate) fn failing_in(wake_up: &StoredCall) -> Option<(&str, &str)> {
-        wake_up.last_error.strip_prefix("job `")?.split_once("`: ")
+        let text = wake_up.last_error.as_str();
+        match wake_up.failing_job.as_deref() {
+            Some("") => None,
+            Some(name) => Some((name, text.strip_prefix(&error_prefix(name)).unwrap_or(text))),
+            // In a row of version 0.1.2, only the text has the name.
+            None => text.strip_prefix("job `")?.split_once("`: "),
+        }
     }
 
     /// The jobs that a runner has claimed.
@@ -279,7 +285,8 @@ impl Jobs {
         if let Some(job) = failing.max_by_key(|job| job.progress.position.failures) {
             call.failures = job.progress.position.failures;
             call.sent = job.progress.failing_since.min(turn.now);
-            call.last_error = format!("job `{}`: {}", job.call.method, job.last_error());
+            call.failing_job = Some(job.call.method.clone());
+            call.last_error = error_prefix(&job.call.method) + job.last_error();
         }
         turn.transaction.calls.push(Outgoing::Schedule(id, call));
     }
@@ -425,4 +432,9 @@ impl<S> JobTurn<'_, S> {
         self.transaction.changes = self.transaction.changes.max(1);
         self.transaction.rows.insert(key, change);
     }
+}
+
+/// What precedes the error of a job in the wake-up. Version 0.1.2 parses it, so it never changes.
+fn error_prefix(job: &str) -> String {
+    format!("job `{job}`: ")
 }

@@ -8,8 +8,14 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 
 use super::Admission::{Duplicate, New, Stale};
 use super::*;
-use crate::transaction::stored::format::encoded;
-use crate::transaction::{Entry, MAX_DEATHS, Outgoing, RowChange, StoredCall, StoredJob, Transaction};
+use crate::transaction::batch::pipeline::Pipeline;
+use crate::transaction::changes::Changes;
+use crate::transaction::delivery::reader::Reader;
+use crate::transaction::inspection::{Item, Listed};
+use crate::transaction::stored::format::{Sequence, encoded};
+use crate::transaction::{
+    Entry, Environment, MAX_DEATHS, Outgoing, RowChange, StoredCall, StoredJob, Transaction, keys, retry,
+};
 
 const NOW: u64 = 1_000_000;
 const ID: JobId = Bytes::from_static(b"0123456789abcdef");
@@ -191,6 +197,96 @@ fn wake_up_never_changes() {
         assert_eq!(u128::from_be_bytes(*id), 0xbe79_4a75_7eda_c6c2_40ea_648c_9f15_a1b8);
         assert_eq!((&*call.method, call.message.len()), ("+job", 0));
     });
+}
+
+/// The stored wake-up of a grain whose job with this name has failed with `timeout`.
+fn failing_wake_up(name: &str) -> Entry {
+    let mut rows = Vec::new();
+    Grain::with(StoredCall { method: name.into(), ..call() }).turn(|jobs, turn| {
+        let request = Some(Request::Failed("timeout".into()));
+        jobs.apply(Message { runner: OLD, job: ID, request, ..Message::default() }, turn);
+        let [Outgoing::Schedule(id, call)] = turn.transaction.calls() else { panic!("no wake-up") };
+        let stored = StoredCall { next: call.due, ..call.clone() };
+        rows.push((keys::Table::Schedule.key(&alice(), &[id]), encoded(&stored)));
+    });
+    Entry::all(rows).next().unwrap()
+}
+
+/// The entry as version 0.1.2 reads and writes it.
+fn without_job_name(mut entry: Entry) -> Entry {
+    entry.call.failing_job = None;
+    entry
+}
+
+fn after_failure(entry: &Entry, error: &str) -> Entry {
+    let mut changes = Changes::default();
+    retry::fail(&mut changes, entry, error.into(), NOW, Sequence::default());
+    let rows = changes.take_rows().into_iter().filter_map(|(key, change)| match change {
+        RowChange::Set(value) => Some((key, value)),
+        _ => None,
+    });
+    Entry::all(rows.collect()).next().unwrap()
+}
+
+#[test]
+fn failing_wake_up_never_changes() {
+    let entry = failing_wake_up("pay");
+    let old = without_job_name(entry.clone()).call;
+    assert_eq!(old.last_error, "job `pay`: timeout");
+    assert_eq!(encoded(&entry.call), [&encoded(&old)[..], b"\xba\x01\x03pay"].concat());
+    assert!(encoded(&after_failure(&entry, "busy").call).ends_with(b"\xba\x01\0"));
+}
+
+#[test]
+fn failing_job_does_not_depend_on_the_error_text() {
+    let mut wake_up = failing_wake_up("a`: b").call;
+    assert_eq!(Jobs::failing_in(&wake_up), Some(("a`: b", "timeout")));
+    wake_up.last_error = "reworded".into();
+    assert_eq!(Jobs::failing_in(&wake_up), Some(("a`: b", "reworded")));
+}
+
+#[test]
+fn failing_job_of_an_old_row_is_found_in_the_text() {
+    let entry = without_job_name(failing_wake_up("pay"));
+    assert_eq!(Jobs::failing_in(&entry.call), Some(("pay", "timeout")));
+    assert_eq!(Jobs::failing_in(&without_job_name(after_failure(&entry, "busy")).call), None);
+}
+
+#[test]
+fn own_failure_of_a_wake_up_replaces_that_of_its_job() {
+    for entry in [failing_wake_up("pay"), without_job_name(failing_wake_up("pay"))] {
+        assert_eq!(Item::of_call(&entry, NOW), None);
+        let failed = after_failure(&entry, "job `pay`: a similar text");
+        assert_eq!(Jobs::failing_in(&failed.call), None);
+        assert_eq!(Item::of_call(&failed, NOW).unwrap().method, JOB);
+    }
+}
+
+#[test]
+fn crash_in_a_wake_up_replaces_the_failure_of_its_job() {
+    let mut entry = failing_wake_up("pay");
+    entry.call.running_on = Bytes::copy_from_slice(&OLD.member().to_bytes());
+    let environment = Environment { now: NOW, is_alive: &|_| false, horizon: &|| None };
+    let mut pipeline = Pipeline::<(), ()>::new();
+    let mut reader = Reader::default();
+    reader.admit(vec![entry], NEXT.member(), environment, &mut pipeline);
+
+    assert_eq!(reader.begin(&mut pipeline), None, "its marker is stored first");
+    pipeline.confirm_first();
+    let wake_up = reader.begin(&mut pipeline).unwrap().call;
+    assert_eq!((wake_up.deaths, Jobs::failing_in(&wake_up)), (1, None));
+}
+
+#[test]
+fn other_failed_calls_store_no_job_name() {
+    let entry = Entry { key: keys::Table::Inbox.key(&alice(), &[&[0; 8]]), call: call(), has_marker: false };
+    assert_eq!(after_failure(&entry, "busy").call.failing_job, None);
+}
+
+#[test]
+fn old_member_recognises_a_listed_wake_up() {
+    let entry = failing_wake_up("pay");
+    assert_eq!(Listed::new(&entry), Listed::new(&without_job_name(entry)));
 }
 
 #[test]

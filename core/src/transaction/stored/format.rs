@@ -10,6 +10,9 @@ use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
+/// The name of a job's [`Message`](crate::transaction::job::Message), and the method of the wake-up.
+pub const JOB: &str = "+job";
+
 /// A durable call as it is stored.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StoredCall {
@@ -79,6 +82,10 @@ pub struct StoredCall {
     /// Set if the method is a job.
     #[prost(message, optional, boxed, tag = "22")]
     pub job: Option<Box<StoredJob>>,
+    /// In the wake-up of a grain's jobs, the name of the job that `last_error` belongs to. Empty if the wake-up itself
+    /// has failed. `None` without an error, in other calls, and in rows that version 0.1.2 wrote or rewrote.
+    #[prost(string, optional, tag = "23")]
+    pub failing_job: Option<String>,
 }
 
 /// The part of a [`StoredCall`] that only a job has.
@@ -213,6 +220,12 @@ impl StoredCall {
 
     pub(crate) fn is_for(&self, grain: &ClusterIdentity) -> bool {
         self.kind == grain.kind && self.name == grain.identity
+    }
+
+    /// Records the error of an attempt of this call. In a wake-up, it replaces that of a job.
+    pub(crate) fn set_own_error(&mut self, error: &str) {
+        self.last_error = error.into();
+        self.failing_job = (self.method == JOB).then(String::new);
     }
 
     /// The time from which the call could have run.
