@@ -206,7 +206,7 @@ impl DeliveryState {
             let decoded = DecodedPublications::new(request.batch);
             let publications = decoded.as_ref().map(DecodedPublications::publications);
             let taken = match (&publications, request.subscribers) {
-                (Err(_), _) => vec![Accepted::none(DeliveryStatus::OtherError)],
+                (Err(_), _) => vec![AcceptedCount::none(DeliveryStatus::OtherError)],
                 (Ok(publications), Some(grains)) => {
                     let grains = grains.subscribers.into_iter();
                     join_all(grains.map(|grain| deliver_to_grain(&cluster, grain, publications))).await
@@ -220,7 +220,7 @@ impl DeliveryState {
             let least = taken
                 .into_iter()
                 .min_by_key(|accepted| accepted.count)
-                .unwrap_or(Accepted::none(DeliveryStatus::SubscriberNoLongerReachable));
+                .unwrap_or(AcceptedCount::none(DeliveryStatus::SubscriberNoLongerReachable));
             let report = SubscriberDeliveryReport {
                 subscriber: Some(stream_subscriber(cluster.id())),
                 status: least.status.into(),
@@ -245,13 +245,13 @@ fn in_order(
 }
 
 /// The publications that a subscriber has accepted.
-struct Accepted {
+struct AcceptedCount {
     count: u32,
     /// The reason that it did not accept the next one.
     status: DeliveryStatus,
 }
 
-impl Accepted {
+impl AcceptedCount {
     const fn none(status: DeliveryStatus) -> Self {
         Self { count: 0, status }
     }
@@ -265,7 +265,7 @@ struct SubscriberStream {
 
 impl SubscriberStream {
     /// Enqueues each publication completely or not at all.
-    async fn take(&self, publications: &[&[Published]]) -> Accepted {
+    async fn take(&self, publications: &[&[Published]]) -> AcceptedCount {
         let mut taken = 0;
         let all = async {
             for &messages in publications {
@@ -289,7 +289,7 @@ impl SubscriberStream {
 
         let missed = (taken as usize) < publications.len();
         let status = if missed { DeliveryStatus::Overloaded } else { DeliveryStatus::Delivered };
-        Accepted { count: taken, status }
+        AcceptedCount { count: taken, status }
     }
 }
 
@@ -298,9 +298,9 @@ async fn deliver_to_grain(
     cluster: &ClusterContext,
     grain: SubscriberIdentity,
     publications: &[&[Published]],
-) -> Accepted {
+) -> AcceptedCount {
     let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else {
-        return Accepted::none(DeliveryStatus::OtherError);
+        return AcceptedCount::none(DeliveryStatus::OtherError);
     };
     // A message has no metadata, so an interceptor would deny it. The grain's own calls are not intercepted.
     let is_intercepted = cluster.node().config.intercepted.iter().any(|kind| kind.as_str() == grain.kind);
@@ -320,5 +320,5 @@ async fn deliver_to_grain(
         Err(_) | Ok(Err(RequestError::Overloaded)) => DeliveryStatus::Overloaded,
         Ok(Err(_)) => DeliveryStatus::OtherError,
     };
-    Accepted { count: taken, status }
+    AcceptedCount { count: taken, status }
 }
