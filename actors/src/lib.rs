@@ -86,7 +86,8 @@ extern crate gristmill_macros as _;
 #[macro_use]
 extern crate ractor as _;
 
-// The layers, lowest first. Each imports only from those before it: `checks/integration/tests/layers.rs` checks this.
+// The layers, lowest first. Each imports only from those before it: `checks/integration/tests/source/layers.rs` checks
+// this.
 mod runtime;
 
 mod call;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)] // a test fails by panicking
 
 mod bindings;
+mod layers;
 mod schema;
 
 use std::fs::read_to_string;

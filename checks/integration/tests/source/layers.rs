@@ -3,30 +3,15 @@
 //!
 //! A module may use the items that its ancestors define. Unit tests and documentation links are exempt. Only paths are
 //! checked, so a call of a method that a higher layer adds to a shared type goes unnoticed.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing)] // a test fails by panicking
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::read_to_string;
-use std::path::Path;
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
-use syn::{Attribute, Item, UseTree};
+use syn::{Item, UseTree};
 
-const CRATES: &[&str] = &[
-    "messages",
-    "core",
-    "transport",
-    "storage",
-    "macros",
-    "codegen",
-    "actors",
-    "admin",
-    "grpc",
-    "http",
-    "opentelemetry",
-    "testkit",
-];
+use crate::{LIBRARIES, is_test_only, repository};
 
 /// The layers of `gristmill`, lowest first.
 const LAYERS: &[&str] =
@@ -43,7 +28,7 @@ struct Crate {
 
 impl Crate {
     fn read(name: &str) -> Self {
-        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name).join("src");
+        let sources = repository().join(name).join("src");
         Self::parse(&|module| {
             let file = sources.join(if module.is_empty() { "lib".into() } else { module.join("/") } + ".rs");
             read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
@@ -132,10 +117,6 @@ impl Crate {
     }
 }
 
-fn is_test_only(attribute: &Attribute) -> bool {
-    attribute.meta.to_token_stream().to_string() == "cfg (test)"
-}
-
 fn flatten(tree: &UseTree, mut prefix: Segments, paths: &mut Vec<(Segments, Option<String>)>) {
     let (last, name) = match tree {
         UseTree::Path(path) => {
@@ -182,7 +163,7 @@ fn find_paths(tokens: TokenStream, paths: &mut Vec<(Segments, Option<String>)>) 
 fn no_library_crate_has_an_import_cycle() {
     let in_crate =
         |name| Crate::read(name).violations().into_iter().map(move |violation| format!("{name}: {violation}"));
-    let violations: Vec<_> = CRATES.iter().copied().flat_map(in_crate).collect();
+    let violations: Vec<_> = LIBRARIES.iter().copied().flat_map(in_crate).collect();
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
