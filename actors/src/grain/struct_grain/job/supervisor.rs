@@ -104,10 +104,9 @@ impl<G: GrainState> JobHost<G> {
     }
 
     async fn phase(&self, reached: JobPhase) {
+        let mut phases = self.activation.context.cluster.instance().jobs.phase.subscribe();
         // The node has the sender.
-        drop(
-            self.activation.context.cluster.instance().jobs.phase.subscribe().wait_for(|phase| *phase >= reached).await,
-        );
+        drop(phases.wait_for(|phase| *phase >= reached).await);
     }
 }
 
