@@ -196,7 +196,9 @@ fn alternative_names(list: &mut Fields<'_>) -> Decoded<AlternativeNames> {
     const IP_ADDRESS: u32 = 7;
     const LAST_TYPE: u32 = 8;
     let check_type = |tag: Tag, _is_constructed, depth| {
-        if depth == 0 && tag.number() > LAST_TYPE { Err("unknown type of name".into()) } else { Ok(()) }
+        // A padded tag is not equal to its short form, so a DNS name with one would be skipped.
+        let is_known = tag.number() <= LAST_TYPE && tag.encoded_len() == 1;
+        if depth == 0 && !is_known { Err("unknown type of name".into()) } else { Ok(()) }
     };
 
     let mut names = AlternativeNames::default();

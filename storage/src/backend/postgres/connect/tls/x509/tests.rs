@@ -140,7 +140,7 @@ fn other_types_of_alternative_names_are_skipped() {
 
 #[test]
 fn malformed_alternative_names_are_rejected() {
-    for names in [&b"\x82\x07a.test"[..], b"\x82", b"\x9f\x7f\x00"] {
+    for names in [&b"\x82\x07a.test"[..], b"\x82", b"\x9f\x7f\x00", b"\x9f\x02\x06a.test"] {
         let der = Template::with_extension(b"\x55\x1d\x11", &[], &sequence(&[names])).certificate();
         assert!(Certificate::parse(&der).is_none());
     }
