@@ -26,7 +26,7 @@ fn number(connection: &Connection, statement: &str, values: impl Params) -> Resu
     Ok(found.map(i64::cast_unsigned))
 }
 
-/// Applies a commit. With `locates`, the result has the positions of the appended rows.
+/// Applies a commit. With [`Positions::Report`], the result has the positions of the appended rows.
 pub(super) fn commit(connection: &Connection, commit: &Commit, positions: Positions) -> Result<Option<Applied>> {
     const READ_COUNTER: &str = "SELECT value FROM gristmill_numbers WHERE name = 'appended'";
     const WRITE_COUNTER: &str = "UPDATE gristmill_numbers SET value = ?1 WHERE name = 'appended'";

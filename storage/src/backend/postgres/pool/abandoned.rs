@@ -169,12 +169,8 @@ impl AbandonedTransactions {
         let mut state = lock(&self.state);
         let next = state.next_check.as_mut().filter(|next| **next <= Instant::now())?;
         *next = Instant::now() + CHECK_INTERVAL;
-        Some(
-            state
-                .entries
-                .iter()
-                .map(|entry| CheckedEntry { number: entry.number, writes: entry.permits.writes() })
-                .collect(),
-        )
+
+        let entries = state.entries.iter();
+        Some(entries.map(|entry| CheckedEntry { number: entry.number, writes: entry.permits.writes() }).collect())
     }
 }
