@@ -44,7 +44,7 @@ use self::tables::jobs::JobSupervisors;
 pub(crate) use self::tables::lease::Lease;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache};
 pub(crate) use self::tables::send_queue::{
-    Dequeued, Dispatched, Front, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
+    Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
 };
 use crate::call::request_error::RequestError;
 use crate::call::reserved::DRAINED;

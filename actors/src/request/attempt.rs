@@ -64,10 +64,10 @@ impl Attempts<'_> {
     pub(super) async fn reply(&self, begun: Dispatched) -> Result<Reply, AttemptError> {
         match begun {
             Dispatched::OneWay => Ok(one_way_reply()),
-            Dispatched::Local(answer, needs_timer) if needs_timer || self.grain.key.is_some() => {
+            Dispatched::Local { answer, needs_timer } if needs_timer || self.grain.key.is_some() => {
                 local_reply(timeout_at(self.deadline, answer).await.ok().and_then(Result::ok))
             }
-            Dispatched::Local(answer, _) => local_reply(answer.await.ok()),
+            Dispatched::Local { answer, .. } => local_reply(answer.await.ok()),
             Dispatched::Remote(answer) => remote_reply(answer.await),
         }
     }
@@ -108,7 +108,7 @@ impl Attempts<'_> {
                 let (caller, answer) = oneshot::channel();
                 let deadline = Deadline { begin: now, end: self.deadline };
                 let needs_timer = handle.needs_timers() || self.grain.key.is_some();
-                (Some(deadline), ReplyTo::local(caller), Dispatched::Local(answer, needs_timer))
+                (Some(deadline), ReplyTo::local(caller), Dispatched::Local { answer, needs_timer })
             }
             Expect::Nothing => (None, ReplyTo::default(), Dispatched::OneWay),
         };
@@ -123,7 +123,11 @@ impl Attempts<'_> {
             node.backlog.add(&self.grain.identity, envelope);
             serve_backlog(node, &self.grain.identity);
             // Nothing else enforces the caller's deadline.
-            return Ok(if let Dispatched::Local(answer, _) = begun { Dispatched::Local(answer, true) } else { begun });
+            return Ok(if let Dispatched::Local { answer, .. } = begun {
+                Dispatched::Local { answer, needs_timer: true }
+            } else {
+                begun
+            });
         }
         let delivered = handle.deliver(envelope);
         delivered.map(|()| begun).map_err(|(reason, _)| Failure::NotDelivered(reason, String::new()).into())

@@ -150,13 +150,13 @@ impl<'a> Attempts<'a> {
     fn dispatch(&mut self, node: &Node, now: Instant) -> CallProgress<'a> {
         let attempt = match self.begin(node, now) {
             Ok(Dispatched::Remote(answer)) => return CallProgress::Remote(answer),
-            Ok(Dispatched::Local(answer, false)) => return CallProgress::Local(answer),
+            Ok(Dispatched::Local { answer, needs_timer: false }) => return CallProgress::Local(answer),
             Ok(Dispatched::OneWay) => return CallProgress::Sent,
             Ok(needs_timer) => Attempt::Dispatched(needs_timer),
             Err(why) => self.begin_slow_path(node, why, now),
         };
         match attempt {
-            Attempt::Dispatched(Dispatched::Local(answer, false)) => CallProgress::Local(answer),
+            Attempt::Dispatched(Dispatched::Local { answer, needs_timer: false }) => CallProgress::Local(answer),
             attempt => CallProgress::boxed(self.clone().complete(attempt, now)),
         }
     }

@@ -24,7 +24,7 @@ use super::resolve::Lookup;
 use super::{GrainRef, RequestError, flush, stored};
 use crate::call::EarlierCommits;
 use crate::call::metadata::Values;
-use crate::node::{Dequeued, Dispatched, Front, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
+use crate::node::{Dequeued, Dispatched, Front, Hold, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
 
 /// The longest time for which a retry blocks its queue if its future is not polled again.
 const HOLD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -82,7 +82,11 @@ impl Attempts<'_> {
             retry_at: None,
         };
         let (caller, dequeued) = oneshot::channel();
-        let queued = Queued { message, caller, hold: released.map(|it| (it, Instant::now() + HOLD_TIMEOUT)) };
+        let queued = Queued {
+            message,
+            caller,
+            hold: released.map(|released| Hold { released, until: Instant::now() + HOLD_TIMEOUT }),
+        };
 
         let key = QueueKey::current(grain.hash, &grain.identity);
         let position = (begun, node.request_id());
@@ -156,7 +160,7 @@ impl QueueSender {
     async fn run(mut self) {
         while let Some(front) = self.key.as_ref().and_then(|key| self.node.send_queues.pop(key)) {
             match front {
-                Front::Held(released, until) => drop(timeout_at(until, released).await),
+                Front::Held(Hold { released, until }) => drop(timeout_at(until, released).await),
                 Front::Ready(position, queued) => self.serve(position, queued).await,
             }
         }

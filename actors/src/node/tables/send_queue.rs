@@ -55,8 +55,13 @@ pub(crate) type Position = (Instant, RequestId);
 pub(crate) struct Queued {
     pub(crate) message: Unsent,
     pub(crate) caller: oneshot::Sender<Dequeued>,
-    /// Blocks the queue until the sender is dropped, or until this time.
-    pub(crate) hold: Option<(oneshot::Receiver<()>, Instant)>,
+    pub(crate) hold: Option<Hold>,
+}
+
+/// Blocks a queue until the sender of `released` is dropped, or the time has come.
+pub(crate) struct Hold {
+    pub(crate) released: oneshot::Receiver<()>,
+    pub(crate) until: Instant,
 }
 
 /// An encoded message and the options of its call.
@@ -96,8 +101,8 @@ pub(crate) struct Dequeued {
 pub(crate) enum Dispatched {
     /// A one-way message.
     OneWay,
-    /// A call to a grain of this node. The flag says whether the caller needs a timer.
-    Local(oneshot::Receiver<Answered>, bool),
+    /// A call to a grain of this node.
+    Local { answer: oneshot::Receiver<Answered>, needs_timer: bool },
     /// A call to a grain of another member.
     Remote(PendingCall),
 }
@@ -107,7 +112,7 @@ pub(crate) enum Dispatched {
 pub(crate) enum Front {
     Ready(Position, Queued),
     /// The [hold](Queued::hold) of the first message, which stays in the queue.
-    Held(oneshot::Receiver<()>, Instant),
+    Held(Hold),
 }
 
 impl QueueKey {
@@ -157,7 +162,7 @@ impl SendQueues {
             return None;
         };
         Some(match first.get_mut().hold.take() {
-            Some((released, until)) => Front::Held(released, until),
+            Some(hold) => Front::Held(hold),
             None => Front::Ready(*first.key(), first.remove()),
         })
     }

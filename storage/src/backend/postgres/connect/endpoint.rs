@@ -36,33 +36,44 @@ pub(super) fn endpoints(parameters: &Parameters, default_host: &str) -> Result<V
     if ports.len() > 1 && ports.len() != count {
         return Err(format!("cannot match {} port numbers to {count} hosts", ports.len()));
     }
-    let endpoint = |index: usize| {
-        let [host, ip] = [&hosts, &ips].map(|list| list.get(index).copied().unwrap_or_default());
-        let port = match ports.get(index).or(ports.first()).copied().unwrap_or_default() {
-            "" => Some(DEFAULT_PORT),
-            port => port.trim_ascii().parse().ok().filter(|port| *port != 0),
-        };
-        let port = port.ok_or_else(|| format!("{} must be a number from 1 to 65535", parameters.name("port")))?;
-        let host = if host.is_empty() && ip.is_empty() { default_host } else { host };
-        let route = if !ip.is_empty() {
-            let invalid = |_| format!("{} must be a numeric IPv4 or IPv6 address", parameters.name("hostaddr"));
-            Route::Ip(ip.parse().map_err(invalid)?)
-        } else if Path::new(host).has_root() {
-            if parameters.text("requirepeer").is_some() {
-                return Err(format!("{} is not supported: remove it", parameters.name("requirepeer")));
-            }
-            Route::Socket(host.into())
-        } else if host.contains('@') {
-            return Err("a host contains @: write it as %40 in a password; abstract sockets are not supported".into());
-        } else {
-            Route::Name(host.into())
-        };
-        let password_host = match host {
-            "" => ip,
-            host if host == default_host => "localhost",
-            host => host,
-        };
-        Ok(Endpoint { route, port, host: host.into(), password_host: password_host.into() })
+
+    let mut endpoints = Vec::with_capacity(count);
+    for index in 0..count {
+        let host = hosts.get(index).copied().unwrap_or_default();
+        let ip = ips.get(index).copied().unwrap_or_default();
+        let port = ports.get(index).or(ports.first()).copied().unwrap_or_default();
+        endpoints.push(endpoint(host, ip, port, parameters, default_host)?);
+    }
+    Ok(endpoints)
+}
+
+/// Combines one element of each of `host`, `hostaddr` and `port`. An empty one stands for the default.
+fn endpoint(host: &str, ip: &str, port: &str, parameters: &Parameters, default_host: &str) -> Result<Endpoint, String> {
+    let port = match port {
+        "" => Some(DEFAULT_PORT),
+        port => port.trim_ascii().parse().ok().filter(|port| *port != 0),
     };
-    (0..count).map(endpoint).collect()
+    let port = port.ok_or_else(|| format!("{} must be a number from 1 to 65535", parameters.name("port")))?;
+
+    let host = if host.is_empty() && ip.is_empty() { default_host } else { host };
+    let route = if !ip.is_empty() {
+        let invalid = |_| format!("{} must be a numeric IPv4 or IPv6 address", parameters.name("hostaddr"));
+        Route::Ip(ip.parse().map_err(invalid)?)
+    } else if Path::new(host).has_root() {
+        if parameters.text("requirepeer").is_some() {
+            return Err(format!("{} is not supported: remove it", parameters.name("requirepeer")));
+        }
+        Route::Socket(host.into())
+    } else if host.contains('@') {
+        return Err("a host contains @: write it as %40 in a password; abstract sockets are not supported".into());
+    } else {
+        Route::Name(host.into())
+    };
+
+    let password_host = match host {
+        "" => ip,
+        host if host == default_host => "localhost",
+        host => host,
+    };
+    Ok(Endpoint { route, port, host: host.into(), password_host: password_host.into() })
 }
