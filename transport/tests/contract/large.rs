@@ -10,8 +10,14 @@ use crate::harness::*;
 /// Many parts, more than any socket buffer holds.
 const LARGE: usize = 15 << 20;
 
+/// Copies whole blocks, because a loop over the bytes is slow in an unoptimized build.
 fn large() -> Vec<u8> {
-    (0..LARGE).map(|index| (index / 1_000) as u8).collect()
+    let mut data = Vec::with_capacity(LARGE);
+    for (number, start) in (0..LARGE).step_by(1_000).enumerate() {
+        let length = (LARGE - start).min(1_000);
+        data.extend_from_slice(&vec![number as u8; length]);
+    }
+    data
 }
 
 fn answer(data: Vec<u8>) -> Outcome {

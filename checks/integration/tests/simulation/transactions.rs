@@ -19,12 +19,25 @@ fn same_seed_gives_same_history() {
     assert_ne!(run(11, None, false).trace, run(12, None, false).trace);
 }
 
+/// A seed that has revealed a rare defect. It is tried first, but a code change may have altered its history.
+fn recorded_seed(defect: Defect, rule: &str) -> Option<u64> {
+    match (defect, rule) {
+        (Defect::BlindCheck, "T5") => Some(195),
+        (Defect::NoRelease, "D1") => Some(579),
+        (Defect::EarlyHorizon, "T2") => Some(152),
+        (Defect::NoRestore, "R1") => Some(78),
+        (Defect::StaleCommand, "J1") => Some(209),
+        (Defect::LeftSteps, "J8") => Some(65),
+        _ => None,
+    }
+}
+
 #[test]
 fn every_planted_defect_is_found() {
     for (defect, rule) in Defect::PLANTED {
         let breaks_rule =
             |seed: &u64| run(*seed, Some(*defect), false).violation.is_some_and(|found| found.rule == *rule);
-        let seed = (0..1_000).find(breaks_rule);
+        let seed = recorded_seed(*defect, rule).into_iter().chain(0..1_000).find(breaks_rule);
         println!("{defect:?} violates {rule} with seed {seed:?}");
         assert!(seed.is_some(), "{defect:?} violates {rule} in no history");
     }
