@@ -12,6 +12,9 @@ skip() {
     [ -z "${SKIPPED_LOG:-}" ] || echo "$1: $2" >>"$SKIPPED_LOG"
 }
 
+# has_run_tests LOG: whether a test has passed. `cargo test` also succeeds if all are ignored or filtered out.
+has_run_tests() { grep -q '^test result: ok. [1-9]' "$1"; }
+
 # await DESCRIPTION COMMAND…: polls the command until it succeeds. On a timeout it prints the logs in $folder.
 await() {
     local deadline=$((SECONDS + ${AWAIT_SECONDS:-20}))

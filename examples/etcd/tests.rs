@@ -74,6 +74,7 @@ async fn etcd_passes_the_suite() {
 }
 
 #[tokio::test]
+#[ignore = "drill"]
 async fn a_member_keeps_its_place_while_other_keys_expire() {
     let Some((_server, etcd)) = start_etcd().await else { return };
     let member = start_member(&MemoryNetwork::new(), "a", &etcd, Duration::from_secs(3)).await;
@@ -88,6 +89,7 @@ async fn a_member_keeps_its_place_while_other_keys_expire() {
 }
 
 #[tokio::test]
+#[ignore = "drill"]
 async fn a_member_registers_again_after_its_lease_expired() {
     let Some((mut server, etcd)) = start_etcd().await else { return };
     let member = start_member(&MemoryNetwork::new(), "a", &etcd, Duration::from_secs(1)).await;

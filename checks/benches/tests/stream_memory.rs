@@ -96,11 +96,13 @@ async fn check_idle_streams(context: &ClusterContext, grains: usize) {
 }
 
 #[test]
+#[ignore = "drill"]
 fn idle_streams_of_one_grain_cost_under_10_kb_each() {
     alone(async |context| check_idle_streams(context, 1).await);
 }
 
 #[test]
+#[ignore = "drill"]
 fn idle_streams_of_many_grains_cost_under_10_kb_each() {
     alone(async |context| check_idle_streams(context, STREAMS).await);
 }

@@ -61,6 +61,7 @@ async fn joining_node_is_alive_but_not_ready() {
 
 /// The start time comes from the node's event log, where the admin server finds the entry by its text.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
 async fn isolation_is_reported_with_its_start_time() {
     let (seed, context) = ClusterActor::start_member(member().build().unwrap()).await.unwrap();
     let config = ClusterConfig::builder("shop").seeds([context.address().as_str()]).build().unwrap();

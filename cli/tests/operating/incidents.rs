@@ -35,6 +35,7 @@ impl Quote {
 
 #[cfg_attr(not(unix), ignore = "needs bash")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(unix, ignore = "drill")]
 async fn dead_letters_backlog_and_failures_are_named() {
     let bank = Bank::start().await;
     tokio::spawn(bank.wallet("-busy one").hold().into_future());
@@ -100,6 +101,7 @@ async fn dead_letters_backlog_and_failures_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
 async fn storage_is_named_when_idle_and_down_or_slow() {
     let bank = Bank::start().await;
     bank.storage.before(async |_| Err(StorageError::Unavailable("connection refused".into())));
@@ -116,6 +118,7 @@ async fn storage_is_named_when_idle_and_down_or_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
 async fn slow_writes_are_named() {
     let bank = Bank::start().await;
     bank.storage.before(async |operation| {

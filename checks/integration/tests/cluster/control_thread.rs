@@ -38,6 +38,7 @@ fn until_check_gets(address: &str, path: &str, expected: Option<&str>) {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_lone_member_reports_a_hang_and_recovers() {
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let mut timing = Timing::lan();
@@ -77,6 +78,7 @@ fn dropping_the_runtime_frees_the_port_and_the_backend() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_long_queue_of_short_tasks_is_no_hang() {
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let runtime = runtime();

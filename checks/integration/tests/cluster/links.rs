@@ -21,6 +21,7 @@ fn no_member_died(cluster: &TestCluster) -> bool {
 
 // proves FT-3: fault 12, resets
 #[tokio::test]
+#[ignore = "drill"]
 async fn connection_resets_evict_no_member() {
     let cluster = TestCluster::builder().members(3).timing(Timing::lan()).kind(Probe::new().kind("test")).start().await;
     let grain = cluster.member(0).context().grain(cluster.owned_by(1, "test").next().unwrap());

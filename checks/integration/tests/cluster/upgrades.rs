@@ -116,6 +116,7 @@ async fn report_settled(context: ClusterContext, folder: &Path) {
 
 #[cfg(unix)]
 #[tokio::test]
+#[ignore = "drill"]
 async fn state_survives_stall_shutdown_and_kill() {
     let configure = async |config: ClusterConfigBuilder, folder: &Path| {
         config.kind(counter::<1, 1>()).storage(SqliteStorage::open(folder.join("state")).unwrap())

@@ -13,7 +13,7 @@
 //! pending, and passes the history and the stored data to the [`oracle`]. The run stops at the first round that fails.
 //!
 //! ```console
-//! $ GRISTMILL_DURABILITY_SECONDS=1800 cargo test --workspace --test durability -- --nocapture
+//! $ GRISTMILL_DURABILITY_SECONDS=1800 cargo test --workspace --test durability -- --ignored --nocapture
 //! ```
 //!
 //! [`settings`] lists the environment variables, and [`target`] those that select another database.
@@ -42,6 +42,7 @@ use std::time::Duration;
 
 use rand::SeedableRng as _;
 use rand::rngs::Xoshiro256PlusPlus;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::backup::Backup;
@@ -63,9 +64,22 @@ const MAX_EXTENSION: Duration = Duration::from_secs(120);
 const MAX_EXTRA_ROUNDS: u32 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
 async fn guarantees_hold_under_process_and_network_faults() {
+    run(Settings::from_environment()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_run_violates_no_guarantee() {
+    run(Settings::short()).await;
+}
+
+async fn run(settings: Settings) {
+    // The runs of one process use the same directory.
+    static RUNNING: Mutex<()> = Mutex::const_new(());
+    let _running = RUNNING.lock().await;
+
     members::run_if_member().await;
-    let settings = Settings::from_environment();
     let Some(database) = Database::open(&settings).await else { return };
     println!("durability: {settings}");
 

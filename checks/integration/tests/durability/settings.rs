@@ -32,6 +32,8 @@ pub(crate) struct Settings {
     pub(crate) is_distributed: bool,
     pub(crate) has_witness: bool,
     pub(crate) members: usize,
+    /// Whether every kind of fault and of work has to occur.
+    pub(crate) requires_coverage: bool,
 }
 
 impl Settings {
@@ -45,7 +47,13 @@ impl Settings {
             is_distributed: variable(CITUS).unwrap_or_default(),
             has_witness,
             members: variable(MEMBERS).unwrap_or(if has_witness { 2 } else { 3 }),
+            requires_coverage: true,
         }
+    }
+
+    /// A run that has time for about one fault of a process.
+    pub(crate) fn short() -> Self {
+        Self { duration: Duration::from_secs(2), requires_coverage: false, ..Self::from_environment() }
     }
 
     /// Whether members also lose the database one at a time, which takes too long for a short run.

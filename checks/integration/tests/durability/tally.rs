@@ -114,6 +114,10 @@ impl Subject {
 
 impl Tally {
     pub(crate) fn new(database: &Database, settings: &Settings) -> Self {
+        if !settings.requires_coverage {
+            return Self(Arc::default());
+        }
+
         let mut required_faults = REQUIRED_FAULTS.to_vec();
         let mut required_work = REQUIRED_WORK.to_vec();
         if settings.has_outages() {

@@ -161,6 +161,7 @@ fn a_killed_member_restarts_on_its_port() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_killed_cluster_forms_again() {
     let addresses: [_; 3] = std::array::from_fn(|_| free_address());
     let seeds: Vec<&str> = addresses.iter().flat_map(|address| ["--seed", address]).collect();
@@ -180,6 +181,7 @@ fn a_killed_cluster_forms_again() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn new_cluster_survives_a_stalled_member() {
     let [oldest, second, third] = cluster(&["--fast"]);
     settle(&[&oldest, &second, &third]);
@@ -223,6 +225,7 @@ fn a_member_rejoins_after_a_long_stall() {
 
 // proves FT-6: fault 2, longer than a suspicion
 #[test]
+#[ignore = "drill"]
 fn member_declared_dead_starts_no_turn_after_a_stall() {
     let [caller, host, stalled] = cluster(&["--fast"]);
     settle(&[&caller, &host, &stalled]);

@@ -21,6 +21,7 @@ fn members_agree_after_any_faults() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn minority_stops_before_its_keys_move() {
     let armed = histories(Trial::splits).iter().filter(|outcome| outcome.armed > 0).count();
     assert!(armed >= 10, "P2 was checked in {armed} of 40");
@@ -39,6 +40,7 @@ fn split_while_members_join(bug: Option<Bug>) -> Option<String> {
 }
 
 #[test]
+#[ignore = "drill"]
 fn partition_during_joins_causes_no_split_brain() {
     assert_eq!(split_while_members_join(None), None);
     let broken = split_while_members_join(Some(Bug::TakesOneConfirmationForAll));

@@ -9,6 +9,7 @@ use gristmill_testkit::simulation::{Fault, Host, Kind};
 const LASTING: Duration = Duration::from_secs(100);
 
 #[test]
+#[ignore = "drill"]
 fn random_plans_violate_no_rule() {
     for (family, seed) in Family::ALL.into_iter().flat_map(|family| (0..25).map(move |seed| (family, seed))) {
         assert_eq!(Plan::random(family, seed).run(None).err(), None, "{family:?} {seed}");
@@ -48,6 +49,7 @@ fn slowest_recovery(members: usize, failed: usize, kind: Kind) -> Duration {
 }
 
 #[test]
+#[ignore = "drill"]
 fn lost_hosts_are_replaced_within_the_bounds() {
     for kind in [Kind::Crash, Kind::Stall] {
         for (members, failed, seconds) in [(2, 1, 5), (3, 1, 5), (5, 2, 5), (3, 2, 8), (5, 3, 8), (5, 4, 8)] {

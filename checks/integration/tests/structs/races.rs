@@ -412,6 +412,7 @@ async fn a_self_only_method_hides_its_stored_reply() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "drill"]
 async fn deactivations_on_threads_repeat_no_step_or_update() {
     const STEPS: u64 = 60;
     let begun = Begun::default();

@@ -41,6 +41,7 @@ async fn synchronous_reads_run_in_parallel() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "drill"]
 async fn reads_are_not_stale_while_commits_fail_and_grains_move() {
     let gate = Gate::new();
     let kind = Kind::with::<Account>(gate.clone());

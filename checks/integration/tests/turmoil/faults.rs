@@ -160,6 +160,7 @@ fn only_a_mute_or_deaf_member_dies() {
 
 // proves FT-3, FT-4: fault 5, delay and jitter
 #[test]
+#[ignore = "drill"]
 fn ten_nodes_agree_on_a_slow_network() {
     let mut world = World::with_latency(10, 3, 50, 200);
     let nodes: Vec<usize> = (1..=10).collect();

@@ -6,6 +6,7 @@ use gristmill_support::witness::deployment::{Deployment, Discovery, agree, settl
 use crate::scenario::{on_hosts, serve, step, stops, verify};
 
 #[test]
+#[ignore = "drill"]
 fn the_younger_of_two_survives_the_older() {
     on_hosts(4, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -59,6 +60,7 @@ fn a_lone_member_is_replaced() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn two_of_five_survive_the_others() {
     on_hosts(6, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -79,6 +81,7 @@ fn two_of_five_survive_the_others() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn without_a_witness_a_pause_causes_no_stale_read() {
     on_hosts(2, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Seeds(2));

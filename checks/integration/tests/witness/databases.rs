@@ -33,6 +33,7 @@ fn answer_during_outage(nodes: &[&Arc<Replica>]) {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_restart_and_a_failover_pause_no_member() {
     on_hosts(4, |lab, primary| {
         let standby = primary.standby(lab, 4);
@@ -67,6 +68,7 @@ fn a_restart_and_a_failover_pause_no_member() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_crash_during_an_outage_pauses_all_until_it_ends() {
     on_hosts(4, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -99,6 +101,7 @@ fn a_crash_during_an_outage_pauses_all_until_it_ends() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_member_without_the_database_hands_over_and_returns() {
     on_hosts(2, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -123,6 +126,7 @@ fn a_member_without_the_database_hands_over_and_returns() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_copy_of_the_database_gets_its_own_cluster() {
     on_hosts(7, |lab, database| {
         let production = Deployment::new(lab, &[database], Discovery::Witness);

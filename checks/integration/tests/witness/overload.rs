@@ -33,6 +33,7 @@ fn assert_undisturbed(members: &[&Arc<Replica>]) {
 }
 
 #[test]
+#[ignore = "drill"]
 fn slow_sql_does_not_let_a_new_node_evict_the_members() {
     on_hosts(3, |lab, database| {
         if let Err(why) = lab.filter(3, &[1, 2], "drop") {
@@ -54,6 +55,7 @@ fn slow_sql_does_not_let_a_new_node_evict_the_members() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_migration_does_not_delay_an_eviction() {
     on_hosts(3, |lab, database| {
         let deployment = with_two_workers(lab, database);
@@ -83,6 +85,7 @@ fn a_migration_does_not_delay_an_eviction() {
 
 /// `GRISTMILL_STRESS_SECONDS` makes it last longer.
 #[test]
+#[ignore = "drill"]
 fn members_under_stress_stay_ready_and_answer() {
     on_hosts(2, |lab, database| {
         let seconds = env::var("GRISTMILL_STRESS_SECONDS").map_or(5, |seconds| seconds.parse().unwrap());
@@ -103,6 +106,7 @@ fn members_under_stress_stay_ready_and_answer() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn blocking_steps_evict_no_member_but_a_hang_does() {
     on_hosts(3, |lab, database| {
         let deployment = with_two_workers(lab, database);

@@ -23,6 +23,7 @@ fn with_firewall(hosts: usize, rule: &str, test: impl FnOnce(&Lab, &Deployment<'
 }
 
 #[test]
+#[ignore = "drill"]
 fn the_larger_side_survives_a_one_way_partition() {
     with_firewall(5, "drop", |lab, deployment| {
         let [first, second, third] = deployment.members([1, 2, 3]);
@@ -46,6 +47,7 @@ fn the_larger_side_survives_a_one_way_partition() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn one_side_survives_a_firewall_that_refuses() {
     with_firewall(4, REFUSE, |lab, deployment| {
         let [first, second, third] = deployment.members([1, 2, 3]);

@@ -85,6 +85,7 @@ async fn run(seed: u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "drill"]
 async fn unknown_fields_never_move_to_another_element() {
     run(0).await;
 }
