@@ -28,8 +28,10 @@ impl ParsedStatement<'_> {
         self.has(0, &["CREATE"]) && self.has(1, &["TEMP", "TEMPORARY"]) && self.has(2, &["TRIGGER"])
     }
 
-    fn creates_trigger(&self) -> bool {
-        self.has(0, &["CREATE"]) && self.has(1, &["TRIGGER"]) || self.creates_temporary_trigger()
+    fn has_trigger_body(&self) -> bool {
+        let start = (0..HEAD_TOKENS).take_while(|at| self.has(*at, &["EXPLAIN", "QUERY", "PLAN"])).count();
+        let object = if self.has(start + 1, &["TEMP", "TEMPORARY"]) { start + 2 } else { start + 1 };
+        self.has(start, &["CREATE"]) && self.has(object, &["TRIGGER"])
     }
 }
 
@@ -54,7 +56,7 @@ fn split(script: &str) -> Vec<ParsedStatement<'_>> {
         // The body of a trigger contains semicolons.
         let ends_body = matches!(previous, [";", last] if last.eq_ignore_ascii_case("END"));
         previous = [previous[1], token];
-        if token == ";" && (ends_body || !current.creates_trigger()) {
+        if token == ";" && (ends_body || !current.has_trigger_body()) {
             all.push(std::mem::take(&mut current));
             continue;
         }
@@ -82,7 +84,7 @@ fn tokens(script: &str) -> impl Iterator<Item = (usize, &str)> {
 fn tokens_and_comments(script: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut rest = script;
     std::iter::from_fn(move || {
-        rest = rest.trim_start_matches(|it: char| it.is_ascii_whitespace() || it == '\u{feff}');
+        rest = rest.trim_start_matches(is_space);
         let offset = script.len() - rest.len();
         let (token, after) = rest.split_at_checked(token_length(rest)?)?;
         rest = after;
@@ -116,6 +118,33 @@ fn token_length(text: &str) -> Option<usize> {
     })
 }
 
+/// Includes the vertical tab, which SQLite skips after other whitespace.
+const fn is_space(character: char) -> bool {
+    matches!(character, ' ' | '\t'..='\r' | '\u{feff}')
+}
+
 const fn is_in_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '_' | '$') || !character.is_ascii()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(script: &str) -> Vec<&str> {
+        statements(script).unwrap().iter().map(|statement| statement.text).collect()
+    }
+
+    #[test]
+    fn vertical_tab_is_whitespace() {
+        assert_eq!(texts("BEGIN;\n\x0bCOMMIT; \x0b"), ["BEGIN", "COMMIT"]);
+    }
+
+    #[test]
+    fn explained_trigger_is_one_statement() {
+        for start in ["EXPLAIN CREATE", "EXPLAIN QUERY PLAN CREATE TEMP"] {
+            let trigger = format!("{start} TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END");
+            assert_eq!(texts(&format!("{trigger}; SELECT 2")), [trigger.as_str(), "SELECT 2"]);
+        }
+    }
 }
