@@ -65,7 +65,7 @@ const KEYWORDS: &[(&str, Option<&str>)] = &[
 #[derive(Default)]
 pub(super) struct Parameters {
     values: BTreeMap<&'static str, ParameterValue>,
-    /// Set if the previous keyword had a secret value, whose unquoted remainder may look like a keyword.
+    /// Set if the previous value may be a secret, whose unquoted remainder may look like a keyword.
     follows_secret: bool,
 }
 
@@ -134,6 +134,11 @@ impl Parameters {
         let keyword = known(keyword).ok_or_else(|| self.describe_unknown(keyword))?;
         self.follows_secret = is_secret(keyword);
         self.insert(keyword, value, None)
+    }
+
+    /// Keeps the next keyword out of error messages, because it may be the remainder of a password.
+    pub(super) const fn hide_next_keyword(&mut self) {
+        self.follows_secret = true;
     }
 
     /// Quotes the keyword only if it cannot be part of a password.

@@ -77,7 +77,14 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
 }
 
 fn uri_query(query: &str, parameters: &mut Parameters) -> Result<(), String> {
+    // With an unencoded `?` in the password, the query begins inside the password, and has the `@` that ends it.
+    let mut unread_at_signs = query.matches('@').count();
     for pair in query.split_terminator('&') {
+        if unread_at_signs > 0 {
+            parameters.hide_next_keyword();
+            unread_at_signs -= pair.matches('@').count();
+        }
+
         let (keyword, value) = pair.split_once('=').ok_or("a parameter of the URI has no \"=\"")?;
         if value.contains('=') && !["options", "password"].contains(&keyword) {
             return Err("a parameter of the URI has a second \"=\": write it as %3D".into());
