@@ -19,7 +19,7 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
 use super::stored::commit::{Appended, RowChange, Rows};
-use super::stored::format::{Due, StoredCall, encoded};
+use super::stored::format::{Due, MAX_STEPS, StoredCall, encoded};
 use super::stored::keys::{self, Table};
 
 /// The number of recorded crashes after which a call is rejected. Attempts without a marker are not recorded.
@@ -158,7 +158,9 @@ impl Entry {
     pub fn discard(&self) -> Vec<(Bytes, RowChange)> {
         let mut changes = Changes::default();
         changes.remove(self);
-        for index in 0..self.call.job.as_ref().map_or(0, |job| job.steps) {
+        let steps = self.call.job.as_ref().map_or(0, |job| job.steps);
+        // A damaged row may claim billions of steps.
+        for index in 0..steps.min(MAX_STEPS) {
             changes.put(keys::step(&self.call.target(), &self.call.id, index), RowChange::Clear);
         }
         changes.take_rows()

@@ -33,9 +33,9 @@ mod table;
 mod tests;
 
 pub use self::failures::Failures;
-pub use self::journal::{Journal, MAX_JOURNAL_BYTES, MAX_STEPS};
+pub use self::journal::{Journal, MAX_JOURNAL_BYTES};
 pub use self::message::{Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step};
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Runners};
 pub(crate) use self::table::StartedJob;
 pub use self::table::{Admission, JobError, JobTurn, Jobs, MAX_JOBS, WAKE_INTERVAL};
-pub use super::stored::format::JOB;
+pub use super::stored::format::{JOB, MAX_STEPS};

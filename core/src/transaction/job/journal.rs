@@ -10,11 +10,8 @@ use prost::{DecodeError, Message as _};
 
 use super::message::{JobId, Step};
 use crate::transaction::stored::commit::Rows;
-use crate::transaction::stored::format::hash_128;
+use crate::transaction::stored::format::{MAX_STEPS, hash_128};
 use crate::transaction::stored::keys;
-
-/// The number of steps that a job may record.
-pub const MAX_STEPS: u32 = 10_000;
 
 /// The total size of the names and results that a job may record. An attempt loads them all.
 pub const MAX_JOURNAL_BYTES: usize = 8 * 1024 * 1024;

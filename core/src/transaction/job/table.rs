@@ -20,7 +20,7 @@ use crate::transaction::changes::MAX_DEATHS;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry::{self, FALLBACK_TIMEOUT, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::format::{JOB, StoredCall, StoredJob, encoded, hash_128};
+use crate::transaction::stored::format::{JOB, MAX_STEPS, StoredCall, StoredJob, encoded, hash_128};
 use crate::transaction::stored::keys;
 
 /// The number of jobs that a grain may have at a time.
@@ -228,7 +228,7 @@ impl Jobs {
             Some(Request::Update(_)) if turn.transaction.is_deletion() => self.remove(&job, turn),
             Some(Request::Record(step) | Request::Update(step)) => {
                 turn.put(keys::step(turn.grain, &job, position.steps), RowChange::Set(encoded(&step)));
-                let position = Position { steps: position.steps + 1, failures: 0 };
+                let position = Position { steps: position.steps.saturating_add(1), failures: 0 };
                 self.change(&job, turn, |old| {
                     *old = Progress { position, runner: Some(runner), ..Progress::default() }
                 });
@@ -393,7 +393,9 @@ impl Jobs {
 
     /// Removes a job with its steps.
     fn discard<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
-        for index in 0..self.get(id).map_or(0, |(_, position)| position.steps) {
+        let steps = self.get(id).map_or(0, |(_, position)| position.steps);
+        // A damaged row may claim billions of steps.
+        for index in 0..steps.min(MAX_STEPS) {
             turn.put(keys::step(turn.grain, id, index), RowChange::Clear);
         }
         self.remove(id, turn);

@@ -412,3 +412,26 @@ fn number_of_jobs_is_bounded() {
         assert_eq!(start(MAX_JOBS), Err(JobError::TooMany));
     });
 }
+
+#[test]
+fn damaged_step_count_is_discarded_in_a_bounded_commit() {
+    let job = Some(Box::new(StoredJob { steps: 2 * MAX_STEPS, ..StoredJob::default() }));
+    let damaged = StoredCall { job, ..call() };
+
+    let mut rejected = Grain::with(damaged.clone());
+    rejected.request(OLD, 2 * MAX_STEPS, Request::Rejected("no".into()));
+    assert_eq!(rejected.dead_letter().discard().len(), 1 + MAX_STEPS as usize);
+
+    Grain::with(damaged).turn(|jobs, turn| {
+        jobs.apply(Message { job: ID, request: Some(Request::Discard(())), ..Message::default() }, turn);
+        assert_eq!(turn.transaction.rows.len(), 2 + MAX_STEPS as usize);
+    });
+}
+
+#[test]
+fn damaged_step_count_does_not_overflow() {
+    let job = Some(Box::new(StoredJob { steps: u32::MAX, ..StoredJob::default() }));
+    let mut grain = Grain::with(StoredCall { job, ..call() });
+    assert_eq!(grain.request(OLD, u32::MAX, record()), New);
+    assert_eq!(grain.jobs.get(&ID).unwrap().1.steps, u32::MAX);
+}

@@ -452,12 +452,13 @@ impl Page {
         self.summary.add(&entry, now);
         let census = &mut self.progress.counting;
         let status = entry.status(now);
-        match status {
-            DurableCallStatus::Waiting => census.waiting += 1,
-            DurableCallStatus::Failing => census.failing += 1,
-            DurableCallStatus::Scheduled => census.scheduled += 1,
-            DurableCallStatus::Refused => census.refused += 1,
-        }
+        let count = match status {
+            DurableCallStatus::Waiting => &mut census.waiting,
+            DurableCallStatus::Failing => &mut census.failing,
+            DurableCallStatus::Scheduled => &mut census.scheduled,
+            DurableCallStatus::Refused => &mut census.refused,
+        };
+        *count = count.saturating_add(1);
         if matches!(status, DurableCallStatus::Scheduled | DurableCallStatus::Refused) {
             return;
         }
@@ -476,5 +477,31 @@ impl Page {
         if retry::is_expired(&entry.call, self.progress.previous) {
             self.events.push(retry::reject(&mut self.changes, entry, "it was not handled within a day".into(), now));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transaction::StoredCall;
+
+    #[test]
+    fn damaged_count_in_a_checkpoint_does_not_overflow() {
+        let grain = ClusterIdentity::new("account", "alice");
+        let key = Table::Inbox.key(&grain, &[&[0; 8]]);
+        let call = StoredCall::new(&grain, "pay", Bytes::new(), 1);
+        let counting = Census { waiting: u64::MAX, ..Census::default() };
+        let data = encoded(&Checkpoint { cursor: key.clone(), counting, ..Checkpoint::default() });
+
+        let mut upkeep = Upkeep::new(Job::Calls(Table::Inbox), keys::slot(&grain), 1);
+        for response in [
+            Response::Tick(None),
+            Response::Loaded(Some(Record { version: 1, schema: 1, data })),
+            Response::Scanned(vec![(key, encoded(&call))]),
+            Response::Committed,
+        ] {
+            upkeep.handle(1, response, &mut SlotOut::new());
+        }
+        assert_eq!(upkeep.census().waiting, u64::MAX);
     }
 }

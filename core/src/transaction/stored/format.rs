@@ -13,6 +13,9 @@ use sha2::{Digest as _, Sha256};
 /// The name of a job's [`Message`](crate::transaction::job::Message), and the method of the wake-up.
 pub const JOB: &str = "+job";
 
+/// The number of steps that a job may record.
+pub const MAX_STEPS: u32 = 10_000;
+
 /// A durable call as it is stored.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StoredCall {
