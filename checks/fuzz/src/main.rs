@@ -1,18 +1,31 @@
-//! Coverage-guided fuzzing of what a peer can send. `.ci/fuzz` builds and runs it.
+//! Coverage-guided fuzzing of what a peer can send, and of Gristmill's own parsers. `.ci/fuzz` builds and runs it.
 //!
-//! All targets are in one binary, which builds faster than four. `FUZZ_TARGET` selects one, and its seeds are first
+//! All targets are in one binary, which builds faster than several. `FUZZ_TARGET` selects one, and its seeds are first
 //! written to the folder `FUZZ_SEEDS`. The arguments are passed to libFuzzer.
+//!
+//! Code outside `core` and `messages` is included by its path, because it is private and its crates take long to build.
 #![no_main]
 
+mod address;
 mod frames;
 mod gossip;
 mod handshake;
+mod health;
+mod json;
 mod membership;
 mod request;
+mod rows;
 mod script;
+mod sqlite;
 
-/// Includes the decoder's source directly: the crate would add tokio and rustls to the build, and hides some of its
-/// state.
+#[path = "../../../actors/src/call"]
+#[allow(dead_code, unused_imports, unexpected_cfgs, reason = "the rest of its crate is missing")]
+#[rustfmt::skip]
+mod call {
+    pub mod blob;
+    pub mod json;
+}
+
 #[path = "../../../transport/src"]
 #[allow(dead_code, reason = "not all of the encoder is used")]
 #[rustfmt::skip]
@@ -34,7 +47,12 @@ static TARGET: LazyLock<Target> = LazyLock::new(|| match env::var("FUZZ_TARGET")
     Ok("handshake") => Target { run: handshake::run, seeds: handshake::seeds },
     Ok("membership") => Target { run: membership::run, seeds: membership::seeds },
     Ok("gossip") => Target { run: gossip::run, seeds: gossip::seeds },
-    _ => panic!("set FUZZ_TARGET to frames, handshake, membership or gossip"),
+    Ok("address") => Target { run: address::run, seeds: address::seeds },
+    Ok("sqlite") => Target { run: sqlite::run, seeds: sqlite::seeds },
+    Ok("json") => Target { run: json::run, seeds: json::seeds },
+    Ok("health") => Target { run: health::run, seeds: health::seeds },
+    Ok("rows") => Target { run: rows::run, seeds: rows::seeds },
+    _ => panic!("set FUZZ_TARGET to one of the targets in .ci/fuzz"),
 });
 
 libfuzzer_sys::fuzz_target!(init: write_seeds(), |input: &[u8]| (TARGET.run)(input));

@@ -3,7 +3,7 @@
 
 use prost::Message;
 
-const END: [u8; 2] = [0xfe, 0xed];
+pub const END: [u8; 2] = [0xfe, 0xed];
 const MAX_STEPS: usize = 48;
 
 pub struct Step<'a> {
@@ -22,6 +22,12 @@ pub fn steps(mut input: &[u8]) -> impl Iterator<Item = Step<'_>> {
         let number = *input.split_off_first()?;
         Some(Step { action, number, bytes: take_field(&mut input) })
     };
+    std::iter::from_fn(next).take(MAX_STEPS)
+}
+
+/// Splits an input that has no actions and numbers.
+pub fn fields(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let next = move || if input.is_empty() { None } else { Some(take_field(&mut input)) };
     std::iter::from_fn(next).take(MAX_STEPS)
 }
 
