@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use gristmill::ractor::{self, Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use gristmill::{
-    Call, ClusterActor, ClusterArguments, ClusterConfig, ClusterContext, ClusterMessage, Grain, GrainContext,
-    GrainError, Kind, Reply, RequestError, Shutdown,
+    Call, ClusterActor, ClusterArguments, ClusterConfig, ClusterContext, ClusterMessage, ErrorCode, Grain,
+    GrainContext, GrainError, Kind, Reply, RequestError, Shutdown,
 };
 use tokio::sync::watch;
 
@@ -36,7 +36,9 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() -> Result<(), ActorProcessingErr> {
-    // A second member would add `.seeds([address of this one])`.
+    // For a cluster, listen on fixed ports, and give every member, the first one too, the same
+    // `.seeds(["127.0.0.1:7711", "127.0.0.1:7712", "127.0.0.1:7713"])`. A node that restarts without seeds forms a
+    // cluster of its own, and runs duplicates of the grains until the others find it.
     let config = ClusterConfig::builder("supervised-example")
         .listen("127.0.0.1:0")
         .kind(Kind::new("greeter", Greeter::default))
@@ -47,6 +49,7 @@ async fn main() -> Result<(), ActorProcessingErr> {
     let context = next_context(&mut contexts).await?;
     assert_eq!(greet(&context, "ada").await?, 1);
     assert_eq!(greet(&context, "bob").await?, 2);
+    assert!(matches!(greet(&context, "").await, Err(RequestError::Rejected(_))));
 
     for node in supervisor.get_children() {
         node.kill();
@@ -88,7 +91,7 @@ struct Supervisor {
 struct Restart;
 
 impl Supervisor {
-    /// Returns once the node has joined the cluster.
+    /// Returns once the node has joined the cluster, or has given up. A `stop` of the supervisor waits for that.
     async fn start_node(&self, myself: &ActorRef<Restart>) -> Result<ActorRef<ClusterMessage>, ActorProcessingErr> {
         let arguments = ClusterArguments::member(self.config.clone());
         let (node, _) = Actor::spawn_linked(None, ClusterActor, arguments, myself.get_cell()).await?;
@@ -164,6 +167,9 @@ impl Grain for Greeter {
     async fn receive(&mut self, call: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
         // Any other message is an error for the caller. To handle several, branch on `call.is::<Hello>()`.
         let Hello { name } = call.decode()?;
+        if name.is_empty() {
+            return Err(GrainError::new(ErrorCode::InvalidArgument, "the name is empty"));
+        }
         self.count += 1;
         Reply::message(&Greeting { text: format!("hello {name}"), count: self.count })
     }
