@@ -10,7 +10,7 @@ use gristmill_core::transaction::inspection::Item;
 use gristmill_core::transaction::job::{JOB, MAX_STEPS};
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{
-    CallEvent, Entry, Job, Record, Request, Response, RowChange, StoredAnswer, StoredCall, StoredJob, Sweeper, Upkeep,
+    CallEvent, Entry, Job, Record, Request, Response, RowChange, StoredAnswer, StoredCall, Sweeper, Upkeep,
 };
 use prost::Message as _;
 use prost::encoding::{bytes as bytes_field, uint64};
@@ -52,8 +52,7 @@ pub fn seeds() -> Vec<Vec<Bytes>> {
 
     let paused = StoredCall { deaths: 2, paused_until: u64::MAX, next: u64::MAX, due: u64::MAX, ..call() };
     let wake_up = StoredCall { method: JOB.into(), failures: u32::MAX, last_error: "job `a`: b".into(), ..call() };
-    let job = Some(Box::new(StoredJob { steps: u32::MAX, ..StoredJob::default() }));
-    let refused = StoredCall { refusal: "no".into(), refused: 2, job, ..call() };
+    let refused = StoredCall { refusal: "no".into(), refused: 2, ..call() };
     let answer = StoredAnswer { answered: 1, reply: "a".into(), ..StoredAnswer::default() };
 
     // Its type is private: the cursor, the start of the pass, and the calls that were counted so far.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use gristmill_core::transaction::inspection::Item;
 use gristmill_core::transaction::job::{JobTurn, Jobs, Journal, MAX_STEPS, Message, Position, Request, Runner, Step};
-use gristmill_core::transaction::{RowChange, Transaction, keys};
+use gristmill_core::transaction::{RowChange, StoredCall, Transaction, keys};
 use gristmill_messages::MemberId;
 use prost::Message as _;
 
@@ -49,6 +49,8 @@ pub fn seeds() -> Vec<Vec<Bytes>> {
     let mut progress = Vec::new();
     prost::encoding::message::encode(1, &Position { steps: u32::MAX, failures: u32::MAX }, &mut progress);
     let mut at_limits = fields.clone();
+    // With a fallback, a rejection would clear 10,000 steps, and such inputs would take most of the time.
+    at_limits[0] = encode(&StoredCall { or: None, ..call() });
     at_limits[1] = progress.into();
     vec![fields, at_limits]
 }
