@@ -5,8 +5,8 @@ use std::io::Seek as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
 use tokio::net::TcpSocket;
@@ -46,13 +46,16 @@ pub(crate) fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Comm
 #[cfg(unix)]
 fn drop_root(command: &mut Command, folder: &Path) {
     use std::os::unix::process::CommandExt as _;
+    use std::sync::LazyLock;
 
-    let id = |flag| {
-        let output = Command::new("id").args([flag, "postgres"]).output().ok()?;
-        String::from_utf8(output.stdout).ok()?.trim().parse::<u32>().ok()
-    };
-    let is_root = Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout == b"0\n");
-    if let (true, Some(user), Some(group)) = (is_root, id("-u"), id("-g")) {
+    fn id(arguments: &[&str]) -> Option<u32> {
+        let output = Command::new("id").args(arguments).output().ok()?;
+        String::from_utf8(output.stdout).ok()?.trim().parse().ok()
+    }
+    static IS_ROOT: LazyLock<bool> = LazyLock::new(|| id(&["-u"]) == Some(0));
+    static OWNER: LazyLock<Option<(u32, u32)>> = LazyLock::new(|| id(&["-u", "postgres"]).zip(id(&["-g", "postgres"])));
+
+    if *IS_ROOT && let Some((user, group)) = *OWNER {
         std::os::unix::fs::chown(folder, Some(user), Some(group)).unwrap();
         command.uid(user).gid(group);
     }
@@ -109,28 +112,43 @@ pub(crate) fn shut_down(process: &mut Child) {
 }
 
 impl Server {
-    /// The server that all running tests share. If PostgreSQL is not installed, prints that and returns `None`.
+    /// The server that all tests of this process share, so their databases and roles need distinct names. If PostgreSQL
+    /// is not installed, prints that and returns `None`.
     pub async fn shared() -> Option<Arc<Self>> {
-        static SHARED: Mutex<Weak<Server>> = Mutex::const_new(Weak::new());
+        static SHARED: Mutex<Option<(Arc<Server>, Child)>> = Mutex::const_new(None);
         let mut shared = SHARED.lock().await;
-        if let Some(server) = shared.upgrade() {
-            return Some(server);
+        if shared.is_none() {
+            // Autovacuum would keep visiting the databases of all tests that have ended.
+            let server = Self::start_with("postgres", "fsync=off autovacuum=off max_connections=300").await?;
+            let watchdog = server.remove_at_exit();
+            *shared = Some((Arc::new(server), watchdog));
         }
-        let server = Arc::new(Self::start("postgres").await?);
-        *shared = Arc::downgrade(&server);
-        Some(server)
+        shared.as_ref().map(|(server, _)| Arc::clone(server))
+    }
+
+    /// Starts a shell that stops the server and removes its folder when the shell's stdin closes. A static is never
+    /// dropped, but the kernel closes that pipe however this process ends.
+    fn remove_at_exit(&self) -> Child {
+        const SCRIPT: &str = r#"read -r line; "$1" stop --mode=immediate -D data; rm -rf "$2""#;
+        let mut shell = as_ordinary_user(&self.folder.0, "sh");
+        shell.args(["-c", SCRIPT, "sh"]).arg(programs().unwrap().join("pg_ctl")).arg(&self.folder.0);
+        // Ctrl-C must not reach it.
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(&mut shell, 0);
+        shell.stdin(Stdio::piped()).spawn().unwrap()
     }
 
     pub async fn start(name: &str) -> Option<Self> {
         Self::start_with(name, "fsync=off").await
     }
 
-    pub async fn start_with(name: &str, setting: &str) -> Option<Self> {
-        Self::start_in(None, name, setting).await
+    /// The settings are `name=value`, separated by spaces.
+    pub async fn start_with(name: &str, settings: &str) -> Option<Self> {
+        Self::start_in(None, name, settings).await
     }
 
     /// In a network namespace, the server accepts connections from its whole subnet.
-    pub async fn start_in(namespace: Option<String>, name: &str, setting: &str) -> Option<Self> {
+    pub async fn start_in(namespace: Option<String>, name: &str, settings: &str) -> Option<Self> {
         let Some(programs) = programs() else {
             println!("skipped: PostgreSQL is not installed (apt-get install postgresql)");
             return None;
@@ -141,7 +159,6 @@ impl Server {
                 "unset {variable}: it would send the tests to another server"
             );
         }
-        // The server of tests that have just ended may still be removing its folder.
         let port = free_port();
         let folder = Folder::new(&format!("{name}-{port}"));
         let run = |program: &Path, arguments: &[&str]| {
@@ -160,24 +177,24 @@ impl Server {
         )
         .unwrap();
 
-        Some(Self::run(namespace, folder, port, setting).await)
+        Some(Self::run(namespace, folder, port, settings).await)
     }
 
-    async fn run(namespace: Option<String>, folder: Folder, port: u16, setting: &str) -> Self {
+    async fn run(namespace: Option<String>, folder: Folder, port: u16, settings: &str) -> Self {
         let server =
-            Self { process: Self::spawn(namespace.as_deref(), &folder, port, setting), port, folder, namespace };
+            Self { process: Self::spawn(namespace.as_deref(), &folder, port, settings), port, folder, namespace };
         server.wait_until_up().await;
         server
     }
 
-    fn spawn(namespace: Option<&str>, folder: &Folder, port: u16, setting: &str) -> Child {
+    fn spawn(namespace: Option<&str>, folder: &Folder, port: u16, settings: &str) -> Child {
         let program = programs().unwrap().join("postgres");
         let (mut server, addresses) = match namespace {
             Some(namespace) => (in_namespace(namespace, &folder.0, &program), "listen_addresses=0.0.0.0"),
             None => (as_ordinary_user(&folder.0, program), "listen_addresses=127.0.0.1"),
         };
         server.args(["-D", "data", "-k"]).arg(&folder.0).args(["-p", &port.to_string()]);
-        for setting in [addresses, "ssl=on", setting] {
+        for setting in [addresses, "ssl=on"].into_iter().chain(settings.split(' ')) {
             server.args(["-c", setting]);
         }
         server.spawn().unwrap()
@@ -230,7 +247,11 @@ impl Server {
     /// Creates a database with these settings.
     pub async fn create(&self, name: &str, settings: &str) -> String {
         let admin = self.session("postgres").await;
-        admin.batch_execute(&format!("CREATE DATABASE {name}")).await.unwrap();
+        // Copying the files takes half the time of copying through the WAL, which version 15 made the default.
+        let has_strategies = "SELECT current_setting('server_version_num')::int >= 150000";
+        let has_strategies: bool = admin.query_one(has_strategies, &[]).await.unwrap().get(0);
+        let strategy = if has_strategies { "STRATEGY file_copy" } else { "" };
+        admin.batch_execute(&format!("CREATE DATABASE {name} {strategy}")).await.unwrap();
         if !settings.is_empty() {
             admin.batch_execute(&format!("ALTER DATABASE {name} {settings}")).await.unwrap();
         }
