@@ -3,9 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join_all;
-use gristmill::{GrainContext, GrainError, PostgresStorage, Sql, State, Timing, Turn};
+use gristmill::{GrainContext, GrainError, PostgresStorage, Sql, State, Turn};
 use gristmill_support::postgres::Server;
-use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::{Database, Storage, TIMEOUT};
@@ -85,9 +84,8 @@ async fn live_saves_overtake_a_backlog_on_sqlite() {
 }
 
 async fn save_during(Backlog { statement, calls, observed }: Backlog, storage: Storage, done: impl AsyncFn() -> i64) {
-    let cluster = TestCluster::builder()
-        .timing(Timing { membership: Timing::lan().membership, ..Timing::test() })
-        .configure(move |config| storage.add_to(config).request_timeout(TIMEOUT))
+    let cluster = storage
+        .cluster()
         .kind(SlowExport::kind(move || SlowExport(statement)))
         .kind(Items::kind(Items::default))
         .start()

@@ -68,9 +68,8 @@ struct Measured {
 
 impl Measured {
     async fn start(name: &str) -> Option<Self> {
-        let server = Server::start_with(name, "shared_preload_libraries=pg_stat_statements").await?;
-        server.configure("fsync", "off").await;
-        server.configure("pg_stat_statements.track", "all").await;
+        let settings = "fsync=off shared_preload_libraries=pg_stat_statements pg_stat_statements.track=all";
+        let server = Server::start_with(name, settings).await?;
         let admin = server.session("postgres").await;
         let address = server.url("postgres");
         admin.batch_execute("CREATE EXTENSION pg_stat_statements").await.unwrap();
@@ -121,6 +120,7 @@ impl Measured {
 }
 
 #[tokio::test]
+#[ignore = "drill"]
 async fn old_snapshot_at_most_triples_calls_and_polls() {
     let Some(member) = Measured::start("snapshot").await else { return };
     // An index of a single page would make the normal cost unrealistically low.

@@ -60,6 +60,14 @@ enum Storage {
 }
 
 impl Storage {
+    fn cluster(&self) -> TestClusterBuilder {
+        let storage = self.clone();
+        let mut timing = tolerant_timing();
+        // The first member waits two intervals before it forms the cluster.
+        timing.membership.contact_interval = Timing::test().membership.contact_interval;
+        TestCluster::builder().timing(timing).configure(move |config| storage.add_to(config).request_timeout(TIMEOUT))
+    }
+
     fn add_to(&self, config: ClusterConfigBuilder) -> ClusterConfigBuilder {
         match self.clone() {
             Self::Sqlite(storage) => config.storage(storage),
@@ -108,15 +116,17 @@ impl Database {
     }
 
     fn cluster(&self) -> TestClusterBuilder {
-        let storage = self.storage.clone();
-        // Time is real here, and a busy machine must not look like a crash.
-        let timing = Timing { membership: Timing::lan().membership, ..Timing::test() };
-        TestCluster::builder().timing(timing).configure(move |config| storage.add_to(config).request_timeout(TIMEOUT))
+        self.storage.cluster()
     }
 
     async fn member(&self, kind: Kind) -> TestCluster {
         self.cluster().kind(kind).start().await
     }
+}
+
+/// Time is real here, and a busy machine must not look like a crash.
+fn tolerant_timing() -> Timing {
+    Timing { membership: Timing::lan().membership, ..Timing::test() }
 }
 
 #[track_caller]

@@ -9,7 +9,7 @@ use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 use serde::{Deserialize, Serialize};
 
-use crate::Database;
+use crate::{Database, tolerant_timing};
 
 const SALES: Topic<(usize, u32)> = Topic::durable("sales");
 const SHOPS: usize = 3;
@@ -58,7 +58,9 @@ on_each_database!(each_message_is_handled_once_across_crashes);
 
 async fn each_message_is_handled_once_across_crashes(database: &Database) {
     database.run("CREATE TABLE sales (number BIGINT)").await;
-    let mut cluster = database.cluster().members(3).kind(Kind::of::<Shop>()).kind(Kind::of::<Ledger>()).start().await;
+    // A restarted member must wait long enough for the others, or it would form a cluster of its own.
+    let cluster = database.cluster().timing(tolerant_timing()).members(3);
+    let mut cluster = cluster.kind(Kind::of::<Shop>()).kind(Kind::of::<Ledger>()).start().await;
     let client = cluster.add_client().await;
     let context = cluster.member(client).context().clone();
     let ledgers: Vec<_> = (0..LEDGERS).map(|name| LedgerClient::new(&context, name.to_string())).collect();
