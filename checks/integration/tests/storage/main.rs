@@ -4,6 +4,7 @@
 mod batching;
 mod bulkheads;
 mod citus;
+mod concurrent;
 mod contract;
 mod control;
 mod copy_target;

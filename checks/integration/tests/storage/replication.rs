@@ -34,8 +34,8 @@ fn both(primary: &Server, standby: &Server) -> String {
     format!("postgres://test@127.0.0.1:{},127.0.0.1:{}/postgres", primary.port, standby.port)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_that_lose_commits_in_a_crash_are_reported() {
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+pub(crate) async fn settings_that_lose_commits_in_a_crash_are_reported() {
     let Some(server) = Server::start_with("settings", "max_connections=20").await else { return };
     let admin = server.session("postgres").await;
     let storage = PostgresStorage::connect(&server.url("postgres")).await.unwrap();
@@ -80,8 +80,8 @@ async fn an_asynchronous_standby_loses_commits_and_is_reported() {
     assert_eq!(storage.load(&ClusterIdentity::new("account", "confirmed")).await, Ok(None));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_synchronous_standby_keeps_every_answered_call() {
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+pub(crate) async fn a_synchronous_standby_keeps_every_answered_call() {
     let Some(mut primary) = Server::start("sync").await else { return };
     let mut standby = primary.standby().await;
     require_standby(&primary).await;
@@ -121,8 +121,8 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+pub(crate) async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
     let Some(primary) = Server::start("demoted").await else { return };
     let standby = primary.standby().await;
     require_standby(&primary).await;
@@ -154,8 +154,8 @@ async fn write_expecting_failure(storage: &PostgresStorage, writer: usize) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connection_limit_holds_while_the_standby_is_down() {
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+pub(crate) async fn connection_limit_holds_while_the_standby_is_down() {
     const LIMIT: usize = 4;
     let Some(primary) = Server::start("away").await else { return };
     let own = primary.create("own", "").await;

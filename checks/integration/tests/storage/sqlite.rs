@@ -59,8 +59,8 @@ fn members_create_a_file_concurrently() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_save_waits_while_another_program_writes() {
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+pub(crate) async fn a_save_waits_while_another_program_writes() {
     let folder = Folder::new("locked");
     let path = folder.0.join("state");
     let storage = open(&path);
@@ -140,8 +140,8 @@ impl Archive for Archiver {
     }
 }
 
-#[tokio::test]
-async fn a_backend_called_by_a_grain_inherits_its_deadline() {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn a_backend_called_by_a_grain_inherits_its_deadline() {
     let folder = Folder::new("direct");
     let path = folder.0.join("state");
     let storage = SqliteStorage::open(&path).unwrap();

@@ -50,8 +50,8 @@ async fn misjudged(storage: &PostgresStorage, text: &str) -> Vec<String> {
         .collect()
 }
 
-#[tokio::test]
-async fn no_sqlstate_of_a_statement_is_an_outage() {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn no_sqlstate_of_a_statement_is_an_outage() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "sqlstates").await;
     let codes = "08006 25006 26000 40001 40003 40P01 53100 53300 55P03 57014 57P01 58030 GM001 XX000 XX001";
@@ -63,8 +63,8 @@ async fn no_sqlstate_of_a_statement_is_an_outage() {
     assert!(found.is_empty(), "{} results: {found:#?}", found.len());
 }
 
-#[tokio::test]
-async fn errors_of_a_statement_are_no_outage_on_citus() {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn errors_of_a_statement_are_no_outage_on_citus() {
     let Some(server) = Server::shared().await else { return };
     let target = Target::own(server, "citus_errors", true).await;
     let storage = target.connect().await;
@@ -76,8 +76,8 @@ async fn errors_of_a_statement_are_no_outage_on_citus() {
     assert!(matches!(result, Err(StorageError::Statement(_))), "{result:?}");
 }
 
-#[tokio::test]
-async fn statement_that_always_ends_its_session_fails() {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn statement_that_always_ends_its_session_fails() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "ends_session").await;
     let sql = [Sql::new("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(1)")];
@@ -86,15 +86,15 @@ async fn statement_that_always_ends_its_session_fails() {
     }
 }
 
-#[tokio::test]
-async fn statements_within_their_timeouts_commit() {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn statements_within_their_timeouts_commit() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "slow_in_total").await;
     assert_eq!(execute(&storage, &vec![Sql::new("SELECT pg_sleep(0.5)"); 9]).await, Ok(()));
 }
 
-#[tokio::test]
-async fn lock_and_shutdown_do_not_count_against_a_statement() {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn lock_and_shutdown_do_not_count_against_a_statement() {
     let Some(mut server) = Server::start("shutdown").await else { return };
     let storage = connect(&server, "shutdown").await;
     let admin = server.session("shutdown").await;
@@ -188,8 +188,8 @@ impl Editor {
     }
 }
 
-#[tokio::test]
-async fn background_work_is_retried_after_an_internal_error() {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn background_work_is_retried_after_an_internal_error() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "failing_work").await;
     let admin = server.session("failing_work").await;
