@@ -131,6 +131,7 @@ async fn other_work_stays_fast(name: &str, connections: usize, migration: &str, 
 const SLOW_TURN: Work = Work::Turn("INSERT INTO slow SELECT 1 FROM pg_sleep(0.5)");
 
 #[tokio::test]
+#[ignore = "drill"]
 async fn slow_statements_delay_no_other_work() {
     let slow = [SLOW_TURN, Work::Turn("SELECT 1 AS other FROM pg_sleep(0.5)"), Work::Query("SELECT pg_sleep(0.5)")];
     other_work_stays_fast("slow_statements", 10, "", &slow).await;
@@ -138,11 +139,13 @@ async fn slow_statements_delay_no_other_work() {
 
 /// That is what a member of 20 has besides its reserved connection.
 #[tokio::test]
+#[ignore = "drill"]
 async fn three_connections_keep_other_work_fast() {
     other_work_stays_fast("slow_small", 3, "", &[SLOW_TURN]).await;
 }
 
 #[tokio::test]
+#[ignore = "drill"]
 async fn locked_table_delays_no_other_work() {
     let slow = [Work::Turn("INSERT INTO slow VALUES (1)"), Work::Query("SELECT id FROM slow")];
     other_work_stays_fast("slow_locked", 10, "BEGIN; ALTER TABLE slow ADD note TEXT", &slow).await;

@@ -151,6 +151,7 @@ async fn killed_process_loses_no_acknowledged_write() {
 }
 
 #[tokio::test]
+#[ignore = "drill"]
 async fn killed_process_does_not_affect_other_writers() {
     for file in FILES {
         let folder = Folder::new("survivor");
@@ -178,6 +179,7 @@ async fn killed_process_does_not_affect_other_writers() {
 }
 
 #[tokio::test]
+#[ignore = "drill"]
 async fn kill_during_creation_leaves_no_partial_file() {
     let folder = Folder::new("created");
     for number in 0..100 {

@@ -14,6 +14,7 @@ async fn member(url: &str) -> (Cluster, ClusterContext) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "drill"]
 async fn member_with_a_read_only_pool_withdraws_and_rejoins() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("withdrawal", "").await;
