@@ -7,6 +7,7 @@
 #![no_main]
 
 mod address;
+mod certificate;
 mod frames;
 mod gossip;
 mod handshake;
@@ -48,6 +49,7 @@ static TARGET: LazyLock<Target> = LazyLock::new(|| match env::var("FUZZ_TARGET")
     Ok("membership") => Target { run: membership::run, seeds: membership::seeds },
     Ok("gossip") => Target { run: gossip::run, seeds: gossip::seeds },
     Ok("address") => Target { run: address::run, seeds: address::seeds },
+    Ok("certificate") => Target { run: certificate::run, seeds: certificate::seeds },
     Ok("sqlite") => Target { run: sqlite::run, seeds: sqlite::seeds },
     Ok("json") => Target { run: json::run, seeds: json::seeds },
     Ok("health") => Target { run: health::run, seeds: health::seeds },

@@ -45,7 +45,7 @@ struct Extension {
 }
 
 impl<'a> Certificate<'a> {
-    pub(in crate::backend::postgres::connect::tls) fn parse(der: &'a [u8]) -> Option<Self> {
+    pub(in super::super) fn parse(der: &'a [u8]) -> Option<Self> {
         let mut certificate = Self { der, signed: Signed::parse(der).ok()?, ..Self::default() };
         decode_sequence(certificate.signed.message.clone(), |fields| certificate.read_fields(fields)).ok()?;
         Some(certificate)
@@ -114,7 +114,7 @@ impl<'a> Certificate<'a> {
 
 impl Crl {
     /// `TBSCertList`, section 5.1.
-    pub(in crate::backend::postgres::connect::tls) fn parse(der: &[u8]) -> Option<Self> {
+    pub(in super::super) fn parse(der: &[u8]) -> Option<Self> {
         let signed = Signed::parse(der).ok()?;
         let crl = decode_sequence(signed.message.clone(), |fields| {
             let _version = optional_primitive(fields, Tag::INTEGER)?;
