@@ -135,8 +135,16 @@ fn resolve(value: &mut Value, distinct: &BTreeSet<String>) {
         *reference = format!("{COMPONENTS}{}", input_name(name, distinct)).into();
     }
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| resolve(item, distinct)),
-        Value::Object(members) => members.values_mut().for_each(|member| resolve(member, distinct)),
+        Value::Array(items) => {
+            for item in items {
+                resolve(item, distinct);
+            }
+        }
+        Value::Object(members) => {
+            for member in members.values_mut() {
+                resolve(member, distinct);
+            }
+        }
         _ => {}
     }
 }

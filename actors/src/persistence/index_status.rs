@@ -42,7 +42,8 @@ pub(crate) struct IndexRecord<'a> {
 impl<'a> IndexRecord<'a> {
     pub(crate) async fn load(storage: &'a Store, index: &IndexId) -> Result<Self, StorageError> {
         let identity = ClusterIdentity::new(KIND, index.marker().as_str());
-        Ok(Self { record: storage.load(&identity).await?, storage, identity })
+        let record = storage.load(&identity).await?;
+        Ok(Self { storage, identity, record })
     }
 
     /// Marks the index as outdated: entries may be missing or wrong. This also aborts a build.
@@ -118,13 +119,16 @@ pub(crate) async fn stored_indexes(storage: &Store) -> Result<Vec<IndexId>, Stor
 /// rollback. Does nothing once it has succeeded on this node.
 pub(crate) async fn outdate_unknown(node: &Node, storage: &Store) -> Result<(), StorageError> {
     let is_done = || node.has_checked_indexes.load(Ordering::Acquire);
-    if !is_done() {
-        for index in stored_indexes(storage).await? {
-            if !is_done() && node.me.kinds.contains(&*index.kind) && !node.me.kinds.contains(&index.marker()) {
-                IndexRecord::outdate(storage, &index).await?;
-            }
-        }
-        node.has_checked_indexes.store(true, Ordering::Release);
+    if is_done() {
+        return Ok(());
     }
+
+    for index in stored_indexes(storage).await? {
+        let is_unknown = node.me.kinds.contains(&*index.kind) && !node.me.kinds.contains(&index.marker());
+        if is_unknown && !is_done() {
+            IndexRecord::outdate(storage, &index).await?;
+        }
+    }
+    node.has_checked_indexes.store(true, Ordering::Release);
     Ok(())
 }

@@ -52,7 +52,8 @@ fn failing_version(facts: &Facts<'_>, version: &Version<'_>) -> Option<Problem> 
         last.map(|(_, it)| format!(" Last error, from {}: {}", it.grain, it.text)).unwrap_or_default(),
     );
     let problem = Problem::new(Level::Error, "version_fails", About::Member(worst), text).effect(effect);
-    Some(problem.since(failures.iter().map(|(_, it)| it.since).min()).see(last.map(|(_, it)| &it.grain)))
+    let since = failures.iter().map(|(_, it)| it.since).min();
+    Some(problem.since(since).see(last.map(|(_, it)| &it.grain)))
 }
 
 fn failing_kind(facts: &Facts<'_>, kind: &Kind<'_>) -> Option<Problem> {

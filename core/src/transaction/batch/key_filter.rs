@@ -38,8 +38,11 @@ pub(crate) struct KeyFilter {
 enum FilterStep {
     /// Filling starts after this number of lookups.
     Waiting(u16),
-    /// The answers in this range have not been read. The number is the size of the next page.
-    Filling(Range<Bytes>, usize),
+    /// The answers in `rest` have not been read. `limit` is the size of the next page.
+    Filling {
+        rest: Range<Bytes>,
+        limit: usize,
+    },
     Complete,
 }
 
@@ -63,7 +66,7 @@ impl KeyFilter {
             (_, Err(position)) if self.fingerprints.len() < CAPACITY => self.fingerprints.insert(position, fingerprint),
             // Many of the answers may have expired.
             (FilterStep::Complete, Err(_)) => self.clear(0),
-            (FilterStep::Filling(..), Err(_)) => self.clear(RETRY_AFTER),
+            (FilterStep::Filling { .. }, Err(_)) => self.clear(RETRY_AFTER),
         }
     }
 
@@ -75,24 +78,25 @@ impl KeyFilter {
     ) -> Option<(Range<Bytes>, usize)> {
         match &mut self.step {
             FilterStep::Waiting(0) => {
-                self.step = FilterStep::Filling(Table::Answers.of_grain(grain), FIRST_PAGE);
+                self.step = FilterStep::Filling { rest: Table::Answers.of_grain(grain), limit: FIRST_PAGE };
                 for row in unstored {
                     self.insert(row);
                 }
             }
             FilterStep::Waiting(lookups) => *lookups -= 1,
-            FilterStep::Filling(..) | FilterStep::Complete => {}
+            FilterStep::Filling { .. } | FilterStep::Complete => {}
         }
-        if let FilterStep::Filling(rest, limit) = &self.step { Some((rest.clone(), *limit)) } else { None }
+        if let FilterStep::Filling { rest, limit } = &self.step { Some((rest.clone(), *limit)) } else { None }
     }
 
     /// Adds the page among the rows of that lookup.
     pub(crate) fn scanned(&mut self, rows: &BTreeMap<Bytes, Bytes>) {
-        let FilterStep::Filling(rest, limit) = &self.step else { return };
+        let FilterStep::Filling { rest, limit } = &self.step else { return };
         let page: Vec<_> = rows.range(rest.clone()).take(*limit).collect();
         let end = rest.end.clone();
-        let next =
-            page.get(limit - 1).map(|(last, _)| FilterStep::Filling(keys::after(last)..end, (2 * limit).min(MAX_PAGE)));
+        let next = page
+            .get(limit - 1)
+            .map(|(last, _)| FilterStep::Filling { rest: keys::after(last)..end, limit: (2 * limit).min(MAX_PAGE) });
         for (row, _) in &page {
             self.insert(row);
         }

@@ -174,7 +174,9 @@ impl<G> Run<G> {
         let mut state = self.lock();
         let earliest =
             |one: Wait, other: Wait| Wait { end: one.end.min(other.end), revision: one.revision.min(other.revision) };
-        state.idle = state.waits.iter().copied().reduce(earliest).filter(|_| state.busy == 0 && !self.is_halted());
+        let is_idle = state.busy == 0 && !self.is_halted();
+        state.idle = if is_idle { state.waits.iter().copied().reduce(earliest) } else { None };
+
         self.is_halted() && (state.busy == 0 || state.is_aborted)
     }
 
