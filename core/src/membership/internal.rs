@@ -1,6 +1,7 @@
 //! The complete inputs, effects and events of [`Membership`](super::Membership), for the drivers of Gristmill.
 //!
 //! The public enums are exhaustive and cannot grow, so new variants are added here. This module is not a stable API.
+//! The rules write to `Context::out`, which holds only the public enums; a step of `handle_internal` emits the others.
 
 use super::protocol::event::Event;
 use super::protocol::message::{Effect, Input};
