@@ -328,14 +328,9 @@ impl Activations {
                 out.effect(Effect::AskConfirmation(*member));
             }
             if self.handover.held() > 0 && !missing.is_empty() {
-                out.event(
-                    Event::Waiting {
-                        identities: self.handover.held(),
-                        members: missing,
-                        after: self.handover.since_change(now),
-                    }
-                    .into(),
-                );
+                let identities = self.handover.held();
+                let after = self.handover.since_change(now);
+                out.event(Event::Waiting { identities, members: missing, after }.into());
             }
             let held = self.handover.take_held();
             self.release(held, out);

@@ -181,10 +181,11 @@ impl FollowerState {
         self.followed = None;
         self.failures = self.failures.wrapping_add(1);
 
+        // Reported once per hash, no matter how often or from whom it is received.
         if let TopologyRequestError::Invalid { stated, reason } = error
-                    // Reported once per hash, no matter how often or from whom it is received.
-                    && self.invalid.replace(stated) != Some(stated)
+            && self.invalid != Some(stated)
         {
+            self.invalid = Some(stated);
             let event = ClusterEvent::TopologyApplyFailed { hash: stated, part: TopologyPart::View, reason };
             self.node.telemetry.event(event);
         }

@@ -32,7 +32,10 @@ impl World {
     pub(super) fn perform(&mut self, from: usize, effect: InternalEffect) {
         let here = self.processes[from].host;
         let (address, content) = match effect {
-            InternalEffect::StartOperation(operation) => return self.submit(from, operation),
+            InternalEffect::StartOperation(operation) => {
+                self.submit(from, operation);
+                return;
+            }
             InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let after = self.hosts[here.0].clock.real(timer.after);
                 self.after(after, Step::Feed(from, Input::Timer(timer.epoch)));
