@@ -28,7 +28,7 @@ use tokio::time::timeout;
 const GRAINS: usize = 1_000;
 const STEPS: u64 = 10;
 const COMMITS: u64 = STEPS + 2;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The callers that wait for the result of a job, by the job's number.
 static WAITING: Mutex<BTreeMap<u64, oneshot::Sender<u64>>> = Mutex::new(BTreeMap::new());
@@ -74,7 +74,7 @@ async fn job(worker: &WorkerClient) {
     let (sender, result) = oneshot::channel();
     WAITING.lock().unwrap().insert(number, sender);
     worker.start(number).await.unwrap();
-    assert_eq!(timeout(PATIENCE, result).await.unwrap().unwrap(), number + STEPS);
+    assert_eq!(timeout(TIMEOUT, result).await.unwrap().unwrap(), number + STEPS);
 }
 
 async fn baseline(worker: &WorkerClient) {
@@ -102,7 +102,7 @@ fn callers<F: 'static>(
 async fn check(server: &Server, workers: &[WorkerClient]) {
     let session = server.session("bench").await;
     let rows = "SELECT FROM gristmill_rows WHERE key >= 'J' AND key < 'K'";
-    Wait::up_to(PATIENCE).becomes(async || session.query(rows, &[]).await.unwrap().len(), 0).await;
+    Wait::up_to(TIMEOUT).becomes(async || session.query(rows, &[]).await.unwrap().len(), 0).await;
     let mut changes = 0;
     for worker in workers {
         changes += worker.changes().await.unwrap();
@@ -114,7 +114,7 @@ async fn check(server: &Server, workers: &[WorkerClient]) {
 async fn measure() {
     let server = Server::start_with("jobs", "fsync=on").await.unwrap();
     let storage = PostgresStorage::connect(&(server.create("bench", "").await + "?sslmode=disable")).await.unwrap();
-    let config = ClusterConfig::builder("bench").storage(storage).kind(Kind::of::<Worker>()).request_timeout(PATIENCE);
+    let config = ClusterConfig::builder("bench").storage(storage).kind(Kind::of::<Worker>()).request_timeout(TIMEOUT);
     let (_member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     let workers: Vec<_> = (0..GRAINS).map(|index| WorkerClient::new(&context, index.to_string())).collect();
     let workers: &'static [_] = workers.leak();

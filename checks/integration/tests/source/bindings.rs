@@ -4,6 +4,9 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use crate::{LIBRARIES, read_files};
 
+/// Frozen programs, and a table whose macro has the syntax `type = value`.
+const EXEMPT: [&str; 2] = ["checks/released", "testkit/src/contract/tests/reality/identities.rs"];
+
 fn is_punct(token: &TokenTree, character: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == character)
 }
@@ -49,7 +52,7 @@ fn each_statement_has_one_binding() {
     let folders = LIBRARIES.iter().chain(&["cli", "examples", "checks"]);
     let files = folders.flat_map(|folder| read_files(folder, "rs"));
     let mut found = Vec::new();
-    for file in files.filter(|file| !file.path.starts_with("checks/released")) {
+    for file in files.filter(|file| !EXEMPT.iter().any(|path| file.path.starts_with(path))) {
         for pattern in packed_statements(file.text.parse().unwrap()) {
             found.push(format!("{}: {pattern}", file.path.display()));
         }

@@ -13,8 +13,8 @@ use gristmill_storage::internal::Caller;
 use gristmill_support::folder::Folder;
 use gristmill_support::postgres::Server;
 use gristmill_support::standby::count;
-use gristmill_support::target::Target;
-use gristmill_support::wait::{eventually, eventually_ok};
+use gristmill_support::target::{RECOVERY, Target};
+use gristmill_support::wait::eventually;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -300,7 +300,7 @@ async fn hung_worker_of_citus_stalls_no_other() {
         join_all((0..100).map(async |_| storage.commit(&create(new_grain())).await.unwrap())).await;
         target.workers().await[0].session().await.batch_execute(PAUSE).await.unwrap();
         assert_eq!(other_workers_stay_available(&storage, is_hung.try_into().unwrap()).await, Ok(()));
-        eventually_ok("grains can be listed", async || storage.grains(None, 1).await).await;
+        RECOVERY.until_ok("grains can be listed", async || storage.grains(None, 1).await).await;
     }
     target.remove().await;
 }
