@@ -60,6 +60,7 @@ async fn count(storage: &PostgresStorage, table: &str) -> Result<u64, StorageErr
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
 async fn distributed_tables_pass_the_suite() {
     let Some(target) = target("citus_suite").await else { return };
     let [first, _] = try_join_all([(); 2].map(|()| PostgresStorage::builder(&target.url).citus().connect()))

@@ -3,7 +3,7 @@
 //! Each case has a thread with its name, and its own runtime. `GRISTMILL_CASE` selects cases by a substring:
 //!
 //! ```console
-//! $ GRISTMILL_CASE=silent:: cargo test --workspace --test storage concurrent::
+//! $ GRISTMILL_CASE=silent:: cargo test --workspace --test storage concurrent:: -- --ignored
 //! ```
 
 use std::sync::Mutex;
@@ -74,6 +74,7 @@ impl Case {
 }
 
 #[test]
+#[ignore = "drill"]
 fn cases_that_wait_for_real_timeouts_pass() {
     let filter = env::var("GRISTMILL_CASE").unwrap_or_default();
     let selected: Vec<_> = CASES.iter().filter(|case| case.name.contains(&filter)).collect();

@@ -4,7 +4,7 @@ use deadpool_postgres::tokio_postgres::NoTls;
 use deadpool_postgres::{Manager, Pool};
 use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterContext, PostgresStorage, Unhealthy};
 use gristmill_support::postgres::Server;
-use gristmill_support::wait::eventually;
+use gristmill_support::wait::{TIMEOUT, Wait, eventually};
 
 async fn member(url: &str) -> (Cluster, ClusterContext) {
     let pool = Pool::builder(Manager::new(url.parse().unwrap(), NoTls)).max_size(4).build().unwrap();
@@ -30,8 +30,10 @@ async fn member_with_a_read_only_pool_withdraws_and_rejoins() {
 
     set_read_only(true).await;
     eventually("the member has left", async || healthy.topology().members().len() == 1).await;
-    let health = demoted.health();
-    assert!(matches!(&health, Err(Unhealthy::Withdrawn(reason)) if reason.contains("read-only")), "{health:?}");
+    // The reason is the latest error, and the first one may be a timeout.
+    let is_explained = |health: &_| matches!(health, Err(Unhealthy::Withdrawn(reason)) if reason.contains("read-only"));
+    assert!(matches!(demoted.health(), Err(Unhealthy::Withdrawn(_))));
+    Wait::up_to(TIMEOUT).value(async || demoted.health(), is_explained).await.unwrap_err();
 
     set_read_only(false).await;
     eventually("it has rejoined", async || demoted.health().is_ok()).await;

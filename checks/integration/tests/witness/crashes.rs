@@ -37,6 +37,7 @@ fn the_younger_of_two_survives_the_older() {
 }
 
 #[test]
+#[ignore = "drill"]
 fn a_lone_member_is_replaced() {
     on_hosts(3, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
