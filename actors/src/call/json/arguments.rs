@@ -13,6 +13,9 @@ use super::{Value, round_trip};
 /// and the comparison of idempotent calls ignore it.
 const TYPED_CALLER: u8 = b'\t';
 
+/// What a generated client sends to a method without parameters, as most reads are.
+const NO_ARGUMENTS: &[u8] = &[b'{', b'}', TYPED_CALLER];
+
 /// The names of a method's parameters. They are identifiers, so JSON does not need to escape them.
 pub(crate) type Names = &'static [&'static str];
 
@@ -119,6 +122,9 @@ pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload
 
 /// Encodes the call of a generated client, and checks that the grain will decode the same arguments.
 pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A) -> Result<Payload, String> {
+    if names.is_empty() {
+        return Ok(Payload::copy_to(&mut BytesMut::new(), NO_ARGUMENTS));
+    }
     let json = super::payload(|json| {
         write_object(names, arguments, json)?;
         json.push(TYPED_CALLER);
@@ -167,6 +173,9 @@ fn write_object(names: Names, arguments: &impl Arguments, to: &mut Vec<u8>) -> R
 
 /// Decodes arguments. An unknown argument is an error, because the method would run without it.
 pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, String> {
+    if json == NO_ARGUMENTS {
+        return A::finish(A::Slots::default(), names);
+    }
     let mut deserializer = serde_json::Deserializer::from_slice(json);
     let mut current = None;
     let slots = deserializer.deserialize_map(Object::<A> { names, current: &mut current, arguments: PhantomData });
@@ -238,6 +247,14 @@ mod tests {
         assert_eq!(*encode(NAMES, &pay).unwrap(), *br#"{"to":"bob","cents":30}"#);
         assert_eq!(decode(NAMES, br#"{"cents":30,"to":"bob"}"#), Ok(pay));
         assert_eq!(*encode(&[], &()).unwrap(), *b"{}");
+    }
+
+    #[test]
+    fn call_without_arguments_decodes_as_an_empty_object() {
+        let json = encode_typed(&[], &()).unwrap();
+        assert_eq!(*json, *b"{}\t");
+        assert_eq!(decode(&["note"], &json), Ok((None::<u8>, ())));
+        assert_eq!(decode::<Pay>(NAMES, &json), Err("`to` is missing".into()));
     }
 
     #[test]
