@@ -140,3 +140,38 @@ fn has_test_util() -> bool {
         std::any::Any::type_id(&pause) != outer
     }
 }
+
+/// Enters a runtime, in code that a destructor may call. During the shutdown of a runtime, `tokio::spawn` drops its
+/// future while it borrows the current handle, and [`Handle::enter`] would panic.
+pub(crate) fn enter_unless_current(runtime: &Handle) -> Option<EnterGuard<'_>> {
+    let is_current = Handle::try_current().is_ok_and(|current| current.id() == runtime.id());
+    if is_current { None } else { Some(runtime.enter()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    struct EntersOnDrop(Handle);
+
+    impl Drop for EntersOnDrop {
+        fn drop(&mut self) {
+            let _runtime = enter_unless_current(&self.0);
+            assert_eq!(Handle::current().id(), self.0.id());
+        }
+    }
+
+    #[test]
+    fn destructor_can_enter_a_runtime_that_has_shut_down() {
+        let closed = Builder::new_current_thread().build().unwrap().handle().clone();
+        drop(EntersOnDrop(closed.clone()));
+
+        let _runtime = closed.enter();
+        let value = EntersOnDrop(closed.clone());
+        let task = tokio::spawn(async move { drop(value) });
+        let error = task.now_or_never().unwrap().unwrap_err();
+        assert!(error.is_cancelled(), "{error}");
+    }
+}

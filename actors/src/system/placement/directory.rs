@@ -27,6 +27,7 @@ use crate::grain::{GrainContext, Kind};
 use crate::node::context::ClusterContext;
 use crate::node::{Activator, DeliveryMessage, MAX_PEER_MESSAGES, Node, PeerRequest, PlacementMessage};
 use crate::runtime::clock::since_1970;
+use crate::runtime::control::enter_unless_current;
 use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
@@ -287,7 +288,7 @@ impl Activator for Directory {
 
     fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>) {
         // The caller may be on the control thread, where no task of a grain must run.
-        let _runtime = node.runtime.enter();
+        let _runtime = enter_unless_current(&node.runtime);
         self.with(node, |inner| {
             // The library's other grains keep no stored state in memory.
             let may_be_stale = |kind: &str| !is_reserved(kind) || kind == STORED_TOPIC_KIND;
@@ -298,7 +299,7 @@ impl Activator for Directory {
 
     fn halt(&self, node: &Arc<Node>) {
         // As in `discard`.
-        let _runtime = node.runtime.enter();
+        let _runtime = enter_unless_current(&node.runtime);
         self.step(node, Input::Halt);
     }
 
