@@ -266,8 +266,9 @@ async fn other_workers_stay_available(storage: &PostgresStorage, is_hung: [bool;
     Ok(())
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn hung_worker_of_a_stand_in_stalls_no_other() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn hung_worker_of_a_stand_in_stalls_no_other() {
     let Some(server) = Server::start("hung_worker").await else { return };
     let target = Target::own(Arc::new(server), "hung_worker", true).await;
     let storage = target.connect().await;

@@ -1,6 +1,6 @@
 //! Distributed tables: on the user's Citus cluster if there is one, and otherwise on a stand-in.
 
-pub(crate) mod concurrency;
+mod concurrency;
 mod workers;
 
 use std::sync::Arc;
@@ -106,8 +106,9 @@ async fn commit_is_atomic_across_parts_and_tables() {
 }
 
 /// To a reader, a commit that a worker has only prepared looks like one that is still running: it holds its locks.
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn reads_wait_for_the_locks_of_a_commit() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn reads_wait_for_the_locks_of_a_commit() {
     let Some(target) = stand_in("citus_waits").await else { return };
     let storage = target.connect().await;
     let other = target.session().await;
@@ -149,11 +150,10 @@ async fn distributed_tables_work_behind_a_pooler() {
     check_commits(Arc::new(PostgresStorage::connect(&pooler.url("citus_pooled")).await.unwrap())).await;
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn queries_wait_for_prepared_transactions() {
-    let Some(server) = Server::start_with("citus-prepared", "fsync=off max_prepared_transactions=1").await else {
-        return;
-    };
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn queries_wait_for_prepared_transactions() {
+    let Some(server) = Server::start_with("citus-prepared", "max_prepared_transactions=1").await else { return };
     let target = Target::own(Arc::new(server), "prepared", true).await;
     let storage = target.connect().await;
     let other = target.session().await;

@@ -164,8 +164,9 @@ async fn only_connection_of_a_full_server_serves_all_work() {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn hung_write_blocks_no_read_and_is_not_repeated() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn hung_write_blocks_no_read_and_is_not_repeated() {
     let Some(server) = Server::start("control_hung").await else { return };
     let storage = PostgresStorage::connect(&server.create("hung", "").await).await.unwrap();
     let admin = server.session("hung").await;

@@ -109,8 +109,9 @@ async fn a_save_waits_for_a_connection() {
     }
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn locked_row_blocks_only_its_grain() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn locked_row_blocks_only_its_grain() {
     let Some(server) = Server::shared().await else { return };
     let storage = PostgresStorage::builder(&server.create("locked", "").await).connections(2).connect().await.unwrap();
     let cluster = start(1, storage).await;
@@ -216,8 +217,9 @@ async fn only_the_owner_upgrades_an_old_database() {
     save(&owner, "bob").await.unwrap();
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn timed_out_statement_is_cancelled() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn timed_out_statement_is_cancelled() {
     let Some(server) = Server::shared().await else { return };
     let storage = PostgresStorage::connect(&server.create("hung", "").await).await.unwrap();
     let other = server.session("hung").await;
@@ -260,8 +262,9 @@ async fn load_balancer(port: u16) -> (u16, watch::Sender<()>) {
     (own, silence)
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn saves_resume_after_busy_connections_are_blackholed() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn saves_resume_after_busy_connections_are_blackholed() {
     let Some(server) = Server::shared().await else { return };
     let (port, silence) = load_balancer(server.port).await;
     let url = server.create("all_silent", "").await.replace(&server.port.to_string(), &port.to_string());
@@ -285,8 +288,9 @@ pub(crate) async fn saves_resume_after_busy_connections_are_blackholed() {
     retry_until_saved(&storage, "a").await;
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn saves_resume_after_idle_connections_are_blackholed() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn saves_resume_after_idle_connections_are_blackholed() {
     let Some(server) = Server::shared().await else { return };
     let (port, silence) = load_balancer(server.port).await;
     let url = server.create("balanced", "").await.replace(&server.port.to_string(), &port.to_string());
@@ -300,8 +304,9 @@ pub(crate) async fn saves_resume_after_idle_connections_are_blackholed() {
     assert_eq!(save(&storage, "b").await, Ok(()));
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn saves_resume_after_a_partly_sent_statement() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn saves_resume_after_a_partly_sent_statement() {
     const LAST: u8 = 0xfe;
     let Some(server) = Server::shared().await else { return };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -346,8 +351,9 @@ async fn proxy_to(server: u16, own: u16) -> JoinHandle<()> {
     })
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn a_save_without_a_caller_outlasts_a_failover() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn a_save_without_a_caller_outlasts_a_failover() {
     let Some(server) = Server::shared().await else { return };
     let port = free_port();
     let url = server.create("away", "").await.replace(&server.port.to_string(), &port.to_string());

@@ -4,7 +4,6 @@
 mod batching;
 mod bulkheads;
 mod citus;
-mod concurrent;
 mod contract;
 mod control;
 mod copy_target;

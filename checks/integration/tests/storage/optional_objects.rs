@@ -109,8 +109,9 @@ async fn index_returns_the_answers_of_a_slot_by_time() {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn horizon_stays_behind_an_uncommitted_row() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn horizon_stays_behind_an_uncommitted_row() {
     let Some(server) = Server::start("horizon").await else { return };
     let storage = connect(&server.url("postgres")).await;
     let backup = server.session("postgres").await;

@@ -34,8 +34,9 @@ fn both(primary: &Server, standby: &Server) -> String {
     format!("postgres://test@127.0.0.1:{},127.0.0.1:{}/postgres", primary.port, standby.port)
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn settings_that_lose_commits_in_a_crash_are_reported() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn settings_that_lose_commits_in_a_crash_are_reported() {
     let Some(server) = Server::start_with("settings", "max_connections=20").await else { return };
     let admin = server.session("postgres").await;
     let storage = PostgresStorage::connect(&server.url("postgres")).await.unwrap();
@@ -80,8 +81,9 @@ async fn an_asynchronous_standby_loses_commits_and_is_reported() {
     assert_eq!(storage.load(&ClusterIdentity::new("account", "confirmed")).await, Ok(None));
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn a_synchronous_standby_keeps_every_answered_call() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn a_synchronous_standby_keeps_every_answered_call() {
     let Some(mut primary) = Server::start("sync").await else { return };
     let mut standby = primary.standby().await;
     require_standby(&primary).await;
@@ -121,8 +123,9 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
     }
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
     let Some(primary) = Server::start("demoted").await else { return };
     let standby = primary.standby().await;
     require_standby(&primary).await;
@@ -154,8 +157,9 @@ async fn write_expecting_failure(storage: &PostgresStorage, writer: usize) {
     }
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn connection_limit_holds_while_the_standby_is_down() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn connection_limit_holds_while_the_standby_is_down() {
     const LIMIT: usize = 4;
     let Some(primary) = Server::start("away").await else { return };
     let own = primary.create("own", "").await;

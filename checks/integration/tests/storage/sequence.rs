@@ -45,11 +45,8 @@ async fn connect(url: &str) -> PostgresStorage {
 
 #[tokio::test]
 async fn order_survives_logical_replication() {
-    let Some(mut old) = Server::start_with("publisher", "fsync=off wal_level=logical").await else { return };
-    // By default, the second subscription would start 5 s after the first.
-    let Some(new) = Server::start_with("subscriber", "fsync=off wal_retrieve_retry_interval=100ms").await else {
-        return;
-    };
+    let Some(mut old) = Server::start_with("publisher", "wal_level=logical").await else { return };
+    let Some(new) = Server::start("subscriber").await else { return };
     let source = old.url("postgres");
     let running = connect(&format!("postgres://test@127.0.0.1:{},127.0.0.1:{}/postgres", old.port, new.port)).await;
     let schema = Command::new(programs().unwrap().join("pg_dump")).args(["--schema-only", &source]).output().unwrap();
@@ -116,8 +113,9 @@ async fn highest_number_is_found_behind_many_inboxes() {
     assert_later_calls_follow(&storage).await;
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn restricted_user_repairs_or_gets_the_remedy() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn restricted_user_repairs_or_gets_the_remedy() {
     let Some(server) = Server::shared().await else { return };
     for (name, last, needs_owner) in [("small_gap", 250_000, false), ("large_gap", 5_000_000_000, true)] {
         let url = server.create(name, "").await;

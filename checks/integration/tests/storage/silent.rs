@@ -92,14 +92,16 @@ async fn connect_with_pool(url: &str) -> PostgresStorage {
     PostgresStorage::with_pool(pool(url, RecyclingMethod::Fast)).await.unwrap()
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn commit_cut_anywhere_releases_its_grains() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn commit_cut_anywhere_releases_its_grains() {
     let Some(server) = Server::start("cut").await else { return };
     cut_everywhere(server.port, "postgres", 1, connect).await;
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn cut_behind_a_pool_and_a_pooler_releases_its_grains() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn cut_behind_a_pool_and_a_pooler_releases_its_grains() {
     let Some(server) = Server::start("cut-pooled").await else { return };
     server.create("cut_pooled", "").await;
     let Some(pooler) = Pooler::start(&server, "cut_pooled", 60).await else { return };
@@ -108,8 +110,9 @@ pub(crate) async fn cut_behind_a_pool_and_a_pooler_releases_its_grains() {
     cut_everywhere(pooler.port, "cut_pooled", 3, connect_with_pool).await;
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn cut_on_citus_releases_its_grains() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn cut_on_citus_releases_its_grains() {
     let Some(server) = Server::start("cut-citus").await else { return };
     let port = server.port;
     let target = Target::own(server.into(), "cut_citus", true).await;
@@ -117,8 +120,9 @@ pub(crate) async fn cut_on_citus_releases_its_grains() {
     cut_everywhere(port, "cut_citus", 7, connect).await;
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn cut_load_on_citus_releases_its_grain() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn cut_load_on_citus_releases_its_grain() {
     let Some(server) = Server::shared().await else { return };
     let target = Target::own(server.clone(), "cut_load", true).await;
     let survivor = target.connect().await;
@@ -134,8 +138,9 @@ pub(crate) async fn cut_load_on_citus_releases_its_grain() {
     timeout(TIMEOUT, loads).await.unwrap();
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn server_ends_an_idle_transaction_without_any_member() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn server_ends_an_idle_transaction_without_any_member() {
     let Some(server) = Server::shared().await else { return };
     server.create("no_survivor", "").await;
     let admin = server.session("no_survivor").await;
@@ -164,8 +169,9 @@ async fn unread_states_do_not_stay_locked() {
 }
 
 /// A Citus coordinator reports the same wait event while it waits for a worker.
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn script_may_wait_for_longer_than_a_commit() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn script_may_wait_for_longer_than_a_commit() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("waiting_script", "").await;
     let admin = server.session("waiting_script").await;
@@ -215,8 +221,9 @@ impl Report for LargeReport {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn unread_query_ends_after_its_deadline() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn unread_query_ends_after_its_deadline() {
     let Some(server) = Server::shared().await else { return };
     let survivor = connect(&server.create("unread_query", "").await).await;
     let link = Link::to(server.port, "unread_query").await;
@@ -240,8 +247,9 @@ pub(crate) async fn unread_query_ends_after_its_deadline() {
     timeout(TIMEOUT, eventually("the query ends", has_ended)).await.unwrap();
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn silent_connection_of_an_external_pool_is_replaced() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn silent_connection_of_an_external_pool_is_replaced() {
     let Some(server) = Server::shared().await else { return };
     server.create("silent_pool", "").await;
     let link = Link::to(server.port, "silent_pool").await;
@@ -267,8 +275,9 @@ async fn only_direct_sessions_get_an_idle_timeout() {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn slow_link_and_other_programs_keep_their_locks() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn slow_link_and_other_programs_keep_their_locks() {
     let Some(server) = Server::shared().await else { return };
     let other = connect(&server.create("slow_link", "").await).await;
     other.execute_batch(NOTES).await.unwrap();
@@ -286,7 +295,9 @@ pub(crate) async fn slow_link_and_other_programs_keep_their_locks() {
     }
 }
 
-pub(crate) fn busy_runtime_commits() {
+#[test]
+#[ignore = "drill"]
+fn busy_runtime_commits() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().event_interval(1).build().unwrap();
     runtime.block_on(async {
         let Some(server) = Server::shared().await else { return };

@@ -59,8 +59,9 @@ fn members_create_a_file_concurrently() {
     }
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn a_save_waits_while_another_program_writes() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn a_save_waits_while_another_program_writes() {
     let folder = Folder::new("locked");
     let path = folder.0.join("state");
     let storage = open(&path);
@@ -140,8 +141,9 @@ impl Archive for Archiver {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn a_backend_called_by_a_grain_inherits_its_deadline() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn a_backend_called_by_a_grain_inherits_its_deadline() {
     let folder = Folder::new("direct");
     let path = folder.0.join("state");
     let storage = SqliteStorage::open(&path).unwrap();

@@ -116,8 +116,9 @@ async fn wal_shrinks_under_load_after_a_long_read() {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn wal_is_emptied_when_idle_after_a_long_read() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn wal_is_emptied_when_idle_after_a_long_read() {
     let folder = Folder::new("idle-read");
     let storage = open(&folder);
     let mut readers = Vec::new();

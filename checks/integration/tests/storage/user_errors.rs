@@ -50,8 +50,9 @@ async fn misjudged(storage: &PostgresStorage, text: &str) -> Vec<String> {
         .collect()
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn no_sqlstate_of_a_statement_is_an_outage() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn no_sqlstate_of_a_statement_is_an_outage() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "sqlstates").await;
     let codes = "08006 25006 26000 40001 40003 40P01 53100 53300 55P03 57014 57P01 58030 GM001 XX000 XX001";
@@ -63,8 +64,9 @@ pub(crate) async fn no_sqlstate_of_a_statement_is_an_outage() {
     assert!(found.is_empty(), "{} results: {found:#?}", found.len());
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn errors_of_a_statement_are_no_outage_on_citus() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn errors_of_a_statement_are_no_outage_on_citus() {
     let Some(server) = Server::shared().await else { return };
     let target = Target::own(server, "citus_errors", true).await;
     let storage = target.connect().await;
@@ -76,8 +78,9 @@ pub(crate) async fn errors_of_a_statement_are_no_outage_on_citus() {
     assert!(matches!(result, Err(StorageError::Statement(_))), "{result:?}");
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn statement_that_always_ends_its_session_fails() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn statement_that_always_ends_its_session_fails() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "ends_session").await;
     let sql = [Sql::new("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(1)")];
@@ -86,15 +89,17 @@ pub(crate) async fn statement_that_always_ends_its_session_fails() {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn statements_within_their_timeouts_commit() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn statements_within_their_timeouts_commit() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "slow_in_total").await;
     assert_eq!(execute(&storage, &vec![Sql::new("SELECT pg_sleep(0.5)"); 9]).await, Ok(()));
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn lock_and_shutdown_do_not_count_against_a_statement() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn lock_and_shutdown_do_not_count_against_a_statement() {
     let Some(mut server) = Server::start("shutdown").await else { return };
     let storage = connect(&server, "shutdown").await;
     let admin = server.session("shutdown").await;
@@ -188,8 +193,9 @@ impl Editor {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn background_work_is_retried_after_an_internal_error() {
+#[tokio::test]
+#[ignore = "drill"]
+async fn background_work_is_retried_after_an_internal_error() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "failing_work").await;
     let admin = server.session("failing_work").await;

@@ -2,8 +2,9 @@
 
 use super::*;
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn clearing_a_row_waits_for_its_insert() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn clearing_a_row_waits_for_its_insert() {
     let Some(target) = target("citus_clear").await else { return };
     let storage = target.connect().await;
     let other = target.session().await;
@@ -22,11 +23,10 @@ pub(crate) async fn clearing_a_row_waits_for_its_insert() {
     target.remove().await;
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub(crate) async fn statements_wait_for_prepared_transactions() {
-    let Some(server) = Server::start_with("citus-statements", "fsync=off max_prepared_transactions=1").await else {
-        return;
-    };
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn statements_wait_for_prepared_transactions() {
+    let Some(server) = Server::start_with("citus-statements", "max_prepared_transactions=1").await else { return };
     let target = Target::own(Arc::new(server), "statements", true).await;
     let storage = target.connect().await;
     let other = target.session().await;
