@@ -18,15 +18,15 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use dashmap::DashMap;
 use gristmill_core::membership::witness::StorageAccess;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion, logging};
+use gristmill_transport::watch;
 use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -54,6 +54,7 @@ use crate::node::settings::Settings;
 use crate::node::store::{ControlStore, Store};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::counts::Counts;
+use crate::runtime::hash::ConcurrentMap;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
 use crate::telemetry::statistics::{Statistics, Withdrawal};
@@ -93,7 +94,7 @@ pub(crate) struct Node {
     /// Signals that placement has applied a new view.
     pub(crate) view_applied: watch::Sender<()>,
     /// The local activations. Written only by the directory.
-    pub(crate) activations: DashMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
+    pub(crate) activations: ConcurrentMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
     pub(crate) pids: PidCache,
     pub(crate) backlog: Backlog,
     pub(crate) send_queues: SendQueues,
@@ -117,7 +118,7 @@ pub(crate) struct Node {
     /// The warnings of the last [`check_configuration`](crate::GrainStorage::check_configuration).
     pub(crate) storage_warnings: ArcSwap<Vec<String>>,
     /// The publication queue of each topic to which this node is publishing.
-    pub(crate) publications: DashMap<String, mpsc::UnboundedSender<Publication>>,
+    pub(crate) publications: ConcurrentMap<String, mpsc::UnboundedSender<Publication>>,
     pub(crate) retry_budget: Mutex<RetryBudget>,
     parts: OnceLock<Parts>,
     next_request: AtomicU64,
@@ -241,7 +242,7 @@ impl Node {
             lease: Lease::new(),
             view: ArcSwap::default(),
             view_applied: watch::Sender::default(),
-            activations: DashMap::default(),
+            activations: ConcurrentMap::default(),
             peers,
             runtime: Handle::current(),
             telemetry: Telemetry::new(metrics, events, statistics),
@@ -255,7 +256,7 @@ impl Node {
             blocks: ArcSwap::default(),
             other_settings: ArcSwap::default(),
             storage_warnings: ArcSwap::default(),
-            publications: DashMap::new(),
+            publications: ConcurrentMap::default(),
             retry_budget: Mutex::default(),
             parts: OnceLock::new(),
             next_request: AtomicU64::new(1),

@@ -26,10 +26,9 @@ use gristmill_core::transaction::into_canonical;
 use gristmill_messages::cluster::DeactivationRequest;
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ClusterIdentity, Payload, full_name};
-use gristmill_transport::{Lane, Target};
+use gristmill_transport::{Lane, Target, watch};
 use prost::Message;
 use smol_str::SmolStr;
-use tokio::sync::watch;
 
 pub(crate) use self::flush::{flush_connections, reject_or_flush};
 pub(crate) use self::message::{Encoded, Outgoing, Typed};

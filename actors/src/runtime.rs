@@ -4,6 +4,7 @@ pub(crate) mod blocking;
 pub(crate) mod clock;
 pub(crate) mod control;
 pub(crate) mod counts;
+pub(crate) mod hash;
 pub(crate) mod ractor_features;
 pub(crate) mod sharded;
 pub(crate) mod sync;

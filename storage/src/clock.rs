@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use tokio::runtime::{Handle, Id};
 use tokio::time::Instant;
 
+use crate::environment::simulated_time;
 use crate::sync::lock;
 
 /// The offsets by which tests have advanced the wall clock, per runtime. Only tests set this.
@@ -16,19 +17,27 @@ static JUMPS: OnceLock<Mutex<HashMap<Id, Duration>>> = OnceLock::new();
 #[must_use]
 pub fn since_1970() -> Duration {
     static ANCHOR: OnceLock<(Duration, std::time::Instant)> = OnceLock::new();
-    let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    if let Some(simulated) = simulated_time() {
+        return simulated;
+    }
     let jumped = || lock(JUMPS.get()?).get(&Handle::try_current().ok()?.id()).copied();
     let before = std::time::Instant::now();
     let tokio = Instant::now().into_std();
     let after = std::time::Instant::now();
     // Adding the difference between two clocks would step back whenever the thread is preempted between reading them.
     let since_1970 = if (before..=after).contains(&tokio) {
-        wall()
+        host_time()
     } else {
-        let (wall, anchor) = *ANCHOR.get_or_init(|| (wall(), after));
+        let (wall, anchor) = *ANCHOR.get_or_init(|| (host_time(), after));
         (wall + tokio.saturating_duration_since(anchor)).saturating_sub(anchor.saturating_duration_since(tokio))
     };
     since_1970 + jumped().unwrap_or_default()
+}
+
+/// Like [`since_1970`], but only a simulation replaces this clock: it ignores a paused runtime and its jumps.
+#[must_use]
+pub fn system_time() -> Duration {
+    simulated_time().unwrap_or_else(host_time)
 }
 
 /// Advances the wall clock of all nodes on the current runtime.
@@ -46,4 +55,8 @@ pub fn wall_clock() -> u64 {
 #[must_use]
 pub fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(1_000 * 365 * 24 * 60 * 60 * 1_000)
+}
+
+fn host_time() -> Duration {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }

@@ -2,6 +2,7 @@ use bytes::Bytes;
 pub use gristmill_core::transaction::{NewState, Order, Record, RowChange, StateChange};
 use gristmill_messages::ClusterIdentity;
 
+use crate::environment::random;
 use crate::sql::Sql;
 
 /// A set of changes that a storage backend applies atomically.
@@ -41,5 +42,5 @@ pub const fn has_state(record: &Record) -> bool {
 /// Generates a version. It is random so that a deleted and recreated record does not reuse an earlier version.
 #[must_use]
 pub fn version() -> u64 {
-    rand::random::<u64>() >> 1
+    random::<u64>() >> 1
 }

@@ -9,7 +9,7 @@ use gristmill_core::session::{Opening, Peer, Refusal, RefusalKind};
 use gristmill_messages::logging;
 use gristmill_messages::remote::Lane;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,6 +20,7 @@ use crate::connection::handler::Handler;
 use crate::dial::{ConnectError, Established, nonce, run_handshake};
 use crate::network::{Listener, Stream};
 use crate::sync::lock;
+use crate::watch;
 
 /// The backoff after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
@@ -54,7 +55,8 @@ impl Acceptor {
         data_runtime: Handle,
     ) -> Self {
         let address = listener.local_address();
-        let (stop, stopped) = watch::channel(None);
+        let stop = watch::Sender::new(None);
+        let stopped = stop.subscribe();
         let connections = Arc::new(Semaphore::new(local.config().max_connections));
         let refusals = Arc::new(Mutex::new(RefusalCount::new()));
         let node = Node { local, handler, data_runtime, connections, stopped, refusals };
@@ -185,6 +187,7 @@ async fn receive(stream: Stream, mut node: Node, handshake: Arc<HandshakeSlot>) 
 
     let mut stopping = node.clone();
     let opened = tokio::select! {
+        biased;
         _ = stopping.stopped() => return,
         () = handshake.evicted() => Err(HandshakeFailure::Evicted),
         opened = timeout(node.local.config().handshake_timeout, opening) => match opened {
@@ -207,6 +210,7 @@ async fn receive(stream: Stream, mut node: Node, handshake: Arc<HandshakeSlot>) 
     };
 
     tokio::select! {
+        biased;
         reason = node.stopped() => {
             connection.close(reason);
             connection.closed().await;

@@ -40,7 +40,7 @@ use std::time::Duration;
 use gristmill_core::session::Peer;
 use gristmill_messages::logging;
 use tokio::io::AsyncWrite;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -49,6 +49,7 @@ use crate::frame::{Decoder, FrameError, LastRead, name_len};
 use crate::network::Stream;
 use crate::outcome::Outcome;
 use crate::request::Request;
+use crate::watch;
 use handler::Handler;
 use outbound::{CallResult, Caller};
 use traffic::{CallDeadline, Disconnect, QueueError, QueuedCall, Traffic};
@@ -332,7 +333,7 @@ impl Connection {
     /// Waits until the connection has closed and its handler has been notified.
     pub async fn closed(&self) -> CloseReason {
         // The sender lives in `shared`, which this handle holds.
-        let _ = self.shared.ended.subscribe().wait_for(|ended| *ended).await;
+        drop(self.shared.ended.subscribe().wait_for(|ended| *ended).await);
         self.shared.reason()
     }
 
@@ -460,6 +461,7 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
     tasks.spawn(run_writer(Arc::clone(&shared), stream.writer));
 
     let reason = tokio::select! {
+        biased;
         ended = tasks.join_next() => match ended {
             Some(Ok(reason)) => reason,
             Some(Err(_)) | None => CloseReason::HandlerPanicked,

@@ -51,6 +51,9 @@
 pub mod connection;
 pub mod frame;
 pub mod network;
+// Shared with `gristmill`. Not a stable API.
+#[doc(hidden)]
+pub mod watch;
 
 mod acceptor;
 mod config;

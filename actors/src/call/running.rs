@@ -8,7 +8,7 @@ use std::sync::Arc;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ClusterIdentity, MemberId};
 use gristmill_storage::internal::{Caller, Priority};
-use tokio::sync::watch;
+use gristmill_transport::watch;
 use tokio::time::Instant;
 
 use super::metadata::Values;

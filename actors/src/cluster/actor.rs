@@ -291,6 +291,7 @@ impl ClusterState {
                 // The cancelled rejoin task stops all parts, unless it has just succeeded.
                 async move {
                     tokio::select! {
+                        biased;
                         next = &mut next => return next.unwrap_or(Ok(None)),
                         _ = grace => drop(grace_expired),
                     }

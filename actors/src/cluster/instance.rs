@@ -1,10 +1,11 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use gristmill_core::membership::JoinError;
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
+use gristmill_storage::internal::{random, system_time};
 use gristmill_transport::{Local, LocalPeer};
 use ractor::{Actor, ActorCell, ActorRef, ActorStatus, SpawnErr};
 use tokio::sync::oneshot;
@@ -228,7 +229,7 @@ impl Instance {
             self.storage = Some(self.spawn("storage", StorageActor, (Arc::clone(&node), storage), root).await?);
         }
         // Fails if the node has just stopped, which is reported in another way.
-        let _ = parts.directory.serves().wait_for(|serves| *serves).await;
+        drop(parts.directory.serves().wait_for(|serves| *serves).await);
         if node.hosts()
             && let Some(storage) = node.config.storage.clone()
         {
@@ -495,9 +496,8 @@ fn local_side(config: &ClusterConfig, id: MemberId, address: Option<Address>) ->
 /// Generates a member id. The first 48 bits are the time, so that the oldest member has the lowest id, apart from clock
 /// skew. The rest is random.
 fn new_id() -> MemberId {
-    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let random = rand::random::<u128>() & ((1 << 80) - 1);
-    MemberId::new((since_epoch.as_millis() << 80) | random)
+    let random = random::<u128>() & ((1 << 80) - 1);
+    MemberId::new((system_time().as_millis() << 80) | random)
 }
 
 pub(super) fn check_forced_stops(grains: usize) -> Result<(), ShutdownError> {

@@ -1,7 +1,6 @@
 //! The grain's side of streaming replies. Each stream has a task that drives a [`Producer`], and ends with the
 //! activation. Pulls bypass the mailbox.
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -12,6 +11,7 @@ use futures_util::{FutureExt as _, Stream};
 use gristmill_core::Timestamp;
 use gristmill_core::stream::{End, Producer, Pull};
 use gristmill_messages::{ClusterIdentity, MemberId, Payload};
+use gristmill_storage::internal::random;
 use smol_str::SmolStr;
 use tokio::time::sleep_until;
 
@@ -22,6 +22,7 @@ use crate::grain::{GrainContext, panic_message};
 use crate::node::Node;
 use crate::runtime::blocking;
 use crate::runtime::counts::Counted;
+use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
 use crate::telemetry::warn_throttled;
 
@@ -94,7 +95,7 @@ impl Outlet {
             return Err(GrainError::new(ErrorCode::Unavailable, problem));
         };
         let streams = Arc::clone(lock(&context.background).streams.get_or_insert_default());
-        let id = rand::random();
+        let id = random();
         let inbox = Arc::default();
         lock(&streams).insert(id, Arc::clone(&inbox));
         Ok(Self {

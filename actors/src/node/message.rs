@@ -14,7 +14,8 @@ use gristmill_core::topology::Topology;
 use gristmill_core::{Address, KindName, Member, MemberStatus, RequestId, gossip, membership};
 use gristmill_messages::cluster::{DeliverBatchRequestTransport, DeliverBatchResponse};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use gristmill_transport::watch;
+use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::node::inbox::PeerRequest;

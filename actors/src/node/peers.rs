@@ -12,7 +12,6 @@ mod endpoint;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dashmap::DashMap;
 use fnv::FnvBuildHasher;
 use gristmill_core::{Address, Member};
 use gristmill_messages::remote::SystemActor;
@@ -28,12 +27,13 @@ use tokio::time::Instant;
 use self::endpoint::Dialer;
 pub(crate) use self::endpoint::{ContactError, Endpoint};
 use crate::runtime::control::ControlRuntime;
+use crate::runtime::hash::ConcurrentMap;
 
 /// The table of peers.
 pub(crate) struct Peers {
-    endpoints: DashMap<MemberId, Arc<Endpoint>, FnvBuildHasher>,
+    endpoints: ConcurrentMap<MemberId, Arc<Endpoint>, FnvBuildHasher>,
     /// All connections with members.
-    open: DashMap<MemberId, Vec<Connection>, FnvBuildHasher>,
+    open: ConcurrentMap<MemberId, Vec<Connection>, FnvBuildHasher>,
     dialer: Arc<Dialer>,
     /// Set during shutdown, when new connections are closed immediately.
     closed: AtomicBool,
@@ -48,8 +48,8 @@ impl Peers {
         control: ControlRuntime,
     ) -> Self {
         Self {
-            endpoints: DashMap::default(),
-            open: DashMap::default(),
+            endpoints: ConcurrentMap::default(),
+            open: ConcurrentMap::default(),
             dialer: Arc::new(Dialer { network, local, handler, runtime: Handle::current(), control }),
             closed: AtomicBool::new(false),
         }

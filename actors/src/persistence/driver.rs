@@ -18,9 +18,10 @@ use gristmill_core::transaction::{
     self, Due, Environment, Event, Machine, Scan, Snapshot, StoredAnswer, StoredCall, Verdict,
 };
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
-use gristmill_storage::internal::Priority;
+use gristmill_storage::internal::{Priority, random};
 use gristmill_storage::{Sql, StorageError};
-use tokio::sync::{Notify, SetOnce, oneshot, watch};
+use gristmill_transport::watch;
+use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::Instant;
 
 use self::io::Io;
@@ -128,7 +129,7 @@ impl Driver {
         grain: Arc<ClusterIdentity>,
         (activation, epoch): (ActivationId, ActivationEpoch),
     ) -> Self {
-        let machine = Machine::new(Arc::clone(&grain), cluster.instance().me.id, epoch, rand::random());
+        let machine = Machine::new(Arc::clone(&grain), cluster.instance().me.id, epoch, random());
         let inner = DriverState {
             machine,
             earlier: None,
@@ -348,7 +349,7 @@ impl DriverState {
             EarlierCommits::Failed
         } else {
             if let Some(sender) = self.earlier.take() {
-                let _ = sender.send(EarlierCommits::Stored);
+                sender.send_replace(EarlierCommits::Stored);
             }
             return;
         };

@@ -13,6 +13,7 @@ mod tests;
 use std::time::Duration;
 
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::random;
 use gristmill_storage::{Order, StorageError};
 use prost::{Message, Oneof};
 use tokio::time::timeout;
@@ -133,7 +134,7 @@ impl Inspector {
     async fn forward(&self, request: &InspectRequest, limit: Duration) -> Result<InspectResponse, InspectError> {
         for _ in 0..ATTEMPTS {
             // A grain handles one request at a time, and a command may take long.
-            let grain = self.0.grain((SWEEPER_KIND, format!("inspect/{}", rand::random::<u8>()))).own();
+            let grain = self.0.grain((SWEEPER_KIND, format!("inspect/{}", random::<u8>()))).own();
             return match grain.deadline(limit).request_encoded(METHOD, request.encode_to_vec().into()).await {
                 Ok(reply) => reply.data.decode().map_err(|error| InspectError::Failed(error.to_string())),
                 Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => continue,

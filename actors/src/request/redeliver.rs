@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::random;
 use gristmill_transport::{Lane, Target};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -72,7 +73,7 @@ impl Redelivery {
                     continue;
                 }
             };
-            match attempts.handle(node.clock.now(), failure, rand::random(), || true) {
+            match attempts.handle(node.clock.now(), failure, random(), || true) {
                 Effect::Retry { after, .. } => {
                     drop(timeout(after, view.changed()).await);
                 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
+use gristmill_storage::internal::random;
 use tokio::time::{Instant, timeout};
 
 use super::attempt::{Attempts, NotDispatched};
@@ -134,7 +135,7 @@ impl Attempts<'_> {
         if std::mem::replace(topology, current) != current {
             request.topology_changed();
         }
-        match request.handle(clock.now(), failure, rand::random(), may_add_load) {
+        match request.handle(clock.now(), failure, random(), may_add_load) {
             Effect::GiveUp(failure) => Err(self.error(failure, request.attempts())),
             Effect::Retry { after, refresh } => {
                 node.telemetry.metrics.retries.add_one();

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use gristmill_core::request::Failure;
 use gristmill_messages::ActivationId;
-use gristmill_transport::{Lane, Request, Target};
-use tokio::sync::{oneshot, watch};
+use gristmill_transport::{Lane, Request, Target, watch};
+use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 

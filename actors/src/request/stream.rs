@@ -138,6 +138,7 @@ impl Puller {
     async fn run(self, reader: mpsc::Sender<Box<Pulled>>) {
         let node = self.grain.cluster.node();
         let is_open = tokio::select! {
+            biased;
             is_open = self.pull_all(&reader) => is_open,
             () = reader.closed() => true,
             () = node.end_of_streams.cancelled() => false,

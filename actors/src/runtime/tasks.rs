@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use gristmill_storage::internal::is_simulated;
 use ractor::ActorRef;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -53,5 +54,14 @@ pub(crate) async fn supervised<M: ractor::Message>(
         let panic = TaskPanic { task: name, message: message.unwrap_or("see the log").into() };
         // Fails if the owner is stopping anyway.
         drop(owner.cast(report(panic)));
+    }
+}
+
+/// Runs work on a blocking thread. A simulation cannot schedule threads, so there it runs as a task.
+pub(crate) fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
+    if is_simulated() {
+        tokio::spawn(async move { work() });
+    } else {
+        tokio::task::spawn_blocking(work);
     }
 }

@@ -102,7 +102,9 @@ impl GrainStorage for MemoryStorage {
         Box::pin(async move {
             let data = lock(&self.0);
             let matching = data.reminders.iter().filter(|((other, _), _)| other == grain);
-            Ok(matching.map(|(_, stored)| stored.reminder.clone()).collect())
+            let mut reminders: Vec<_> = matching.map(|(_, stored)| stored.reminder.clone()).collect();
+            reminders.sort_unstable_by(|one, other| one.method.cmp(&other.method));
+            Ok(reminders)
         })
     }
 
@@ -131,7 +133,9 @@ impl GrainStorage for MemoryStorage {
         Box::pin(async move {
             let mut data = lock(&self.0);
             let mut due: Vec<_> = data.reminders.iter_mut().filter(|(_, stored)| stored.taken_until <= now).collect();
-            due.sort_unstable_by_key(|(_, stored)| stored.taken_until);
+            due.sort_unstable_by_key(|&((grain, method), ref stored)| {
+                (stored.taken_until, &grain.kind, &grain.identity, method)
+            });
 
             let mut leased = Vec::new();
             for ((grain, _), stored) in due.into_iter().take(limit) {

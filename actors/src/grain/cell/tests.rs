@@ -6,7 +6,8 @@ use futures_util::FutureExt as _;
 use gristmill_core::RequestId;
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
-use tokio::sync::{Barrier, Semaphore, mpsc, oneshot, watch};
+use gristmill_transport::watch;
+use tokio::sync::{Barrier, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::*;

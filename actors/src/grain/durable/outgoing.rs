@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use gristmill_core::transaction::{StoredCall, encode_canonical};
+use gristmill_storage::internal::random;
 use pin_project_lite::pin_project;
 use prost::Message;
 
@@ -127,5 +128,5 @@ pub(crate) fn try_capture<M: Message + Default>(grain: &GrainRef, method: &str, 
 pub(crate) fn stored_call(grain: &GrainRef, method: &str, message: Bytes) -> Result<StoredCall, GrainError> {
     grain.metadata().check(method).map_err(GrainError::internal)?;
     let metadata = grain.metadata().inheriting(&Running::metadata()).entries();
-    Ok(StoredCall { metadata, ..StoredCall::new(grain.identity(), method, message, rand::random()) })
+    Ok(StoredCall { metadata, ..StoredCall::new(grain.identity(), method, message, random()) })
 }

@@ -8,6 +8,7 @@ use arc_swap::ArcSwapOption;
 use futures_util::FutureExt as _;
 use gristmill_core::Address;
 use gristmill_messages::MemberId;
+use gristmill_storage::internal::random;
 use gristmill_transport::{
     CallError, ConnectError, Connection, Handler, Lane, Local, Network, PendingCall, RefusalKind, Request,
 };
@@ -317,7 +318,7 @@ impl Endpoint {
             }
             Err(error) => {
                 let at = Instant::now();
-                let backoff = backoff_limit(attempts.failures).mul_f64(rand::random());
+                let backoff = backoff_limit(attempts.failures).mul_f64(random());
                 attempts.failures = attempts.failures.saturating_add(1);
                 attempts.failed = Some(DialFailure { error: error.clone(), at, until: at + backoff });
                 Err(error)

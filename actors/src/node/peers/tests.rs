@@ -167,6 +167,7 @@ async fn evicted_member_is_notified_in_the_handshake() {
         };
         loop {
             let event = tokio::select! {
+                biased;
                 event = a_events.next() => event,
                 event = b_events.next() => event,
             };

@@ -2,7 +2,7 @@
 //!
 //! A call is added only behind a one-way message. Otherwise it is refused, and its caller retries.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem::take;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,6 +11,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use crate::call::{Envelope, ReplyTo};
+use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
 
 /// The waiting messages of a node, by grain.

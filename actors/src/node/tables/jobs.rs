@@ -1,6 +1,6 @@
 //! The part of jobs that belongs to the node.
 
-use tokio::sync::watch;
+use gristmill_transport::watch;
 
 use crate::runtime::counts::Counts;
 

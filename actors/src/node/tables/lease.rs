@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use tokio::sync::watch;
+use gristmill_transport::watch;
 use tokio::time::Instant;
 
 /// The time until which other members cannot have evicted this node, and no other cluster can have taken over its

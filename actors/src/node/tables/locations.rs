@@ -7,14 +7,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
-use dashmap::DashMap;
 use dashmap::mapref::entry::Entry as Slot;
 use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, StableHasher};
+use gristmill_storage::internal::random;
 use tokio::time::Instant;
 
 use crate::call::ActivationHandle;
 use crate::node::peers::Endpoint;
+use crate::runtime::hash::ConcurrentMap;
 
 /// An activation and the route to it, as of the last lookup.
 #[derive(Debug, Clone)]
@@ -81,7 +82,7 @@ impl Recipient {
 /// replaces the earlier one, which is then looked up again.
 #[derive(Debug)]
 pub(crate) struct PidCache {
-    entries: DashMap<u64, CacheEntry, FnvBuildHasher>,
+    entries: ConcurrentMap<u64, CacheEntry, FnvBuildHasher>,
     /// Randomizes the keys, so that crafted names cannot cluster in the table.
     seed: u64,
     len: AtomicUsize,
@@ -149,8 +150,8 @@ impl Drop for CacheEntry {
 impl PidCache {
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
-            entries: DashMap::default(),
-            seed: rand::random(),
+            entries: ConcurrentMap::default(),
+            seed: random(),
             len: AtomicUsize::new(0),
             capacity,
             next_sequence: AtomicU64::new(0),
@@ -234,7 +235,7 @@ impl PidCache {
     /// The members that may hold one-way messages of this node to any grain.
     pub(crate) fn all_recipients(&self) -> BTreeSet<MemberId> {
         let mut members = BTreeSet::new();
-        for entry in &self.entries {
+        for entry in self.entries.iter() {
             members.extend(entry.recipients().iter().map(|recipient| recipient.member));
         }
         members

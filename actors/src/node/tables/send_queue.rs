@@ -3,7 +3,7 @@
 //! A queue exists only while a message waits, and then all later messages of that task to that grain join it. Each
 //! message belongs to a future of its caller, which bounds the queue.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,10 +13,10 @@ use gristmill_core::RequestId;
 use gristmill_core::request::{Failure, Request};
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, ClusterIdentity, Payload, TopologyHash};
-use gristmill_transport::PendingCall;
-use rustc_hash::FxBuildHasher;
+use gristmill_transport::{PendingCall, watch};
+use rustc_hash::FxHashMap;
 use smol_str::SmolStr;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task;
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ pub(crate) struct SendQueues {
 struct QueueShard {
     /// The number of queues.
     len: AtomicUsize,
-    queues: Mutex<HashMap<QueueKey, BTreeMap<Position, Queued>, FxBuildHasher>>,
+    queues: Mutex<FxHashMap<QueueKey, BTreeMap<Position, Queued>>>,
 }
 
 /// The sending task and the grain of a queue.

@@ -9,6 +9,7 @@ use gristmill_core::transaction::{
     IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredCall, StoredTrace, Transaction, keys,
 };
 use gristmill_messages::{Payload, logging};
+use gristmill_storage::internal::random;
 use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -68,7 +69,7 @@ impl OpenTurn {
     pub(crate) fn id(&mut self) -> u128 {
         *self.id.get_or_insert_with(|| match &self.key {
             Some(key) => u128::from_be_bytes(key.turn_id()),
-            None => rand::random(),
+            None => random(),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use gristmill_core::transaction::keys;
+use gristmill_storage::internal::random_range;
 use gristmill_storage::{Order, StorageError};
 use prost::Message;
 
@@ -66,7 +67,7 @@ impl QueryRequest {
         if cluster.reads_storage() {
             return self.answer(cluster).await.map_err(|error| RequestError::Rejected(error.into()));
         }
-        let first = rand::random_range(0..FINDERS);
+        let first = random_range(0..FINDERS);
         let mut finder = first;
         loop {
             let grain = GrainRef::for_one_call(cluster.clone(), (SWEEPER_KIND, finder.to_string()).into());

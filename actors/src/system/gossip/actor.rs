@@ -1,7 +1,7 @@
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fnv::FnvBuildHasher;
+use fnv::FnvHashMap;
 use gristmill_core::gossip::{
     Delta, DeltaAck, Effect, Event, Gossip, GossipKey, GossipValue, HEARTBEAT, Input, SetRefusal, TOPOLOGY,
 };
@@ -9,6 +9,7 @@ use gristmill_core::{Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{GossipRequest, GossipResponse};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{MemberId, TopologyHash, logging};
+use gristmill_storage::internal::random;
 use gristmill_transport::Lane;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -27,7 +28,7 @@ pub(crate) struct GossipState {
     node: Arc<Node>,
     gossip: Gossip,
     out: Outbox<Effect, Event>,
-    pending_requests: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
+    pending_requests: FnvHashMap<RequestId, PeerRequest>,
     watchers: Watchers,
     /// The values that the application has written.
     own_values: BTreeMap<GossipKey, GossipValue>,
@@ -62,13 +63,13 @@ impl Actor for GossipActor {
         if node.role == Role::Member {
             myself.send_interval(node.config.timing.gossip.interval, || GossipMessage::Beat);
         }
-        let gossip = Gossip::new(node.config.timing.gossip.clone(), node.me.id, rand::random());
+        let gossip = Gossip::new(node.config.timing.gossip.clone(), node.me.id, random());
         let watchers = Watchers { is_client: node.role == Role::Client, ..Watchers::default() };
         Ok(GossipState {
             node,
             gossip,
             out: Outbox::new(),
-            pending_requests: HashMap::default(),
+            pending_requests: FnvHashMap::default(),
             watchers,
             own_values: BTreeMap::new(),
             agreed: None,

@@ -3,8 +3,8 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use gristmill_core::gossip::{GossipKey, GossipValue};
+use gristmill_transport::watch;
 use prost::{Message, Name};
-use tokio::sync::watch;
 
 use crate::node::GossipMessage;
 use crate::system::gossip::{ClusterGossip, GossipError};
@@ -55,7 +55,7 @@ impl<M: Message + Name + Default> ConsensusHandle<M> {
     /// See [`ConsensusError`].
     pub async fn wait(&self, deadline: Duration) -> Result<M, ConsensusError> {
         let mut agreed = self.agreed.clone();
-        if agreed.has_changed().is_err() {
+        if agreed.is_closed() {
             return Err(ConsensusError::NotRunning);
         }
         let value = tokio::time::timeout(deadline, agreed.wait_for(Option::is_some)).await;
@@ -67,7 +67,9 @@ impl<M: Message + Name + Default> ConsensusHandle<M> {
     /// The agreed value. None if there is no consensus, the value is not of type `M`, or the node has stopped.
     #[must_use]
     pub fn current(&self) -> Option<M> {
-        self.agreed.has_changed().ok()?;
+        if self.agreed.is_closed() {
+            return None;
+        }
         read(&self.agreed.borrow())
     }
 

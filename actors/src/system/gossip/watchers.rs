@@ -1,8 +1,7 @@
-use std::collections::HashMap;
-
-use fnv::FnvBuildHasher;
+use fnv::FnvHashMap;
 use gristmill_core::gossip::{Event, Gossip, GossipKey, GossipValue};
-use tokio::sync::{broadcast, watch};
+use gristmill_transport::watch;
+use tokio::sync::broadcast;
 
 use crate::node::{GossipExport, Update};
 
@@ -14,7 +13,7 @@ pub(crate) const UPDATE_BUFFER: usize = 256;
 pub(super) struct Watchers {
     /// The consensus handles, each with the value on which all active members agree.
     pub(super) agreed: Vec<(GossipKey, watch::Sender<Option<GossipValue>>)>,
-    pub(super) subscribers: HashMap<GossipKey, broadcast::Sender<Update>, FnvBuildHasher>,
+    pub(super) subscribers: FnvHashMap<GossipKey, broadcast::Sender<Update>>,
     /// A member that has withdrawn knows only its own values, which are no consensus.
     pub(super) is_client: bool,
 }
@@ -22,7 +21,8 @@ pub(super) struct Watchers {
 impl Watchers {
     /// Tracks the consensus on a key.
     pub(super) fn watch(&mut self, key: GossipKey, gossip: &Gossip) -> watch::Receiver<Option<GossipValue>> {
-        let (sender, receiver) = watch::channel(gossip.consensus(key.as_str()).filter(|_| !self.is_client).cloned());
+        let sender = watch::Sender::new(gossip.consensus(key.as_str()).filter(|_| !self.is_client).cloned());
+        let receiver = sender.subscribe();
         self.agreed.push((key, sender));
         receiver
     }

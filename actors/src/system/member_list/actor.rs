@@ -1,8 +1,7 @@
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fnv::FnvBuildHasher;
+use fnv::FnvHashMap;
 use gristmill_core::membership::internal::{InternalEffect, InternalEvent, InternalInput, MembershipOut};
 use gristmill_core::membership::witness::Operation;
 use gristmill_core::membership::{
@@ -15,6 +14,7 @@ use gristmill_messages::cluster::TopologyRequest;
 use gristmill_messages::membership as wire;
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{MemberId, cluster, logging};
+use gristmill_storage::internal::random;
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
+use crate::runtime::hash::HashSet;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::Timer;
@@ -36,7 +37,7 @@ pub(crate) struct MemberListState {
     node: Arc<Node>,
     membership: Membership,
     out: MembershipOut,
-    joins: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
+    joins: FnvHashMap<RequestId, PeerRequest>,
     /// The addresses to which a join request is in flight.
     pending_joins: HashSet<Address>,
     started_at: Instant,
@@ -61,10 +62,10 @@ impl Actor for MemberListActor {
     ) -> Result<MemberListState, ActorProcessingErr> {
         let config = Config { downing: node.config.downing, ..node.config.timing.membership.clone() };
         Ok(MemberListState {
-            membership: Membership::new(config, node.me.clone(), rand::random()),
+            membership: Membership::new(config, node.me.clone(), random()),
             out: Outbox::new(),
-            joins: HashMap::default(),
-            pending_joins: HashSet::new(),
+            joins: FnvHashMap::default(),
+            pending_joins: HashSet::default(),
             started_at: Instant::now(),
             joined: None,
             departed: None,

@@ -6,6 +6,7 @@ use gristmill_core::{Address, Member, MemberStatus};
 use gristmill_messages::cluster::{ClusterTopology, TopologyRequest};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{MemberId, TopologyHash, logging};
+use gristmill_storage::internal::random_range;
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -274,5 +275,5 @@ fn random_choice<T>(all: &[T]) -> Option<&T> {
     if all.is_empty() {
         return None;
     }
-    all.get(rand::random_range(0..all.len()))
+    all.get(random_range(0..all.len()))
 }

@@ -10,6 +10,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
 use crate::node::{Activator, Node, PeerRequest, PlacementMessage, refuse_unknown};
+use crate::runtime::tasks::spawn_blocking;
 use crate::runtime::timer::Timer;
 use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
@@ -151,7 +152,7 @@ fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
 fn sweep(node: &Arc<Node>, directory: &Arc<Directory>) {
     let node = Arc::clone(node);
     let directory = Arc::clone(directory);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         // Copy the keys first: iterating locks shards of the table, which would block deactivations.
         let activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
         for activation in activations {

@@ -1,12 +1,12 @@
 //! Keeps the [`Activations`] behind a lock, and performs their effects.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use fnv::FnvBuildHasher;
+use fnv::FnvHashMap;
 use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
@@ -17,8 +17,8 @@ use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{
     ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion, logging,
 };
-use gristmill_transport::Lane;
-use tokio::sync::{mpsc, oneshot, watch};
+use gristmill_transport::{Lane, watch};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::call::outcome::Outcome;
 use crate::call::reserved::{STORED_TOPIC_KIND, TOPIC_KIND, is_reserved};
@@ -54,11 +54,11 @@ pub(crate) struct Directory {
 struct DirectoryState {
     activations: Activations,
     out: ActivationsOut,
-    kinds: HashMap<KindName, Kind, FnvBuildHasher>,
+    kinds: FnvHashMap<KindName, Kind>,
     /// Local requests for an activation.
-    locals: HashMap<RequestId, LocalRequest, FnvBuildHasher>,
+    locals: FnvHashMap<RequestId, LocalRequest>,
     /// Peer requests for an activation or a confirmation.
-    peers: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
+    peers: FnvHashMap<RequestId, PeerRequest>,
     asked: ConfirmationRequests,
     shutdown: Option<oneshot::Sender<usize>>,
     announcements: mpsc::Sender<Announcement>,
@@ -69,7 +69,7 @@ struct DirectoryState {
 struct ConfirmationRequests {
     topology: TopologyHash,
     /// Each `Weak` is alive while its request is in flight.
-    members: HashMap<MemberId, Weak<()>, FnvBuildHasher>,
+    members: FnvHashMap<MemberId, Weak<()>>,
 }
 
 /// A deactivation to announce.
@@ -108,8 +108,8 @@ impl Directory {
             activations: Activations::new(Config::lan(), node.me.id, since_1970),
             out: Outbox::new(),
             kinds: kinds.into_iter().map(|kind| (kind.name().clone(), kind)).collect(),
-            locals: HashMap::default(),
-            peers: HashMap::default(),
+            locals: FnvHashMap::default(),
+            peers: FnvHashMap::default(),
             asked: ConfirmationRequests::default(),
             shutdown: None,
             announcements,
@@ -373,7 +373,7 @@ impl DirectoryState {
 
         let topology = self.activations.topology();
         if self.asked.topology != topology {
-            self.asked = ConfirmationRequests { topology, members: HashMap::default() };
+            self.asked = ConfirmationRequests { topology, members: FnvHashMap::default() };
         }
         // A busy member responds late, and a second request would only add to its load.
         if self.asked.members.get(&member.id).is_some_and(|request| request.strong_count() > 0) {

@@ -1,11 +1,10 @@
 //! Locates grains. Every request reads the [`PidCache`](crate::node::PidCache) directly; the [`PidCacheActor`] resolves
 //! cache misses, and removes activations that have stopped or whose member has left.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use fnv::FnvBuildHasher;
+use fnv::FnvHashMap;
 use gristmill_core::placement::pid_cache::{Config, Effect, Input, Lookups};
 use gristmill_core::placement::{DeactivationReason, Location, Rendezvous, Unresolved, wire};
 use gristmill_core::topology::Topology;
@@ -29,7 +28,7 @@ pub(crate) struct PidCacheState {
     node: Arc<Node>,
     lookups: Lookups,
     out: Outbox<Effect, Infallible>,
-    waiting: HashMap<RequestId, oneshot::Sender<Result<Pid, Unresolved>>, FnvBuildHasher>,
+    waiting: FnvHashMap<RequestId, oneshot::Sender<Result<Pid, Unresolved>>>,
     topology: Arc<Topology>,
 }
 
@@ -48,7 +47,7 @@ impl Actor for PidCacheActor {
             node,
             lookups: Lookups::new(Config::default()),
             out: Outbox::new(),
-            waiting: HashMap::default(),
+            waiting: FnvHashMap::default(),
             topology: Arc::default(),
         })
     }

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use gristmill_core::Address;
 use gristmill_messages::logging;
+use gristmill_storage::internal::random_range;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::{oneshot, watch};
 
@@ -168,7 +169,7 @@ async fn report(node: Arc<Node>, names: NameResolver, mut reports: watch::Receiv
         };
         let is_new = tokio::time::timeout(interval, changed).await.is_ok();
         let one_in = u32::try_from(members).unwrap_or(u32::MAX).max(REDISCOVERING_MEMBERS);
-        if node.role == Role::Member && !is_new && !rand::random_ratio(REDISCOVERING_MEMBERS, one_in) {
+        if node.role == Role::Member && !is_new && random_range(0..one_in) >= REDISCOVERING_MEMBERS {
             continue;
         }
 

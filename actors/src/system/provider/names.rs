@@ -1,7 +1,6 @@
 //! Resolves the DNS names in a list of addresses. One name may resolve to all members, like that of a headless Service
 //! in Kubernetes or a service in Docker, and its addresses change as members start and stop.
 
-use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +8,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use gristmill_core::Address;
 use gristmill_messages::logging;
+use gristmill_storage::internal::is_simulated;
 use gristmill_transport::Network;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::runtime::hash::HashSet;
 use crate::system::provider::ProviderError;
 
 /// Matches the time after which a DNS resolver retries.
@@ -43,8 +44,7 @@ pub(super) struct ResolvedAddresses {
 
 impl NameResolver {
     pub(super) fn new(network: Arc<dyn Network>, me: Address) -> Self {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
-        Self { network, me, host: host.ok().and_then(|name| label(&name)) }
+        Self { network, me, host: host_name() }
     }
 
     /// Waits until the list shows whether a cluster may exist: until a name resolves, and for up to `others` while a
@@ -112,7 +112,7 @@ impl NameResolver {
         if is_known {
             unknown.clear();
         }
-        let mut seen = HashSet::new();
+        let mut seen = HashSet::default();
         addresses.retain(|address| seen.insert(address.clone()));
         ResolvedAddresses { addresses, is_shared, unknown }
     }
@@ -134,4 +134,13 @@ fn label(name: &str) -> Option<String> {
 /// Whether the address is a DNS name that may resolve to other hosts.
 fn is_name(address: &Address) -> bool {
     address.as_str().parse::<SocketAddr>().is_err() && label(address.as_str()).as_deref() != Some("localhost")
+}
+
+/// The name of this host, without its domain. A simulated process has none.
+fn host_name() -> Option<String> {
+    if is_simulated() {
+        return None;
+    }
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
+    label(&host.ok()?)
 }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use gristmill_core::Address;
 use gristmill_core::ownership::{self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading};
 use gristmill_messages::MemberId;
-use gristmill_storage::internal::version;
+use gristmill_storage::internal::{is_simulated, version};
 use gristmill_storage::{Record, StorageError};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
@@ -122,8 +122,11 @@ pub(super) async fn report_replacement(node: &Node, storage: &ControlStore) -> R
     }
 }
 
-/// None where there is no `/proc`.
+/// None where there is no `/proc`, and in a simulation.
 pub(super) fn this_process() -> Option<Process> {
+    if is_simulated() {
+        return None;
+    }
     let boot = read_to_string("/proc/sys/kernel/random/boot_id");
     let namespace = read_link("/proc/self/ns/pid");
     let namespace = format!("{} {}", boot.ok()?.trim(), namespace.ok()?.display());

@@ -11,6 +11,7 @@ use gristmill_core::membership::Downing;
 use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
+use gristmill_storage::internal::random;
 use tokio::time::{Instant, sleep_until};
 
 use super::comparison::{BackendComparison, compare};
@@ -53,7 +54,7 @@ impl OwnershipDriver {
             poll_interval: poll_interval(&node),
             allows_split_brain: node.config.downing == Downing::Off,
         };
-        let machine = Ownership::new(config, node.clock.now(), rand::random());
+        let machine = Ownership::new(config, node.clock.now(), random());
         let now = Instant::now();
         Self {
             node,

@@ -11,11 +11,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_messages::{ClusterIdentity, logging};
-use gristmill_storage::internal::version;
+use gristmill_storage::internal::{random_range, version};
 use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use rand::RngExt as _;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -100,7 +99,7 @@ impl Actor for ReminderActor {
         state: &mut ReminderState,
     ) -> Result<(), ActorProcessingErr> {
         // Without jitter, a member that cannot reach a grain would always be the first to lease its reminder again.
-        let mut delay = rand::rng().random_range(POLL_INTERVAL / 2..=POLL_INTERVAL);
+        let mut delay = random_range(POLL_INTERVAL / 2..=POLL_INTERVAL);
         match message {
             ReminderMessage::Poll => {
                 while let Some(finished) = state.calls.try_join_next() {

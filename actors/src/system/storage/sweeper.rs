@@ -1,6 +1,6 @@
 //! Runs a [`Sweeper`] and the [`Upkeep`]s for each slot that this member owns.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::replace;
 use std::panic::resume_unwind;
 use std::time::Duration;
@@ -8,10 +8,9 @@ use std::time::Duration;
 use gristmill_core::Outbox;
 use gristmill_core::transaction::{CallEvent, Census, Due, Job, Request, Response, Sweeper, Upkeep, Write, keys};
 use gristmill_messages::{ClusterIdentity, logging};
-use gristmill_storage::internal::milliseconds;
+use gristmill_storage::internal::{milliseconds, random, random_range};
 use gristmill_storage::{Commit, StorageError};
-use rand::RngExt as _;
-use tokio::sync::watch;
+use gristmill_transport::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 
@@ -20,6 +19,7 @@ use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::persistence::effects::{report, wake};
 use crate::runtime::clock::wall_clock;
+use crate::runtime::hash::HashSet;
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 
@@ -34,7 +34,7 @@ type MachineHandler<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEven
 /// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
     let runner = || SlotRunner::new(&cluster, &storage);
-    let upkeep = |job, slot| Upkeep::new(job, slot, rand::random());
+    let upkeep = |job, slot| Upkeep::new(job, slot, random());
     let oldest_counted = watch::Sender::new(None);
 
     let wakes = runner().run(
@@ -111,7 +111,7 @@ struct WakeTarget {
 
 impl<'a> SlotRunner<'a> {
     fn new(cluster: &'a ClusterContext, storage: &'a Store) -> Self {
-        Self { cluster, storage, wakes: JoinSet::new(), woken: HashSet::new(), is_failing: false }
+        Self { cluster, storage, wakes: JoinSet::new(), woken: HashSet::default(), is_failing: false }
     }
 
     /// Keeps state machines for each slot that this member owns, and calls `publish` after each round of ticks.
@@ -136,7 +136,7 @@ impl<'a> SlotRunner<'a> {
                 }
             }
             publish(&machines);
-            let pause = rand::rng().random_range(TICK_INTERVAL / 2..=TICK_INTERVAL);
+            let pause = random_range(TICK_INTERVAL / 2..=TICK_INTERVAL);
             sleep(pause).await;
         }
     }

@@ -4,7 +4,6 @@
 //! (ICDT 2005). Their Space-Saving algorithm finds every grain with more than one in [`TRACKED`] of the calls.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use crate::runtime::clock::{milliseconds, wall_clock};
+use crate::runtime::hash::HashMap;
 
 const TRACKED: usize = 32;
 
@@ -95,7 +95,7 @@ impl TopGrains {
     }
 
     pub(super) fn hottest(&self) -> Vec<HotGrain> {
-        let mut sums = HashMap::<&ClusterIdentity, u64>::new();
+        let mut sums = HashMap::<&ClusterIdentity, u64>::default();
         for Tracked { grain, calls, inherited } in self.previous.iter().chain(&self.current) {
             *sums.entry(grain).or_default() += calls - inherited;
         }

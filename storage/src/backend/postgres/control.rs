@@ -65,6 +65,7 @@ impl Control {
             self.run_in_pool(&operation).await
         };
         tokio::select! {
+            biased;
             response = self.run(&operation) => response,
             Ok(record) = hedged => Ok(record),
         }

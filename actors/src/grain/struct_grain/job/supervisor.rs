@@ -122,6 +122,7 @@ impl<G: GrainState> Supervisor<G> {
         }
         self.hand_over().await;
         tokio::select! {
+            biased;
             () = host.phase(JobPhase::Aborting) => {}
             () = host.await_other_runners() => {}
         }
@@ -147,8 +148,10 @@ impl<G: GrainState> Supervisor<G> {
                 continue;
             }
             tokio::select! {
-                _ = driver.snapshot_after(&snapshot) => {}
+                biased;
+                // First, because a busy grain may always have a newer snapshot.
                 Some(ended) = self.tasks.join_next_with_id() => self.forget(ended),
+                _ = driver.snapshot_after(&snapshot) => {}
                 () = sleep(Duration::from_millis(plan.next.map_or(0, |next| next - now))), if plan.next.is_some() => {}
             }
         }
@@ -179,6 +182,7 @@ impl<G: GrainState> Supervisor<G> {
         let mut reached = Instant::now();
         while needs_heartbeats || !self.handles.is_empty() {
             tokio::select! {
+                biased;
                 Some(ended) = self.tasks.join_next_with_id() => {
                     self.forget(ended);
                     next = Instant::now();
@@ -186,13 +190,6 @@ impl<G: GrainState> Supervisor<G> {
                 () = host.phase(JobPhase::Aborting), if !self.handles.is_empty() => {
                     self.abort_all().await;
                     next = Instant::now();
-                }
-                () = sleep_until(next), if needs_heartbeats => {
-                    if reached.elapsed() > self.unreachable_timeout() {
-                        return;
-                    }
-                    heartbeats.push(send_heartbeat(&grain, host.me, self.handles.keys().cloned().collect()));
-                    next = Instant::now() + Duration::from_millis(HEARTBEAT_INTERVAL);
                 }
                 Some(answered) = heartbeats.next() => match answered {
                     HeartbeatOutcome::HandedOver => return,
@@ -202,6 +199,14 @@ impl<G: GrainState> Supervisor<G> {
                     }
                     HeartbeatOutcome::Failed => {}
                 },
+                // Last, so that an answer that has arrived counts before the timeout is checked.
+                () = sleep_until(next), if needs_heartbeats => {
+                    if reached.elapsed() > self.unreachable_timeout() {
+                        return;
+                    }
+                    heartbeats.push(send_heartbeat(&grain, host.me, self.handles.keys().cloned().collect()));
+                    next = Instant::now() + Duration::from_millis(HEARTBEAT_INTERVAL);
+                }
             }
         }
     }

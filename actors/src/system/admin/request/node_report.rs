@@ -6,6 +6,7 @@ use std::time::Duration;
 use gristmill_core::MemberStatus;
 use gristmill_core::membership::{Evidence, SuspicionOutcome};
 use gristmill_messages::MemberId;
+use gristmill_storage::internal::{is_simulated, random};
 use prost::Message;
 
 use super::diagnostics::Diagnostics;
@@ -174,13 +175,11 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
 
     let statistics = &node.telemetry.statistics;
     let metrics = node.telemetry.metrics.snapshot().unwrap_or_default();
-    let runtime = node.runtime.metrics();
-    let busy: Duration = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
     let at = time_of_day();
     let pauses = *lock(&statistics.pauses);
 
     NodeReport {
-        run: *statistics.run.get_or_init(rand::random),
+        run: *statistics.run.get_or_init(random),
         at,
         since: at.saturating_sub(milliseconds(node.clock.now().since_origin())),
         version: node.config.version.clone(),
@@ -191,7 +190,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         grains: grains.map(|(kind, grains)| (kind.to_string(), grains as u64)).collect(),
         held: metrics.held_identities,
         stored_calls_wait: milliseconds(metrics.stored_calls_wait),
-        busy: milliseconds(busy) / runtime.num_workers() as u64,
+        busy: busy_milliseconds(node),
         pauses,
         calls: statistics.calls.totals(),
         minutes: wanted.from_minute.map(|from| statistics.calls.minutes_from(from)).unwrap_or_default(),
@@ -202,6 +201,16 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         diagnostics: wanted.diagnostics.then(|| Box::new(Diagnostics::of(node))),
         clients: node.peers.clients().iter().map(MemberId::to_string).collect(),
     }
+}
+
+/// The mean busy time of the workers. Tokio measures it in real time, so a simulation reports none.
+fn busy_milliseconds(node: &Node) -> u64 {
+    if is_simulated() {
+        return 0;
+    }
+    let runtime = node.runtime.metrics();
+    let busy: Duration = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
+    milliseconds(busy) / runtime.num_workers() as u64
 }
 
 async fn sightings(context: &ClusterContext) -> Vec<Sighting> {

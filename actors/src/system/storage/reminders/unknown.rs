@@ -1,4 +1,3 @@
-use std::collections::HashSet;
 use std::time::Duration;
 
 use gristmill_messages::TopologyHash;
@@ -7,6 +6,7 @@ use gristmill_storage::Reminder;
 use crate::call::request_error::RequestError;
 use crate::call::{DecodeError, GrainError};
 use crate::runtime::clock::since_1970;
+use crate::runtime::hash::HashSet;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
@@ -26,7 +26,7 @@ impl UnknownReminders {
     pub(super) fn has(&mut self, reminder: &Reminder, topology: TopologyHash) -> bool {
         let now = since_1970();
         if topology != self.topology || now >= self.until {
-            *self = Self { versions: HashSet::new(), topology, until: now + RETRY_INTERVAL };
+            *self = Self { versions: HashSet::default(), topology, until: now + RETRY_INTERVAL };
         }
         self.versions.contains(&reminder.version)
     }

@@ -114,6 +114,7 @@ impl Dispatcher {
     async fn wait_for_work(&self, tasks: &mut JoinSet<Completed>, next: Option<u64>) -> Result<(), JoinError> {
         let delay = Duration::from_millis(next.unwrap_or_default().saturating_sub(wall_clock())).min(MAX_SLEEP);
         tokio::select! {
+            biased;
             () = self.shared.changed.notified() => {}
             () = sleep(delay), if next.is_some() => {}
             Some(ended) = tasks.join_next() => self.record(ended?),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use gristmill_storage::internal::random;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout_at};
@@ -256,7 +257,7 @@ async fn publish<M>(
     batch: &[Queued],
     policy: OnFailure,
 ) -> Result<(), RequestError> {
-    let key = rand::random();
+    let key = random();
     let mut backoff = FIRST_BACKOFF;
     loop {
         let messages = batch.iter().map(|queued| queued.message.clone()).collect();

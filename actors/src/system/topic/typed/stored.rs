@@ -9,6 +9,7 @@ use gristmill_core::topic::log::{self, Entry, Log, MAX_SUBSCRIBERS, Publish, RES
 use gristmill_core::transaction::{Due, Outgoing, StoredCall, Transaction};
 use gristmill_messages::ClusterIdentity;
 use gristmill_messages::cluster::Subscribers;
+use gristmill_storage::internal::random;
 use gristmill_storage::{Order, Sql, StorageError};
 use prost::Message as _;
 
@@ -124,7 +125,7 @@ fn enqueue(
     publisher: Entry,
     turn: &mut Transaction<Sql>,
 ) -> Result<Option<Next>, GrainError> {
-    let call = StoredCall::new(topic, PUBLISH, call.data(), rand::random());
+    let call = StoredCall::new(topic, PUBLISH, call.data(), random());
     let traceparent = w3c::split(&publisher.trace).0;
     let call = StoredCall { sent: wall_clock(), traceparent: traceparent.into(), metadata: publisher.metadata, ..call };
     turn.push(Outgoing::Send(call)).map_err(GrainError::internal)?;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use gristmill_core::topic::log::{self, Publish, SubscriberKeys};
 use gristmill_core::transaction::StoredCall;
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::random;
 use prost::Message;
 
 use super::JSON;
@@ -110,7 +111,7 @@ impl<M: Value> Topic<M> {
         let topic = self.clone();
         let cluster = cluster.clone();
         let message = encode(message);
-        async move { topic.send(&cluster, vec![message?], rand::random()).await }
+        async move { topic.send(&cluster, vec![message?], random()).await }
     }
 
     /// Returns a stream of the messages that are published from now on. Like the stream of an

@@ -1,9 +1,9 @@
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fnv::FnvBuildHasher;
+use fnv::FnvHashMap;
 use futures_util::future::join_all;
 use gristmill_core::alarm::TimerEpoch;
 use gristmill_core::request::NotDeliveredReason;
@@ -70,7 +70,7 @@ pub(super) struct TopicState {
     context: Arc<GrainContext>,
     topic: Topic,
     out: Outbox<Effect, Event>,
-    open: HashMap<RequestId, PendingRequest, FnvBuildHasher>,
+    open: FnvHashMap<RequestId, PendingRequest>,
     /// The total size of the publications in `open`.
     bytes: usize,
     publications: usize,
@@ -128,7 +128,7 @@ impl Actor for TopicActor {
             context,
             topic: Topic::new(CONFIG),
             out: Outbox::new(),
-            open: HashMap::default(),
+            open: FnvHashMap::default(),
             bytes: 0,
             publications: 0,
             queues: BTreeMap::new(),

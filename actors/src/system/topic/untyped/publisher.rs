@@ -107,6 +107,7 @@ async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
             }
         };
         let answer = tokio::select! {
+            biased;
             answer = call => answer.and_then(|reply| reply.data.decode().map_err(unexpected)),
             () = given_up => return,
         };
@@ -121,6 +122,7 @@ async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
     }
     let alone = async |Publication { batch, mut publisher }| {
         tokio::select! {
+            biased;
             receipt = publish_one(topic, batch) => drop(publisher.send(receipt)),
             () = publisher.closed() => {}
         }
