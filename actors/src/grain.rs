@@ -58,6 +58,7 @@ use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
+use crate::telemetry::observer;
 use crate::telemetry::statistics::{Begun, KindSlot, Registration, RunningWork};
 pub use gristmill_core::placement::DeactivationReason;
 
@@ -375,6 +376,7 @@ impl GrainContext {
     /// Reports that the activation is ready to handle messages.
     pub(crate) fn activated(&self) {
         self.change_phase(ACTIVATING, ACTIVE);
+        observer::activated(&self.identity);
         self.cluster.activated(self.activation);
     }
 

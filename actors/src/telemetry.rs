@@ -1,7 +1,9 @@
 //! Layer 3: the metrics, statistics and events of a node.
 
+pub(crate) mod activity;
 pub(crate) mod event;
 pub(crate) mod metrics;
+pub(crate) mod observer;
 pub(crate) mod statistics;
 pub(crate) mod throttle;
 

@@ -32,6 +32,7 @@ use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
 use crate::grain::settings::KindSettings;
 use crate::grain::{Grain, GrainContext};
 use crate::runtime::sync::lock;
+use crate::telemetry::observer;
 use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 
 /// The number of short-lived tasks that a grain gets before it keeps one. A rarely called grain goes cold immediately,
@@ -300,11 +301,15 @@ impl<G: Grain> ActivationHandle for Cell<G> {
 
     fn stop(&self) {
         self.context.interrupt_streams();
+        let was_stopped = self.stopped.load(Ordering::Relaxed);
         let mut inner = self.close();
         if inner.cold.is_none() {
             // Wake the task even if it is in the middle of a turn.
             inner.parked = true;
             self.wake(inner);
+        } else if inner.activated && !was_stopped {
+            // A cold grain has no task that would report its end.
+            observer::aborted(&self.context.identity);
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! A typed call is named after its method, and its reply has no name.
 
+pub mod simulation;
+
 use std::future::pending;
 use std::num::NonZeroU64;
 use std::sync::Arc;

@@ -29,6 +29,7 @@ use crate::grain::settings::KindSettings;
 use crate::request::serve_backlog;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
+use crate::telemetry::observer;
 use crate::telemetry::statistics::Begun;
 
 /// A message to a ractor actor that is hosted as a grain. If it is dropped without being opened, the caller learns that
@@ -104,6 +105,7 @@ impl HostedCall {
         let begun = slot.mailbox.context.begin_call(Instant::now());
         let answer = Answer { reply, mailbox: Arc::clone(&slot.mailbox), method, begun, span };
         slot.mailbox.context.apply_deferred_stop();
+        observer::delivered(&slot.mailbox.context.identity, &envelope);
         drop(slot);
         handle(Call::new(&envelope), answer)
     }
@@ -351,6 +353,7 @@ async fn report_lifecycle(
     // Hand them over in one batch, before the next activation can receive later messages.
     let messages = lock(&left).take().map(|left| left.messages).unwrap_or_default();
     cluster.instance().backlog.give_back(&context.identity, messages.into_values());
+    observer::activation_ended(&context.identity, &ended);
     cluster.ended(ended);
     serve_backlog(cluster.instance(), &context.identity);
 }

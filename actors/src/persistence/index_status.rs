@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::version;
-use gristmill_storage::{Commit, NewState, Order, Record, RowChange, StateChange, StorageError};
+use gristmill_storage::{Commit, GrainStorage, NewState, Order, Record, RowChange, StateChange, StorageError};
 use prost::Message;
 
 use crate::node::Node;
 use crate::node::index::IndexId;
 use crate::node::store::Store;
 
-const KIND: &str = "gristmill";
+pub(crate) const KIND: &str = "gristmill";
 
 const COMPLETE: &[u8] = b"complete";
 
@@ -105,6 +105,19 @@ impl<'a> IndexRecord<'a> {
         self.record = new;
         Ok(())
     }
+}
+
+/// Returns the name of the index whose status is in this record, unless it is complete.
+///
+/// # Errors
+/// The record cannot be loaded.
+pub async fn incomplete_index(
+    storage: &dyn GrainStorage,
+    record: &ClusterIdentity,
+) -> Result<Option<String>, StorageError> {
+    let Some(index) = IndexId::parse(&record.identity) else { return Ok(None) };
+    let status = storage.load(record).await?;
+    Ok(status.filter(|status| status.data != COMPLETE).map(|_| index.to_string()))
 }
 
 /// Lists the indexes that have a status record.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use gristmill_core::topic::log::Published;
 
 use super::Cell;
-use super::transactions::{CallSource, InternalStep};
+use super::transactions::InternalStep;
 use crate::call::storage_error::changed_nothing;
 use crate::call::{Call, Envelope, GrainError};
 use crate::grain::Grain;
 use crate::persistence::Driver;
+use crate::telemetry::activity::Source;
 
 impl<G: Grain> Cell<G> {
     /// Runs the handler if the message is the next one of its topic, and otherwise tells the topic why not.
@@ -26,7 +27,7 @@ impl<G: Grain> Cell<G> {
             return Ok(InternalStep::Done);
         }
         Ok(match driver.begin_published(published, position) {
-            Ok(call) => InternalStep::Call(Box::new(call), CallSource::Durable),
+            Ok(call) => InternalStep::Call(Box::new(call), Source::Topic),
             Err(answer) => {
                 // The answer may depend on pending commits, so it waits for them like that of any turn.
                 self.end_turn(answer);

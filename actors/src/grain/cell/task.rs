@@ -18,7 +18,7 @@ use gristmill_core::request::Failure;
 use tokio::time::Instant;
 
 use super::mailbox::{Caller, LoadShedder};
-use super::transactions::{CallSource, InternalStep};
+use super::transactions::InternalStep;
 use super::{Cell, CellState, MAX_BURSTS, TaskStart};
 use crate::call::outcome::Outcome;
 use crate::call::{ActivationHandle as _, Call, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running};
@@ -27,8 +27,9 @@ use crate::grain::{Grain, panic_message};
 use crate::persistence::TurnEnd;
 use crate::request::serve_backlog;
 use crate::runtime::sync::lock;
+use crate::telemetry::activity::Source;
 use crate::telemetry::statistics::Begun;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::{observer, warn_throttled};
 
 /// The number of turns after which a busy grain yields to other tasks.
 const TURN_BUDGET: u32 = 128;
@@ -157,7 +158,7 @@ impl<G: Grain> Cell<G> {
             }
 
             let unwrapped;
-            let mut source = CallSource::Direct;
+            let mut source = Source::Direct;
             if message.is_reserved() {
                 let InternalStep::Call(call, from) = Box::pin(self.handle_internal(message)).await else { continue };
                 unwrapped = call;
@@ -168,6 +169,7 @@ impl<G: Grain> Cell<G> {
 
             budget -= 1;
             self.set_call_context(message, source, &mut running);
+            observer::turn_began(&self.context.identity, message, source);
             // The block keeps the reply out of the task's future.
             let slow_path = {
                 let limit = self.settings.turn_timeout;
@@ -203,12 +205,13 @@ impl<G: Grain> Cell<G> {
 
     /// Sets what the calls and storage operations of a turn inherit.
     #[inline(always)]
-    fn set_call_context(&self, message: &Envelope, source: CallSource, running: &mut Option<Box<Running>>) {
+    fn set_call_context(&self, message: &Envelope, source: Source, running: &mut Option<Box<Running>>) {
         let driver = self.context.known_driver();
         let earlier = driver.and_then(|driver| driver.earlier());
         let Some(running) = running else { return };
         if let Some(driver) = driver {
-            running.background = (source == CallSource::Durable).then(|| Arc::clone(driver.priority()));
+            running.background =
+                matches!(source, Source::Durable | Source::Topic).then(|| Arc::clone(driver.priority()));
         }
         running.origin.clone_from(&message.origin);
         running.earlier = earlier;
@@ -220,6 +223,7 @@ impl<G: Grain> Cell<G> {
     /// Counts a turn, and records its span and its error.
     #[inline(always)]
     fn observe_turn(&self, message: &Envelope, begun: Begun, running: &mut Option<Box<Running>>, handled: &Handled) {
+        observer::turn_ended(&self.context.identity, message, || error_text(handled, running.as_deref()));
         match handled {
             Ok(answer) => self.context.count_call(&message.message, begun, answer.as_ref().err()),
             Err(interruption) => self.count_interrupted(message, begun, *interruption),
@@ -532,6 +536,15 @@ impl<G: Grain> Cell<G> {
     }
 }
 
+/// The error of a turn. Unlike the caller's, it has the message of a panic.
+fn error_text(handled: &Handled, running: Option<&Running>) -> Option<String> {
+    match (handled, running) {
+        (Ok(answer), _) => answer.as_ref().err().map(GrainError::to_string),
+        (Err(Interruption::Panicked), Some(running)) => Some(format!("a panic: {}", running.panic)),
+        (Err(interruption), _) => Some(interruption.error().to_string()),
+    }
+}
+
 impl<G> CellState<G> {
     /// Parks or ends a task that has no work.
     fn park_or_exit(&mut self, turn: &mut TurnState<G>) -> Poll<NextStep> {
@@ -577,6 +590,7 @@ impl<G: Grain> Drop for CellTask<G> {
         // A grain is dropped before its activation ends.
         self.start = None;
         cell.close().waker = None;
+        observer::activation_ended(&cell.context.identity, &ended);
         cell.context.cluster.ended(ended);
         serve_backlog(cell.context.cluster.instance(), &cell.context.identity);
     }

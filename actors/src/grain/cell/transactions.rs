@@ -18,6 +18,7 @@ use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Rep
 use crate::grain::Grain;
 use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
+use crate::telemetry::activity::Source;
 
 /// The number of idempotency keys that are looked up together.
 const LOOKUP_BATCH: usize = 256;
@@ -25,16 +26,8 @@ const LOOKUP_BATCH: usize = 256;
 /// The result of handling an internal message.
 pub(super) enum InternalStep {
     /// This call is to run as a turn.
-    Call(Box<Envelope>, CallSource),
+    Call(Box<Envelope>, Source),
     Done,
-}
-
-/// Where the call of a turn comes from.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CallSource {
-    Direct,
-    /// A durable call, or a message of a stored topic. Its storage operations have background priority.
-    Durable,
 }
 
 impl<G: Grain> Cell<G> {
@@ -51,7 +44,7 @@ impl<G: Grain> Cell<G> {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
             }
-            JOB => InternalStep::Call(Box::new(message.copy_for(ReplyTo::default())), CallSource::Direct),
+            JOB => InternalStep::Call(Box::new(message.copy_for(ReplyTo::default())), Source::Direct),
             DELETE => {
                 driver.begin_deletion();
                 Box::pin(self.end_exclusive_turn(driver, Reply::empty())).await;
@@ -131,7 +124,7 @@ impl<G: Grain> Cell<G> {
             return InternalStep::Done;
         }
         work.get_or_insert_default().queue.push_front(Envelope::ticket());
-        InternalStep::Call(Box::new(call), CallSource::Durable)
+        InternalStep::Call(Box::new(call), Source::Durable)
     }
 
     /// Handles a call with an idempotency key. Waits for the key lookup, so that no later message overtakes the call.
@@ -154,7 +147,7 @@ impl<G: Grain> Cell<G> {
                         origin: message.origin.clone(),
                         reply: ReplyTo::default(),
                     };
-                    return Ok(InternalStep::Call(Box::new(call), CallSource::Direct));
+                    return Ok(InternalStep::Call(Box::new(call), Source::Direct));
                 }
                 KeyedStep::Duplicate => {
                     self.expire_at(&mut self.lock(), local);

@@ -29,6 +29,7 @@ use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, 
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
+use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 use crate::telemetry::warn_throttled;
 
@@ -179,6 +180,7 @@ impl<G: GrainState> Activation<G> {
 
         let GrainContext { cluster, identity, .. } = &self.context;
         let name = &*envelope.message;
+        observer::read(identity, name);
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
         let origin = envelope.origin.clone();
         let mut running =

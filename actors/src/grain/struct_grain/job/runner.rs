@@ -31,6 +31,7 @@ use crate::grain::struct_grain::shared::run::{PendingUpdate, QueuedRequest, Run,
 use crate::grain::{GrainContext, panic_message};
 use crate::request::{GrainRef, Typed};
 use crate::runtime::sync::lock;
+use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::warn_throttled;
 
 /// The backoff after the grain or its storage could not be reached.
@@ -58,7 +59,10 @@ pub(super) async fn attempt<G: GrainState>(
 ) {
     let running = call_context(&activation.context, &call);
     let function = pin!(async {
-        let Some(end) = run_function(&activation, &call, &run).await else { return };
+        observer::job_began(&activation.context.identity, &call.method);
+        let end = run_function(&activation, &call, &run).await;
+        observer::job_ended(&activation.context.identity, &call.method, end.as_ref());
+        let Some(end) = end else { return };
         record_failure(&activation.context, &call.method, &end);
         run.request(end, None).await;
     });

@@ -23,6 +23,7 @@ use crate::grain::struct_grain::shared::run::{Busy, Named, Wait, ending};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::{milliseconds, wall_clock};
+use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::RunningWork;
 
 /// The argument of a [step](Job::step)'s work.
@@ -74,7 +75,10 @@ impl<G: GrainState> Job<G> {
 
         let work = async {
             let _running = self.view.0.register_running(self.method, RunningWork::Step(name), Instant::now());
-            work(StepContext { key, failures }).await
+            observer::step_began(self.identity(), self.method, name);
+            let result = work(StepContext { key, failures }).await;
+            observer::step_ended(self.identity(), self.method, name, result.as_ref().err().map(|error| &error.0));
+            result
         };
         match self.run.work(work).await {
             Ok(value) => {

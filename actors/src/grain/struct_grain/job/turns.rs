@@ -15,6 +15,7 @@ use crate::grain::struct_grain::shared::definition::{GrainState, View};
 use crate::grain::struct_grain::shared::state::{Current, Save};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
+use crate::telemetry::observer::struct_grain as observer;
 
 impl<G: GrainState> JobHost<G> {
     /// Starts the job of a durable call.
@@ -58,7 +59,10 @@ impl<G: GrainState> JobHost<G> {
             }
             Some(_) if admission == Admission::Duplicate => return Ok(reply(Vec::new(), is_discarded)),
             Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job], is_discarded)),
-            Some(Request::Update(step)) => updated = Some(self.run_update(&message.job, step, &current.state, view)?),
+            Some(Request::Update(step)) => {
+                let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
+                updated = Some(self.run_update(&message.job, method, step, &current.state, view)?);
+            }
             Some(_) => {}
         }
         self.in_turn(|turn| jobs.apply(message, turn))?;
@@ -87,13 +91,20 @@ impl<G: GrainState> JobHost<G> {
     }
 
     /// Runs the closure of an update on a clone of the state, and returns that clone. `step` receives the result.
-    fn run_update(&self, job: &JobId, step: &mut Step, state: &G, view: &View<G>) -> Result<G, GrainError> {
+    fn run_update(
+        &self,
+        job: &JobId,
+        method: &str,
+        step: &mut Step,
+        state: &G,
+        view: &View<G>,
+    ) -> Result<G, GrainError> {
         let undone = || GrainError::internal(format_args!("the update `{}` was undone", step.name));
         let run = lock(&self.runs).get(job).cloned().ok_or_else(undone)?;
         let update = lock(&run.update).take_if(|pending| pending.step == *step).ok_or_else(undone)?;
 
         let mut state = state.clone();
-        step.value = (update.apply)(&mut state, &view.0)?;
+        step.value = observer::update(view.identity(), method, &step.name, || (update.apply)(&mut state, &view.0))?;
 
         if !run.lock().journal.reserve(step) {
             return Err(journal_is_full());
