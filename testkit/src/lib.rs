@@ -47,6 +47,8 @@ mod processes;
 pub mod provider;
 pub mod simulation;
 pub mod storage;
+#[doc(hidden)]
+pub mod stored;
 #[cfg(feature = "serde")]
 mod turn;
 mod wire;

@@ -42,7 +42,7 @@ use prost::{DecodeError, Message as _};
 use self::delivery::Cursor;
 pub use self::delivery::{Delivery, Event, Outcome, Report, Source};
 use self::format::Head;
-pub use self::format::{Entry, Publish, Published, RESUME, Subscription, subscriber_rows};
+pub use self::format::{Entry, Publish, Published, RESUME, Subscription, entry_rows, subscriber_rows};
 pub use self::subscriber::{Admission, SubscriberKeys};
 use crate::transaction::{Limit, NewData, Outgoing, RowChange, Rows, StoredCall, Transaction};
 

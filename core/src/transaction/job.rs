@@ -27,6 +27,7 @@
 mod failures;
 mod journal;
 mod message;
+mod pending;
 mod plan;
 mod table;
 #[cfg(test)]
@@ -35,7 +36,8 @@ mod tests;
 pub use self::failures::Failures;
 pub use self::journal::{Journal, MAX_JOURNAL_BYTES};
 pub use self::message::{Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step};
+pub use self::pending::PendingJob;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Runners};
 pub(crate) use self::table::StartedJob;
-pub use self::table::{Admission, JobError, JobTurn, Jobs, MAX_JOBS, WAKE_INTERVAL};
+pub use self::table::{Admission, JobError, JobTurn, Jobs, MAX_JOBS, WAKE_INTERVAL, wake_up_id};
 pub use super::stored::format::{JOB, MAX_STEPS};

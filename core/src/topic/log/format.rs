@@ -113,6 +113,12 @@ pub fn subscriber_rows(topic: &ClusterIdentity) -> Range<Bytes> {
     keys::prefixed(keys::collection(topic, "subscribers"))
 }
 
+/// The rows of a topic that hold an [`Entry`] each.
+#[must_use]
+pub fn entry_rows(topic: &ClusterIdentity) -> Range<Bytes> {
+    keys::prefixed(keys::collection(topic, "log"))
+}
+
 pub(super) fn subscriber_key(topic: &ClusterIdentity, grain: &ClusterIdentity) -> Bytes {
     [&*keys::collection(topic, "subscribers"), grain.kind.as_bytes(), &[0], grain.identity.as_bytes()].concat().into()
 }

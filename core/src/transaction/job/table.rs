@@ -270,7 +270,7 @@ impl Jobs {
     /// with the attempts and the error of the job that has failed most often since its last step. It counts as
     /// sent when that job began to fail, or else when the oldest job started.
     pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
-        let id = hash_128(&[JOB.as_bytes(), &[]]);
+        let id = wake_up_id();
         self.is_watched = later.is_none() && !self.is_empty();
         if self.is_empty() {
             turn.transaction.calls.push(Outgoing::Unschedule(id));
@@ -434,6 +434,12 @@ impl<S> JobTurn<'_, S> {
         self.transaction.changes = self.transaction.changes.max(1);
         self.transaction.rows.insert(key, change);
     }
+}
+
+/// The id of the wake-up in the schedule of its grain.
+#[must_use]
+pub fn wake_up_id() -> [u8; 16] {
+    hash_128(&[JOB.as_bytes(), &[]])
 }
 
 /// What precedes the error of a job in the wake-up. Version 0.1.2 parses it, so it never changes.

@@ -87,6 +87,27 @@ impl Table {
     }
 }
 
+/// What a row of a grain holds: see [`classify`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the table of this module describes them")]
+pub enum RowKind<'a> {
+    Inbox,
+    Schedule,
+    Answer {
+        method: &'a str,
+    },
+    DeadLetter,
+    Collection {
+        name: &'a str,
+    },
+    /// A row of the collection without a name, in which a subscriber keeps its topics.
+    Subscription,
+    Job,
+    JobFailures,
+    JobProgress,
+    JobStep,
+}
+
 /// The slot of a grain.
 #[must_use]
 pub fn slot(grain: &ClusterIdentity) -> u8 {
@@ -109,6 +130,12 @@ pub fn collections(grain: &ClusterIdentity) -> Range<Bytes> {
 #[must_use]
 pub fn jobs(grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
     with_grain(b"J", grain, rest)
+}
+
+/// The rows of the jobs of all grains.
+#[must_use]
+pub fn all_jobs() -> Range<Bytes> {
+    prefixed(Bytes::from_static(b"J"))
 }
 
 /// The key of a job's recorded step.
@@ -144,7 +171,33 @@ pub fn due_until(slot: u8, time: u64) -> Range<Bytes> {
 /// Splits a key of a [`Table`] other than `Due` into the grain and the rest. `None` if the grain is invalid.
 #[must_use]
 pub fn parse(key: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
-    let mut parts = key.get(2..)?.splitn(3, |byte| *byte == 0);
+    split_grain(key.get(2..)?)
+}
+
+/// The grain of a row, and what the row holds. `None` for a `D` row, an index entry or an invalid key.
+#[must_use]
+pub fn classify(key: &[u8]) -> Option<(ClusterIdentity, RowKind<'_>)> {
+    let (letter, after_letter) = key.split_first()?;
+    let (grain, rest) = if matches!(letter, b'C' | b'J') { split_grain(after_letter)? } else { parse(key)? };
+    let name = || str::from_utf8(rest.split(|byte| *byte == 0).next()?).ok();
+    let kind = match (letter, rest.first()) {
+        (b'Q', _) => RowKind::Inbox,
+        (b'S', _) => RowKind::Schedule,
+        (b'A', _) => RowKind::Answer { method: name()? },
+        (b'R', _) => RowKind::DeadLetter,
+        (b'C', Some(0)) => RowKind::Subscription,
+        (b'C', _) => RowKind::Collection { name: name()? },
+        (b'J', Some(b'C')) => RowKind::Job,
+        (b'J', Some(b'F')) => RowKind::JobFailures,
+        (b'J', Some(b'P')) => RowKind::JobProgress,
+        (b'J', Some(b'S')) => RowKind::JobStep,
+        _ => return None,
+    };
+    Some((grain, kind))
+}
+
+fn split_grain(bytes: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
+    let mut parts = bytes.splitn(3, |byte| *byte == 0);
     let kind = str::from_utf8(parts.next()?).ok()?;
     let name = str::from_utf8(parts.next()?).ok()?;
     let grain = ClusterIdentity::new(kind, name);

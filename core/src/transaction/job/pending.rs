@@ -1,0 +1,46 @@
+//! Tells from stored rows alone whether a job runs or only waits.
+
+use super::table::{Jobs, StartedJob};
+use crate::transaction::stored::format::StoredCall;
+
+/// A job that has not ended.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PendingJob<'a> {
+    /// The call that has started it.
+    pub call: &'a StoredCall,
+    /// It does nothing before this time, unless its grain changes. `None` if it may be running.
+    pub due: Option<u64>,
+    /// Why it has to be retried.
+    pub error: Option<&'a str>,
+}
+
+impl Jobs {
+    /// Lists the jobs, given the grain's wake-up and the deadlines that their waits have recorded.
+    ///
+    /// A job that has begun to wait counts as running until the next wake-up has released it.
+    pub fn pending(&self, wake_up: Option<&StoredCall>, deadlines: &[u64]) -> impl Iterator<Item = PendingJob<'_>> {
+        // Unless all jobs wait, the wake-up is periodic, and its time is unrelated to theirs.
+        let ends_wait = |time: &u64| deadlines.contains(time) || self.iter().any(|job| job.progress.retry_at == *time);
+        let idle_until = wake_up.map(|call| call.due).filter(ends_wait);
+        let is_woken = wake_up.is_some();
+        self.iter().map(move |job| {
+            let call = &*job.call;
+            let retry_at = job.progress.retry_at;
+            if job.progress.runner.is_some() || !is_woken {
+                PendingJob { call, due: None, error: failure(job) }
+            } else if idle_until.is_some_and(|end| retry_at < end) {
+                // A backoff stays in the row until the next step, although the job has resumed its wait.
+                PendingJob { call, due: idle_until, error: None }
+            } else {
+                PendingJob { call, due: (retry_at > 0).then_some(retry_at), error: failure(job) }
+            }
+        })
+    }
+}
+
+fn failure(job: &StartedJob) -> Option<&str> {
+    if job.progress.position.failures > 0 {
+        return Some(job.last_error());
+    }
+    (job.progress.retry_at > 0).then_some("its member has crashed while running it")
+}

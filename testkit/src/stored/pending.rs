@@ -1,0 +1,184 @@
+//! Lists the work in a database that is not done yet.
+
+use std::fmt;
+use std::ops::Range;
+
+use bytes::Bytes;
+use gristmill::ClusterIdentity;
+use gristmill::generated::simulation::{SYSTEM_KIND, incomplete_index};
+use gristmill::storage::{GrainStorage, Order, StorageError};
+use gristmill_core::topic::log::{self, RESUME, SubscriberKeys, Subscription};
+use gristmill_core::transaction::job::{Jobs, Step};
+use gristmill_core::transaction::keys::{self, RowKind, Table};
+use gristmill_core::transaction::{Entry, Rows};
+use prost::Message;
+
+use super::text::{counted, describe_call, topic_name};
+
+/// A limit that no simulation reaches, and that every backend can represent.
+const ALL: usize = i32::MAX as usize;
+
+const CRASHED: &str = "its member has crashed while running it";
+
+/// Work that a cluster will do without a further call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PendingWork {
+    /// The grain that has to do it.
+    pub grain: ClusterIdentity,
+    /// The type of work.
+    pub kind: WorkKind,
+    /// The time for which it only waits, in milliseconds since 1970. If that has passed, or is `None`, it should be
+    /// running.
+    pub due: Option<u64>,
+    /// Why its last attempt has failed. The errors of subscribers and reminders are not stored.
+    pub error: Option<String>,
+    /// A description, without the grain and the error.
+    pub text: String,
+}
+
+/// The types of [`PendingWork`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WorkKind {
+    /// A call in an inbox.
+    Call,
+    /// A scheduled call, or the retry of a durable call.
+    ScheduledCall,
+    /// A job that has started.
+    Job,
+    /// The messages of a durable topic that one subscriber has not handled.
+    TopicMessages,
+    /// A reminder.
+    Reminder,
+    /// An index that is not complete.
+    IndexBuild,
+}
+
+impl PendingWork {
+    const fn new(grain: ClusterIdentity, kind: WorkKind, text: String) -> Self {
+        Self { grain, kind, due: None, error: None, text }
+    }
+}
+
+impl fmt::Display for PendingWork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.grain, self.text)?;
+        match &self.error {
+            Some(error) => write!(f, ", which has failed: {error}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Lists all pending work, which excludes dead letters. The database must not change meanwhile.
+///
+/// # Errors
+/// A read has failed, or a row is malformed.
+pub async fn pending_work(database: &dyn GrainStorage) -> Result<Vec<PendingWork>, StorageError> {
+    let inbox = Entry::all(scan(database, Table::Inbox.all()).await?);
+    let schedule = Entry::all(scan(database, Table::Schedule.all()).await?);
+    let (wake_ups, schedule): (Vec<_>, Vec<_>) = schedule.partition(Entry::is_wake_up);
+
+    let mut work: Vec<_> = inbox.chain(schedule).filter_map(|entry| call(&entry)).collect();
+    work.extend(jobs(&scan(database, keys::all_jobs()).await?, &wake_ups)?);
+    for grain in database.grains(None, ALL).await? {
+        if grain.kind == SYSTEM_KIND {
+            work.extend(index_build(database, grain).await?);
+        } else if let Some(name) = topic_name(&grain) {
+            work.extend(topic_messages(database, &grain, name).await?);
+        } else {
+            work.extend(reminders(database, &grain).await?);
+        }
+    }
+    Ok(work)
+}
+
+/// `None` for the call that resumes a topic, which outlasts the topic's messages.
+fn call(entry: &Entry) -> Option<PendingWork> {
+    let grain = entry.call.target();
+    if topic_name(&grain).is_some() && entry.call.method == RESUME {
+        return None;
+    }
+    let kind = if Table::Inbox.has(&entry.key) { WorkKind::Call } else { WorkKind::ScheduledCall };
+    let adjective = if entry.call.due == 0 { "durable" } else { "scheduled" };
+    let text = format!("{adjective} call {}", describe_call(&entry.call, &grain));
+    let error = (entry.attempts() > 0).then(|| entry.last_error().unwrap_or(CRASHED).into());
+    Some(PendingWork { grain, kind, due: entry.next_attempt(), error, text })
+}
+
+/// `rows` are those of all jobs, so that a job is found even if it has lost its wake-up.
+fn jobs(rows: &Rows, wake_ups: &[Entry]) -> Result<Vec<PendingWork>, StorageError> {
+    let started = rows.iter().filter_map(|(key, _)| keys::classify(key)).filter(|(_, kind)| *kind == RowKind::Job);
+    let mut grains: Vec<_> = started.map(|(grain, _)| grain).collect();
+    grains.dedup();
+
+    let mut work = Vec::new();
+    for grain in grains {
+        let prefix = keys::jobs(&grain, &[]);
+        let own: Rows = rows.iter().filter(|(key, _)| key.starts_with(&prefix)).cloned().collect();
+        let deadlines: Vec<_> = own.iter().filter_map(|(key, value)| deadline(key, value)).collect();
+        let wake_up = wake_ups.iter().map(|entry| &entry.call).find(|call| call.target() == grain);
+        let jobs = Jobs::load(&grain, own).map_err(|error| StorageError::Invalid(error.to_string()))?;
+        work.extend(jobs.pending(wake_up, &deadlines).map(|job| PendingWork {
+            due: job.due,
+            error: job.error.map(String::from),
+            ..PendingWork::new(grain.clone(), WorkKind::Job, format!("job {}", describe_call(job.call, &grain)))
+        }));
+    }
+    Ok(work)
+}
+
+/// The end of a wait, if the row records one.
+fn deadline(key: &[u8], value: &[u8]) -> Option<u64> {
+    keys::classify(key).filter(|(_, kind)| *kind == RowKind::JobStep)?;
+    let step = Step::decode(value).ok().filter(|step| step.is_deadline)?;
+    str::from_utf8(&step.value).ok()?.parse().ok()
+}
+
+async fn topic_messages(
+    database: &dyn GrainStorage,
+    topic: &ClusterIdentity,
+    name: &str,
+) -> Result<Vec<PendingWork>, StorageError> {
+    let messages: Vec<log::Entry> = decode_all(scan(database, log::entry_rows(topic)).await?)?;
+    if messages.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut work = Vec::new();
+    for Subscription { grain, method, start, .. } in decode_all(scan(database, log::subscriber_rows(topic)).await?)? {
+        let keys = SubscriberKeys::new(&grain, topic);
+        let Some(position) = keys.position_in(&scan(database, keys.range()).await?) else { continue };
+        let unhandled = messages.iter().filter(|message| message.number > position.max(start)).count();
+        if unhandled > 0 {
+            let text = format!("{} of topic {name} for {method}", counted(unhandled, "message"));
+            work.push(PendingWork::new(grain, WorkKind::TopicMessages, text));
+        }
+    }
+    Ok(work)
+}
+
+async fn reminders(database: &dyn GrainStorage, grain: &ClusterIdentity) -> Result<Vec<PendingWork>, StorageError> {
+    let mut reminders = database.reminders(grain).await?;
+    reminders.sort_by(|one, other| one.method.cmp(&other.method));
+    let work = reminders.into_iter().map(|reminder| PendingWork {
+        due: Some(reminder.due),
+        ..PendingWork::new(grain.clone(), WorkKind::Reminder, format!("reminder {}", reminder.method))
+    });
+    Ok(work.collect())
+}
+
+async fn index_build(
+    database: &dyn GrainStorage,
+    record: ClusterIdentity,
+) -> Result<Option<PendingWork>, StorageError> {
+    let index = incomplete_index(database, &record).await?;
+    Ok(index.map(|index| PendingWork::new(record, WorkKind::IndexBuild, format!("the build of the index {index}"))))
+}
+
+async fn scan(database: &dyn GrainStorage, keys: Range<Bytes>) -> Result<Rows, StorageError> {
+    database.scan(&keys.start..&keys.end, Order::Ascending, ALL).await
+}
+
+fn decode_all<M: Message + Default>(rows: Rows) -> Result<Vec<M>, StorageError> {
+    rows.into_iter().map(|(_, value)| M::decode(value).map_err(StorageError::Malformed)).collect()
+}
