@@ -3,6 +3,7 @@
 mod answers;
 mod change;
 mod counter;
+mod deadline;
 mod file;
 mod memory;
 mod parameters;

@@ -1,13 +1,14 @@
 //! Runs the application's SQL statements.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
 use rusqlite::{CachedStatement, Connection, Error, ErrorCode, Result};
 
+use super::deadline::{CHECK_INTERVAL, Deadline};
 use super::parameters::prepare_and_bind;
 use super::{file, invalid_sql};
 use crate::error::StorageError;
@@ -46,9 +47,8 @@ pub(super) fn install_hooks(connection: &mut Connection) -> Result<()> {
         _ => Authorization::Allow,
     }));
     authorizer.into_result()?;
-    connection
-        .progress_handler(10_000, Some(|| DEADLINE.get().is_some_and(|deadline| deadline <= Instant::now())))
-        .into_result()
+    let is_late = || DEADLINE.with_borrow_mut(|deadline| deadline.as_mut().is_some_and(Deadline::check));
+    connection.progress_handler(CHECK_INTERVAL, Some(is_late)).into_result()
 }
 
 /// The result of installing a hook, which is `()` in older versions of rusqlite.
@@ -70,7 +70,7 @@ impl HookResult for Result<()> {
 
 thread_local! {
     /// The time at which the application statement running on this thread is interrupted.
-    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
+    static DEADLINE: RefCell<Option<Deadline>> = const { RefCell::new(None) };
 }
 
 /// Runs a statement to completion and returns its rows. It has a timeout because it blocks other statements.
@@ -79,7 +79,7 @@ pub(super) fn run(connection: &Connection, sql: &Sql, limit: Duration) -> Result
 }
 
 fn run_bound(statement: &mut CachedStatement<'_>, limit: Duration) -> Result<Vec<SqlRow>> {
-    DEADLINE.set(Some(Instant::now() + limit));
+    DEADLINE.set(Some(Deadline::after(limit)));
     let rows = rows(statement);
     DEADLINE.set(None);
     rows
