@@ -95,3 +95,48 @@ pub fn random_range<T: SampleUniform>(range: impl SampleRange<T>) -> T {
 pub(crate) fn simulated_time() -> Option<Duration> {
     CURRENT.with_borrow(|current| current.as_ref().map(Environment::time))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    fn seeded(seed: u64) -> Environment {
+        Environment::new(seed, HOUR, Instant::now())
+    }
+
+    fn draw() -> [u64; 2] {
+        [random(), random_range(0..u64::MAX)]
+    }
+
+    #[test]
+    fn seed_determines_the_numbers_across_scopes() {
+        let expected = seeded(1).scope(|| [draw(), draw()]);
+        let mut same = seeded(1);
+        assert_eq!([same.scope(draw), same.scope(draw)], expected);
+        assert_ne!(seeded(2).scope(draw), expected[0]);
+    }
+
+    #[test]
+    fn panic_restores_the_outer_environment() {
+        let drawn = seeded(1).scope(|| {
+            catch_unwind(AssertUnwindSafe(|| seeded(2).scope(|| panic!("on purpose")))).unwrap_err();
+            draw()
+        });
+        assert_eq!(drawn, seeded(1).scope(draw));
+        assert!(!is_simulated());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wall_clock_follows_tokio_from_where_it_was_set() {
+        let mut environment = seeded(1);
+        tokio::time::advance(HOUR).await;
+        assert_eq!(environment.scope(simulated_time), Some(HOUR * 2));
+
+        environment.set_clock(HOUR * 10, Instant::now() + HOUR);
+        assert_eq!(environment.scope(simulated_time), Some(HOUR * 9));
+    }
+}

@@ -56,3 +56,21 @@ impl<K: Eq + Hash, V, S: BuildHasher + Clone> Deref for ConcurrentMap<K, V, S> {
         &self.0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use gristmill_storage::internal::Environment;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn keys_are_fixed_only_in_a_simulation() {
+        let hash = || SipState::default().hash_one("alice");
+        let mut environment = Environment::new(1, Duration::ZERO, Instant::now());
+        assert_eq!(environment.scope(hash), environment.scope(hash));
+        assert_ne!(hash(), hash());
+    }
+}
