@@ -1,4 +1,5 @@
 //! The wall clock used for stored timestamps.
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "not reached in a simulation")]
 
 use std::collections::HashMap;
 use std::sync::{Mutex, OnceLock};

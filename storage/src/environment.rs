@@ -1,6 +1,7 @@
 //! The random numbers and the wall clock of a node, which a simulation replaces so that a seed replays exactly.
 //!
 //! Never take a secret or a nonce from here. `gristmill-transport`, which creates them, cannot depend on this crate.
+#![expect(clippy::disallowed_methods, reason = "these are their replacements")]
 
 use std::cell::RefCell;
 use std::time::Duration;

@@ -102,6 +102,7 @@ impl ProcessCluster {
         let config = base_config(&members.folder).seeds(members.addresses.clone());
         let config = config.build().expect("the configuration is valid");
         let (client, context) = tokio::select! {
+            biased;
             started = start_client(config) => started,
             () = members.until("a member responds", None, || false) => unreachable!("the wait panics"),
         };
@@ -305,6 +306,7 @@ async fn run_member(config: ClusterConfigBuilder, beside: impl AsyncFnOnce(Clust
     let (cluster, context) = started.expect("the member did not start");
     let ending = async {
         tokio::select! {
+            biased;
             _ = closed => {}
             _ = cluster.ended() => {}
         }

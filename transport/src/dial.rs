@@ -113,6 +113,7 @@ pub async fn dial(
 }
 
 /// Random bytes for one handshake.
+#[expect(clippy::disallowed_methods, reason = "a nonce must be unpredictable, also in a simulation")]
 pub(crate) fn nonce() -> Nonce {
     Nonce::new(rand::random())
 }

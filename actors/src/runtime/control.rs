@@ -65,6 +65,7 @@ impl ControlThread {
         let watchdog =
             Watchdog { application: Handle::current(), heartbeat: heartbeat.clone(), hang_timeout, stop: stop.clone() };
         let (started, handle) = oneshot::channel();
+        #[expect(clippy::disallowed_methods, reason = "not reached in a simulation")]
         let thread = thread::Builder::new().name("gristmill-control".into()).spawn(|| run(watchdog, started))?;
         let thread = JoinOnDrop { stop, thread: Some(thread) };
         let handle = handle.await.map_err(io::Error::other)??;

@@ -2,6 +2,7 @@
 //! its values, which may wake tasks.
 //!
 //! For keys that the node chooses itself, `FnvHashMap` and `FxHashMap` are faster.
+#![expect(clippy::disallowed_types, reason = "these are their replacements")]
 
 use std::hash::{BuildHasher, DefaultHasher, Hash, RandomState};
 use std::ops::Deref;

@@ -58,6 +58,7 @@ pub(crate) async fn supervised<M: ractor::Message>(
 }
 
 /// Runs work on a blocking thread. A simulation cannot schedule threads, so there it runs as a task.
+#[expect(clippy::disallowed_methods, reason = "not reached in a simulation")]
 pub(crate) fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
     if is_simulated() {
         tokio::spawn(async move { work() });

@@ -63,6 +63,7 @@ struct Progress {
 impl Progress {
     fn of(runtime: &Handle) -> Self {
         let metrics = runtime.metrics();
+        #[expect(clippy::disallowed_methods, reason = "a simulation has no watchdog")]
         let busy = (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum();
         Self { busy, queued: metrics.global_queue_depth() }
     }

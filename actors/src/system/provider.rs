@@ -65,10 +65,12 @@ pub trait ClusterProvider: Debug + Send + Sync + 'static {
 
 /// Receives the addresses that a provider reports. Only the latest list is kept, so a slow node is never flooded.
 #[derive(Debug, Clone)]
+#[expect(clippy::disallowed_types, reason = "the channel has one receiver, so it has no wake order")]
 pub struct Discovery(watch::Sender<Option<Vec<Address>>>);
 
 impl Discovery {
     pub(crate) fn new() -> (Self, watch::Receiver<Option<Vec<Address>>>) {
+        #[expect(clippy::disallowed_methods, reason = "the channel has one receiver, so it has no wake order")]
         let (sender, receiver) = watch::channel(None);
         (Self(sender), receiver)
     }

@@ -22,6 +22,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf, StorageError> {
 }
 
 /// Returns a temporary name under which to write a file until it is complete.
+#[expect(clippy::disallowed_methods, reason = "equal seeds must not choose the same file")]
 pub(super) fn temporary_name(path: &Path) -> PathBuf {
     path.with_extension(format!("{:x}.new", rand::random::<u64>()))
 }

@@ -4,6 +4,7 @@ mod answers;
 mod change;
 mod counter;
 mod deadline;
+#[expect(clippy::disallowed_methods, reason = "a simulation has no database file")]
 mod file;
 mod memory;
 mod parameters;
@@ -11,6 +12,7 @@ mod pragma;
 mod script;
 mod syntax;
 mod user_sql;
+#[expect(clippy::disallowed_methods, reason = "a simulation has no database file")]
 mod wal;
 mod writer;
 
@@ -139,6 +141,7 @@ impl SqliteStorage {
     /// # Errors
     /// Fails if a statement fails or cannot take effect, the script would leave a foreign key violated, or the file
     /// stays locked.
+    #[expect(clippy::disallowed_methods, reason = "a simulation passes its scripts to `in_memory`")]
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
         let path = Arc::clone(&self.path);
         let statements = statements.to_owned();
@@ -150,6 +153,7 @@ impl SqliteStorage {
     ///
     /// # Errors
     /// Fails if `path` already exists or cannot be written.
+    #[expect(clippy::disallowed_methods, reason = "a simulation has no database file")]
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
         let from = Arc::clone(&self.path);
         let to = file_ops::resolve(&path.into())?;
@@ -284,6 +288,7 @@ fn run_to_end(connection: &Connection, text: &str) -> rusqlite::Result<()> {
     Ok(())
 }
 
+#[expect(clippy::disallowed_methods, reason = "a simulation has no database file")]
 fn start(task: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StorageError> {
     thread::Builder::new().name("gristmill-sqlite".into()).spawn(task).map_err(failed)
 }

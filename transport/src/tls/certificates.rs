@@ -1,4 +1,5 @@
 //! Loads, reloads and verifies user-provided certificates.
+#![expect(clippy::disallowed_methods, reason = "the files change in real time")]
 
 use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};

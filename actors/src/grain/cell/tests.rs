@@ -561,6 +561,7 @@ async fn only_a_grain_without_work_is_idle() {
 async fn no_message_is_lost_between_cold_and_warm() {
     let fixture = Arc::new(Fixture::cold(settings()).await);
     let done = Arc::new(AtomicBool::new(false));
+    #[expect(clippy::disallowed_methods, reason = "the test needs a second thread")]
     let sweeper = std::thread::spawn({
         let fixture = Arc::clone(&fixture);
         let done = Arc::clone(&done);
@@ -652,6 +653,7 @@ fn call_fails_after_the_runtime_has_shut_down() {
     let handle = runtime.handle().clone();
     drop(runtime);
     let (sender, delivered) = std::sync::mpsc::channel();
+    #[expect(clippy::disallowed_methods, reason = "the test needs a second thread")]
     std::thread::spawn(move || {
         let _inside = handle.enter();
         let answered = fixture.send("a");

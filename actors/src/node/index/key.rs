@@ -203,7 +203,12 @@ mod tests {
         );
         let zero = SystemTime::UNIX_EPOCH;
         let moment = Duration::from_nanos(100);
-        assert_order_and_round_trip(&[zero - moment, zero, zero + moment, SystemTime::now()]);
+        assert_order_and_round_trip(&[
+            zero - moment,
+            zero,
+            zero + moment,
+            zero + Duration::new(1_800_000_000, 123_456_700),
+        ]);
     }
 
     #[test]

@@ -123,6 +123,7 @@ pub(super) async fn report_replacement(node: &Node, storage: &ControlStore) -> R
 }
 
 /// None where there is no `/proc`, and in a simulation.
+#[expect(clippy::disallowed_methods, reason = "not reached in a simulation")]
 pub(super) fn this_process() -> Option<Process> {
     if is_simulated() {
         return None;

@@ -4,6 +4,7 @@
 mod bindings;
 mod layers;
 mod schema;
+mod select;
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};

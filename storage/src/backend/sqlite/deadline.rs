@@ -19,6 +19,7 @@ pub(super) enum Deadline {
     },
 }
 
+#[expect(clippy::disallowed_methods, reason = "not reached in a simulation")]
 impl Deadline {
     pub(super) fn after(limit: Duration) -> Self {
         if is_simulated() { Self::Simulated { remaining: limit } } else { Self::Real(Instant::now() + limit) }

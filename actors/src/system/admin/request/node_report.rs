@@ -209,6 +209,7 @@ fn busy_milliseconds(node: &Node) -> u64 {
         return 0;
     }
     let runtime = node.runtime.metrics();
+    #[expect(clippy::disallowed_methods, reason = "not reached in a simulation")]
     let busy: Duration = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
     milliseconds(busy) / runtime.num_workers() as u64
 }
