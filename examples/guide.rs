@@ -18,6 +18,8 @@ mod guide {
     struct Streams;
     #[doc = include_str!("../docs/guide/jobs.md")]
     struct Jobs;
+    #[doc = include_str!("../docs/guide/simulation.md")]
+    struct Simulation;
     #[doc = include_str!("../docs/guide/metadata.md")]
     struct Metadata;
     #[doc = include_str!("../docs/guide/transactions.md")]

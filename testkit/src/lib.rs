@@ -1,4 +1,7 @@
-//! Test clusters, in one process or [in many](ProcessCluster), and the deterministic simulator ([`simulation`]).
+//! Test clusters, in one process or [in many](ProcessCluster), and deterministic simulation.
+//!
+//! [`simulate`] runs a test of your grains under crashes and other faults, and shrinks a failure. The module
+//! [`simulation`] is a simulator of Gristmill's own protocols, without your grains.
 //!
 //! A [`TestCluster`] runs nodes on an in-memory network, records their events and waits for conditions. A [`Probe`]
 //! creates kinds of [`TestGrain`]s, whose behaviour is controlled by messages, and counts their activity on all nodes.
@@ -52,6 +55,8 @@ pub mod stored;
 #[cfg(feature = "serde")]
 mod turn;
 mod wire;
+#[cfg(feature = "simulate")]
+mod world;
 
 pub use cluster::{TestCluster, TestClusterBuilder};
 #[cfg(feature = "contract")]
@@ -62,3 +67,8 @@ pub use node::TestNode;
 pub use processes::ProcessCluster;
 #[cfg(feature = "serde")]
 pub use turn::TestTurn;
+#[cfg(feature = "simulate")]
+#[doc(hidden)]
+pub use world::internal;
+#[cfg(feature = "simulate")]
+pub use world::{FaultKind, World, WorldBuilder, simulate};

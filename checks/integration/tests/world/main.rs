@@ -1,4 +1,4 @@
-//! Real nodes in a seeded simulation.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing)] // a test fails by panicking
+//! The simulation of real nodes, as users see it: its faults, its search and its reports.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod nonces;

@@ -1,0 +1,155 @@
+//! The entry points of a simulation, and the environment variables that they read.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use gristmill::ClusterConfigBuilder;
+
+use super::fault::FaultKind;
+use super::handle::World;
+use super::plan::Plan;
+use super::report::Failure;
+use super::search::Search;
+use super::settings::Settings;
+
+/// Runs a test many times on simulated members: without faults, with a fault at each of its commits and steps, and
+/// with the random faults of 20 seeds. [`World::builder`] changes the defaults.
+///
+/// Each run calls `test` again, with an empty database, so create fake services inside it. The guide's page
+/// `docs/guide/simulation.md` has an example.
+///
+/// | variable | effect |
+/// | --- | --- |
+/// | `GRISTMILL_SEEDS=1000`, or `1000..2000` | runs these seeds instead |
+/// | `GRISTMILL_REPLAY=…` | repeats only the run of a failure that has printed this value |
+///
+/// # Panics
+/// If a run fails: the test or a grain panics, a call keeps failing, or work does not finish. The message has the
+/// history of that run, without the faults that the failure does not need.
+#[track_caller]
+pub fn simulate(test: impl AsyncFn(&World) + Sync) {
+    World::builder().simulate(test);
+}
+
+/// The settings of a [simulation](simulate).
+#[derive(Debug, Clone)]
+#[must_use = "a builder does nothing until `simulate` is called"]
+pub struct WorldBuilder(pub(super) Settings);
+
+impl World {
+    /// Creates a builder for a simulation with all kinds of fault, on members that use a database as their witness.
+    pub fn builder() -> WorldBuilder {
+        WorldBuilder(Settings::default())
+    }
+}
+
+impl WorldBuilder {
+    /// The number of runs with random faults; default 20. The variable `GRISTMILL_SEEDS` overrides it.
+    pub const fn seeds(mut self, seeds: u64) -> Self {
+        self.0.seeds = seeds;
+        self
+    }
+
+    /// Injects no faults of this kind. Members may still be evicted and restart because of other kinds.
+    pub fn without(mut self, kind: FaultKind) -> Self {
+        self.0.excluded.push(kind);
+        self
+    }
+
+    /// Gives the members no storage backend, and therefore no witness.
+    pub const fn without_database(mut self) -> Self {
+        self.0.has_database = false;
+        self.without_witness()
+    }
+
+    /// Lets the nodes find each other through seed nodes, and the majority decide after a failure.
+    pub const fn without_witness(mut self) -> Self {
+        self.0.has_witness = false;
+        self
+    }
+
+    /// Makes the database an in-memory SQLite database, so that grains can run their own SQL. The script creates the
+    /// tables before each run. Several scripts run in the order of the calls. Requires the feature `sqlite`.
+    #[cfg(feature = "sqlite")]
+    pub fn tables(mut self, script: impl Into<String>) -> Self {
+        self.0.scripts.push(script.into());
+        self
+    }
+
+    /// Changes the configuration of every node, including the test's client. Several changes apply in the order of the
+    /// calls. The simulation overrides the addresses, discovery, health checks, network and storage backend.
+    pub fn configure(
+        mut self,
+        configure: impl Fn(ClusterConfigBuilder) -> ClusterConfigBuilder + Send + Sync + 'static,
+    ) -> Self {
+        self.0.configure.push(Arc::new(configure));
+        self
+    }
+
+    /// Like [`simulate`], with these settings.
+    ///
+    /// # Panics
+    /// If a run fails.
+    #[track_caller]
+    pub fn simulate(self, test: impl AsyncFn(&World) + Sync) {
+        let seeds = seeds_or(self.0.seeds);
+        let mut search = Search::new(self.0, &test);
+        if replay_if_asked(&mut search) {
+            return;
+        }
+        if let Err(failure) = search.check_all(seeds) {
+            panic!("{failure}");
+        }
+        if let Some(divergence) = &search.divergence {
+            eprintln!("{divergence}");
+        }
+        eprintln!("{} runs have passed, in {} simulated seconds", search.runs, search.simulated.as_secs());
+    }
+}
+
+/// The seeds of `GRISTMILL_SEEDS`, or else the first `default` ones.
+///
+/// # Panics
+/// If the variable is malformed.
+#[track_caller]
+#[must_use]
+pub fn seeds_or(default: u64) -> Range<u64> {
+    let Some(text) = variable("GRISTMILL_SEEDS") else { return 0..default };
+    let (start, end) = text.split_once("..").unwrap_or(("0", &text));
+    match (start.parse(), end.parse()) {
+        (Ok(start), Ok(end)) if start <= end => start..end,
+        _ => panic!("GRISTMILL_SEEDS is `{text}`: write a number such as 1000, or a range such as 1000..2000"),
+    }
+}
+
+/// Performs the run of `GRISTMILL_REPLAY`. Returns `false` if the variable is not set.
+///
+/// # Panics
+/// If the variable is malformed, or the run fails.
+#[track_caller]
+pub fn replay_if_asked(search: &mut Search<'_>) -> bool {
+    let Some(text) = variable("GRISTMILL_REPLAY") else { return false };
+    let plan: Plan = match text.parse() {
+        Ok(plan) => plan,
+        Err(problem) => panic!("GRISTMILL_REPLAY is malformed ({problem}): copy it from the message of a failure"),
+    };
+    let run = search.run(&plan);
+    if run.violation.is_some() {
+        panic!("{:#}", Failure { run, divergence: None });
+    }
+    assert!(
+        run.plan.faults.len() == plan.faults.len(),
+        "the replay has not reached all of its faults, because this is another test or the code has changed: unset \
+         GRISTMILL_REPLAY"
+    );
+    for entry in run.history.iter().filter(|entry| entry.event.text().is_some()) {
+        eprintln!("{entry}");
+    }
+    true
+}
+
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<String> {
+    let value = std::env::var_os(name)?;
+    Some(value.to_string_lossy().trim().to_owned()).filter(|value| !value.is_empty())
+}

@@ -1,0 +1,186 @@
+//! The simulated connections to the database: the operations in flight, their latency and their faults.
+//!
+//! An operation belongs to this module once it is sent, so it can be applied after its process has given up or crashed.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill::storage::{GrainStorage, StorageError};
+use tokio::sync::oneshot;
+
+use super::history::{CommitOutcome, Entry, Event, SentCommit};
+use super::host::{Host, ProcessId};
+use super::queue::Queue;
+use super::random::Random;
+
+/// How long the PostgreSQL backend waits for a server that does not respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time until a process notices that a connection has broken.
+const BROKEN_CONNECTION_DELAY: Duration = Duration::from_millis(3);
+
+pub(super) type Response = Result<Box<dyn Any + Send>, StorageError>;
+type Execute = Box<dyn FnOnce(&dyn GrainStorage) -> Response + Send>;
+
+pub(super) struct Database {
+    conditions: Vec<Period>,
+    random: Random,
+    pub(super) requests: Queue<Request>,
+    pub(super) replies: Queue<Reply>,
+}
+
+pub(super) struct Request {
+    pub(super) process: ProcessId,
+    pub(super) commit: Option<Arc<SentCommit>>,
+    pub(super) execute: Execute,
+    /// `None` once the caller has been sent an error.
+    pub(super) caller: Option<oneshot::Sender<Response>>,
+}
+
+pub(super) struct Reply {
+    pub(super) process: ProcessId,
+    caller: oneshot::Sender<Response>,
+    response: Response,
+}
+
+/// In the order of severity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    Slow,
+    UnreliableCommits,
+    Down,
+    Unreachable,
+}
+
+/// What happens to a commit whose connection breaks.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Interruption {
+    Lost,
+    AppliedAfter(Duration),
+}
+
+#[derive(Debug)]
+pub(super) struct Period {
+    pub(super) condition: Condition,
+    /// `None` for all hosts.
+    pub(super) host: Option<Host>,
+    pub(super) until: Duration,
+}
+
+impl Database {
+    pub(super) fn new(seed: u64) -> Self {
+        let random = Random::new(seed, "database");
+        Self { conditions: Vec::new(), random, requests: Queue::new(), replies: Queue::new() }
+    }
+
+    pub(super) fn degrade(&mut self, period: Period) {
+        self.conditions.push(period);
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.conditions.clear();
+    }
+
+    /// Whether a commit whose caller has received an error may still be applied.
+    pub(super) fn has_late_commits(&self) -> bool {
+        self.requests.iter().any(|request| request.caller.is_none())
+    }
+
+    pub(super) fn submit(&mut self, now: Duration, mut request: Request, history: &mut Vec<Entry>) {
+        match self.condition(now, request.process.host) {
+            Some(Condition::Unreachable) => {
+                self.fail(now + RESPONSE_TIMEOUT, &mut request, StorageError::Failed("no response".into()));
+                history.extend(request.entry(now, CommitOutcome::Lost));
+            }
+            Some(Condition::Down) => {
+                // A real backend reconnects until a deadline that depends on the caller.
+                let due = now + self.random.log_milliseconds(50..=2_000);
+                self.fail(due, &mut request, StorageError::Unavailable("the database is down".into()));
+                history.extend(request.entry(now, CommitOutcome::Lost));
+            }
+            Some(Condition::UnreliableCommits) if request.commit.is_some() && self.random.one_in(2) => {
+                let interruption = match self.random.below(3) {
+                    0 => Interruption::Lost,
+                    1 => Interruption::AppliedAfter(Duration::ZERO),
+                    _ => Interruption::AppliedAfter(self.random.log_milliseconds(2..=4_000)),
+                };
+                self.interrupt(now, request, interruption, history);
+            }
+            Some(Condition::Slow | Condition::UnreliableCommits) | None => {
+                let latency = self.latency(now, &request);
+                self.requests.push(now + latency, request);
+            }
+        }
+    }
+
+    /// Breaks the connections on which a host has commits in flight.
+    pub(super) fn interrupt_commits(&mut self, now: Duration, host: Host, how: Interruption, history: &mut Vec<Entry>) {
+        let is_hit = |it: &Request| it.process.host == host && it.commit.is_some() && it.caller.is_some();
+        for request in self.requests.extract(is_hit) {
+            self.interrupt(now, request, how, history);
+        }
+    }
+
+    /// Executes the requests that have reached the database.
+    pub(super) fn execute_due(&mut self, now: Duration, backend: &dyn GrainStorage, history: &mut Vec<Entry>) {
+        while let Some(request) = self.requests.pop_due(now) {
+            let latency = self.latency(now, &request);
+            let Request { process, commit, execute, caller } = request;
+            let response = execute(backend);
+            let caller = caller.filter(|caller| !caller.is_closed());
+            if let Some(commit) = commit {
+                let outcome = match (&response, &caller) {
+                    (Ok(_), Some(_)) => CommitOutcome::Applied,
+                    (Ok(_), None) => CommitOutcome::Unacknowledged,
+                    (Err(error), _) => CommitOutcome::Rejected(error.clone()),
+                };
+                history.push(Entry { at: now, process: Some(process), event: Event::Commit(commit, outcome) });
+            }
+            if let Some(caller) = caller {
+                self.replies.push(now + latency, Reply { process, caller, response });
+            }
+        }
+    }
+
+    fn interrupt(&mut self, now: Duration, mut request: Request, how: Interruption, history: &mut Vec<Entry>) {
+        self.fail(now + BROKEN_CONNECTION_DELAY, &mut request, StorageError::Failed("the connection broke".into()));
+        match how {
+            Interruption::Lost => history.extend(request.entry(now, CommitOutcome::Lost)),
+            Interruption::AppliedAfter(delay) => self.requests.push(now + delay, request),
+        }
+    }
+
+    fn fail(&mut self, due: Duration, request: &mut Request, error: StorageError) {
+        if let Some(caller) = request.caller.take() {
+            self.replies.push(due, Reply { process: request.process, caller, response: Err(error) });
+        }
+    }
+
+    /// The latency in one direction. Reads can overtake commits and their acknowledgements.
+    fn latency(&mut self, now: Duration, request: &Request) -> Duration {
+        match (self.condition(now, request.process.host), &request.commit) {
+            (Some(Condition::Slow), _) => self.random.log_milliseconds(10..=400),
+            (_, Some(_)) => self.random.milliseconds(1..=5),
+            (_, None) => Duration::ZERO,
+        }
+    }
+
+    fn condition(&self, now: Duration, host: Host) -> Option<Condition> {
+        let applies = |period: &&Period| now < period.until && period.host.is_none_or(|only| only == host);
+        self.conditions.iter().filter(applies).map(|period| period.condition).max()
+    }
+}
+
+impl Request {
+    fn entry(&self, at: Duration, outcome: CommitOutcome) -> Option<Entry> {
+        Some(Entry { at, process: Some(self.process), event: Event::Commit(self.commit.clone()?, outcome) })
+    }
+}
+
+impl Reply {
+    pub(super) fn deliver(self) {
+        // The caller may have given up.
+        drop(self.caller.send(self.response));
+    }
+}

@@ -1,0 +1,145 @@
+//! Carries out faults.
+
+use std::time::Duration;
+
+use super::clock::Direction;
+use super::supervisor::{Rollout, Supervisor};
+use crate::world::database::{Condition, Interruption, Period};
+use crate::world::fault::{Action, Fault, SKEW_DURATION};
+use crate::world::history::{Event, Version};
+use crate::world::host::Host;
+use crate::world::state::Shared;
+
+const APPLIED_AT_ONCE: Interruption = Interruption::AppliedAfter(Duration::ZERO);
+
+struct Injection<'a> {
+    shared: &'a Shared,
+    supervisor: &'a mut Supervisor,
+    fault: Fault,
+    now: Duration,
+}
+
+pub(super) fn begin(fault: Fault, shared: &Shared, supervisor: &mut Supervisor) {
+    let now = shared.lock().now;
+    shared.lock().record(Event::Fault(fault));
+    Injection { shared, supervisor, fault, now }.perform();
+}
+
+/// Ends stalls and the faults of the network and the database. Members that are down stay down.
+pub(super) fn heal(shared: &Shared, supervisor: &mut Supervisor) {
+    let mut state = shared.lock();
+    state.network.heal();
+    state.database.heal();
+    supervisor.faults_until = state.now;
+    for member in &mut supervisor.members {
+        member.resume();
+    }
+}
+
+impl Injection<'_> {
+    fn perform(mut self) {
+        let Fault { action, member, duration, .. } = self.fault;
+        let host = Host::Member(member);
+        match action {
+            Action::Crash => self.crash(member, Interruption::Lost),
+            Action::CrashAfterCommit => self.crash(member, APPLIED_AT_ONCE),
+            Action::HostFailure => {
+                self.partition_from_members();
+                self.partition_from(Host::Client);
+                self.crash(member, APPLIED_AT_ONCE);
+            }
+            Action::CrashAll => {
+                for member in 0..self.supervisor.members.len() {
+                    self.crash(member, APPLIED_AT_ONCE);
+                }
+            }
+            Action::Stall => {
+                let until = self.last_for(duration);
+                self.supervisor.member(member).stall(until);
+            }
+            Action::Partition => self.partition_from_members(),
+            Action::Disconnect => {
+                self.partition_from_members();
+                self.partition_from(Host::Client);
+                self.degrade_database(Condition::Unreachable, Some(host));
+            }
+            Action::CutLink => self.shared.lock().network.cut(host, self.fault.peer(), self.last_for(duration)),
+            Action::SlowNetwork => self.shared.lock().network.slow_down(host, self.last_for(duration)),
+            Action::ResetConnections => self.shared.lock().network.reset_connections(host),
+            Action::ClockAhead => self.skew(Direction::Ahead),
+            Action::ClockBehind => self.skew(Direction::Behind),
+            Action::ClockFast => self.drift(Direction::Ahead),
+            Action::ClockSlow => self.drift(Direction::Behind),
+            Action::FailedCommit => self.interrupt_commits(host, Interruption::Lost),
+            Action::UnacknowledgedCommit => self.interrupt_commits(host, APPLIED_AT_ONCE),
+            Action::LateCommit => self.interrupt_commits(host, Interruption::AppliedAfter(duration)),
+            Action::UnreliableCommits => self.degrade_database(Condition::UnreliableCommits, Some(host)),
+            Action::Outage => self.degrade_database(Condition::Down, None),
+            Action::LoseDatabase => self.degrade_database(Condition::Unreachable, Some(host)),
+            Action::SlowDatabase => self.degrade_database(Condition::Slow, None),
+            Action::Restart => self.supervisor.deploy(Rollout::Only(member), None),
+            Action::RollingRestart => self.supervisor.deploy(Rollout::RollingFrom(member), None),
+            Action::RestartAll => self.supervisor.deploy(Rollout::AllAtOnce, None),
+            Action::Canary => self.supervisor.deploy(Rollout::Only(member), Some(Version::Next)),
+            Action::RollingUpgrade => self.supervisor.deploy(Rollout::RollingFrom(member), Some(Version::Next)),
+            Action::UpgradeAll => self.supervisor.deploy(Rollout::AllAtOnce, Some(Version::Next)),
+            Action::RollingRollback => self.supervisor.deploy(Rollout::RollingFrom(member), Some(Version::First)),
+            Action::RollbackAll => self.supervisor.deploy(Rollout::AllAtOnce, Some(Version::First)),
+        }
+    }
+
+    /// Counts the fault as in effect for this time, and returns its end.
+    fn last_for(&mut self, duration: Duration) -> Duration {
+        let until = self.now + duration;
+        self.supervisor.faults_until = self.supervisor.faults_until.max(until);
+        until
+    }
+
+    fn crash(&mut self, member: usize, commits: Interruption) {
+        self.interrupt_commits(Host::Member(member), commits);
+        let member = self.supervisor.member(member);
+        self.shared.lock().network.lose_output(member.host);
+        member.end_process();
+        member.down_until = member.down_until.max(self.now + self.fault.duration);
+    }
+
+    fn partition_from_members(&mut self) {
+        for other in 0..self.supervisor.members.len() {
+            if other != self.fault.member {
+                self.partition_from(Host::Member(other));
+            }
+        }
+    }
+
+    fn partition_from(&mut self, other: Host) {
+        let host = Host::Member(self.fault.member);
+        let until = self.last_for(self.fault.duration);
+        let mut state = self.shared.lock();
+        state.network.cut(host, other, until);
+        state.network.cut(other, host, until);
+    }
+
+    fn skew(&mut self, direction: Direction) {
+        let until = self.last_for(SKEW_DURATION);
+        self.supervisor.member(self.fault.member).clock.skew(direction, self.fault.duration, until);
+        if matches!(direction, Direction::Ahead) {
+            // What the member has scheduled in the meantime is late by the offset.
+            self.last_for(SKEW_DURATION + self.fault.duration);
+        }
+    }
+
+    fn drift(&mut self, direction: Direction) {
+        let until = self.last_for(self.fault.duration);
+        self.supervisor.member(self.fault.member).clock.drift(direction, self.now..until);
+    }
+
+    fn interrupt_commits(&self, host: Host, how: Interruption) {
+        let state = &mut *self.shared.lock();
+        state.database.interrupt_commits(self.now, host, how, &mut state.history);
+    }
+
+    fn degrade_database(&mut self, condition: Condition, host: Option<Host>) {
+        let until = self.last_for(self.fault.duration);
+        self.shared.lock().database.degrade(Period { condition, host, until });
+    }
+}

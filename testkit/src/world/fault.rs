@@ -1,0 +1,172 @@
+//! The faults that a simulation can inject.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::host::Host;
+
+/// How long a wall clock stays wrong.
+pub(super) const SKEW_DURATION: Duration = Duration::from_secs(5);
+
+/// A group of faults that a simulation injects, unless it is excluded with
+/// [`WorldBuilder::without`](crate::WorldBuilder::without).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum FaultKind {
+    /// A process is killed, its host fails, or all processes are killed at once. They restart later.
+    Crash,
+    /// A process is paused, possibly until after its eviction.
+    Stall,
+    /// The network is partitioned, is slow, or resets connections.
+    Network,
+    /// A member's wall clock is up to ten seconds ahead or behind, or its timers run 5 % fast or slow.
+    ClockSkew,
+    /// A commit fails, is not acknowledged, or is applied after its member has given up.
+    Commit,
+    /// The database is down, slow, or unreachable for one member.
+    Outage,
+    /// Members shut down gracefully and restart: one of them, one after another, or all at once.
+    Restart,
+    /// The [next version](crate::World::next_version) is replaced by the first one again.
+    Rollback,
+}
+
+/// One fault. Its `Display` describes each action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Fault {
+    /// What happens.
+    pub action: Action,
+    /// The member that it affects, or affects first.
+    pub member: usize,
+    /// The receiver for [`Action::CutLink`]. If it equals `member`, it stands for the client.
+    pub peer: usize,
+    /// How long it lasts, how late a commit is, or how wrong a clock is.
+    pub duration: Duration,
+}
+
+macro_rules! actions {
+    ($($action:ident: $name:literal, $kind:expr;)*) => {
+        /// What a [`Fault`] does.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+        pub enum Action {
+            $(#[doc = $name] $action,)*
+        }
+
+        impl Action {
+            /// Every action.
+            pub const ALL: &[Self] = &[$(Self::$action),*];
+
+            /// Its name in `GRISTMILL_REPLAY`.
+            pub(super) const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$action => $name,)*
+                }
+            }
+
+            /// `None` for a deploy, which a test avoids by having no next version.
+            #[must_use]
+            pub const fn kind(self) -> Option<FaultKind> {
+                match self {
+                    $(Self::$action => $kind,)*
+                }
+            }
+        }
+    };
+}
+
+actions! {
+    Crash: "crash", Some(FaultKind::Crash);
+    CrashAfterCommit: "crash-after-commit", Some(FaultKind::Crash);
+    HostFailure: "host-failure", Some(FaultKind::Crash);
+    CrashAll: "crash-all", Some(FaultKind::Crash);
+    Stall: "stall", Some(FaultKind::Stall);
+    Partition: "partition", Some(FaultKind::Network);
+    Disconnect: "disconnect", Some(FaultKind::Network);
+    CutLink: "cut-link", Some(FaultKind::Network);
+    SlowNetwork: "slow-network", Some(FaultKind::Network);
+    ResetConnections: "reset-connections", Some(FaultKind::Network);
+    ClockAhead: "clock-ahead", Some(FaultKind::ClockSkew);
+    ClockBehind: "clock-behind", Some(FaultKind::ClockSkew);
+    ClockFast: "clock-fast", Some(FaultKind::ClockSkew);
+    ClockSlow: "clock-slow", Some(FaultKind::ClockSkew);
+    FailedCommit: "failed-commit", Some(FaultKind::Commit);
+    UnacknowledgedCommit: "unacknowledged-commit", Some(FaultKind::Commit);
+    LateCommit: "late-commit", Some(FaultKind::Commit);
+    UnreliableCommits: "unreliable-commits", Some(FaultKind::Commit);
+    Outage: "outage", Some(FaultKind::Outage);
+    LoseDatabase: "lose-database", Some(FaultKind::Outage);
+    SlowDatabase: "slow-database", Some(FaultKind::Outage);
+    Restart: "restart", Some(FaultKind::Restart);
+    RollingRestart: "rolling-restart", Some(FaultKind::Restart);
+    RestartAll: "restart-all", Some(FaultKind::Restart);
+    Canary: "canary", None;
+    RollingUpgrade: "rolling-upgrade", None;
+    UpgradeAll: "upgrade-all", None;
+    RollingRollback: "rolling-rollback", Some(FaultKind::Rollback);
+    RollbackAll: "rollback-all", Some(FaultKind::Rollback);
+}
+
+impl Action {
+    /// Whether it acts on the commits that its member has in flight.
+    pub(super) const fn needs_commit(self) -> bool {
+        matches!(self, Self::CrashAfterCommit | Self::FailedCommit | Self::UnacknowledgedCommit | Self::LateCommit)
+    }
+
+    pub(super) const fn needs_database(self) -> bool {
+        self.needs_commit() || matches!(self.kind(), Some(FaultKind::Commit | FaultKind::Outage))
+    }
+
+    pub(super) const fn needs_next_version(self) -> bool {
+        matches!(self.kind(), None | Some(FaultKind::Rollback))
+    }
+}
+
+impl Fault {
+    /// Creates a fault without a peer.
+    #[must_use]
+    pub const fn new(action: Action, member: usize, duration: Duration) -> Self {
+        Self { action, member, peer: member, duration }
+    }
+
+    pub(super) const fn peer(&self) -> Host {
+        if self.peer == self.member { Host::Client } else { Host::Member(self.peer) }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let member = Host::Member(self.member);
+        let time = self.duration;
+        match self.action {
+            Action::Crash => write!(f, "{member} crashes"),
+            Action::CrashAfterCommit => write!(f, "{member} crashes, but its commit is applied"),
+            Action::HostFailure => write!(f, "{member} crashes with its host, which is down for {time:?}"),
+            Action::CrashAll => write!(f, "all members crash"),
+            Action::Stall => write!(f, "{member} stalls for {time:?}"),
+            Action::Partition => write!(f, "{member} is partitioned from the other members for {time:?}"),
+            Action::Disconnect => write!(f, "{member} reaches no other host for {time:?}"),
+            Action::CutLink => write!(f, "packets from {member} to {} are dropped for {time:?}", self.peer()),
+            Action::SlowNetwork => write!(f, "packets from {member} are delayed for {time:?}"),
+            Action::ResetConnections => write!(f, "the connections of {member} are reset"),
+            Action::ClockAhead => write!(f, "the clock of {member} is {time:?} ahead for {SKEW_DURATION:?}"),
+            Action::ClockBehind => write!(f, "the clock of {member} is {time:?} behind for {SKEW_DURATION:?}"),
+            Action::ClockFast => write!(f, "the timers of {member} run fast for {time:?}"),
+            Action::ClockSlow => write!(f, "the timers of {member} run slow for {time:?}"),
+            Action::FailedCommit => write!(f, "the commit of {member} fails"),
+            Action::UnacknowledgedCommit => write!(f, "the commit of {member} is applied, but not acknowledged"),
+            Action::LateCommit => write!(f, "the commit of {member} times out, and arrives {time:?} later"),
+            Action::UnreliableCommits => write!(f, "commits of {member} fail or arrive late for {time:?}"),
+            Action::Outage => write!(f, "the database is down for {time:?}"),
+            Action::LoseDatabase => write!(f, "{member} cannot reach the database for {time:?}"),
+            Action::SlowDatabase => write!(f, "the database is slow for {time:?}"),
+            Action::Restart => write!(f, "{member} restarts gracefully"),
+            Action::RollingRestart => write!(f, "a rolling restart begins with {member}"),
+            Action::RestartAll => write!(f, "all members restart gracefully at once"),
+            Action::Canary => write!(f, "only {member} is upgraded to the next version"),
+            Action::RollingUpgrade => write!(f, "a rolling upgrade to the next version begins with {member}"),
+            Action::UpgradeAll => write!(f, "all members are upgraded to the next version at once"),
+            Action::RollingRollback => write!(f, "a rollback to the first version begins with {member}"),
+            Action::RollbackAll => write!(f, "all members are rolled back to the first version at once"),
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! What the body of a test calls.
+
+use std::future::pending;
+use std::ops::Range;
+use std::panic::Location;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use gristmill::generated::simulation::Retryable;
+#[cfg(feature = "sqlite")]
+use gristmill::storage::{Sql, SqlRow};
+use gristmill::{ClusterActor, ClusterContext, Kind, StartError};
+use tokio::time::sleep;
+
+use super::host::ProcessId;
+use super::node::Node;
+use super::plan::PointKind;
+use super::settings::Settings;
+use super::settle::{WORK_TIMEOUT, settle};
+use super::state::{Command, Shared};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(4);
+
+/// How long a call may keep failing on a stable cluster.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Without a witness, a new member counts towards the majority after this time.
+const MAJORITY_DELAY: Duration = Duration::from_secs(1);
+
+const MAX_JUMP: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+
+/// One run of a [simulation](crate::simulate): its members, network, database and clocks.
+///
+/// A clone refers to the same run, so a fake service or a spawned task can keep one.
+#[derive(Debug, Clone)]
+pub struct World {
+    pub(super) shared: Shared,
+    pub(super) settings: Arc<Settings>,
+}
+
+impl World {
+    /// Starts members that each host these kinds, and returns the context of a client that never fails. Faults begin
+    /// when it returns. A member that crashes or is evicted is restarted.
+    ///
+    /// # Panics
+    /// If `members` is zero, or the cluster was already started.
+    #[track_caller]
+    pub fn start<K: IntoIterator<Item = Kind>>(
+        &self,
+        members: usize,
+        kinds: K,
+    ) -> impl Future<Output = ClusterContext> + use<'_, K> {
+        assert!(members > 0, "a cluster needs at least one member");
+        assert!(!self.has_started(), "a world has one cluster: call `start` once");
+        let kinds = kinds.into_iter().collect();
+        let mut state = self.shared.lock();
+        state.members = members;
+        state.commands.push(Command::StartMembers(kinds));
+        Box::pin(self.join())
+    }
+
+    /// Names all kinds of your program's next version. Some runs then deploy it while the test runs, to one member or
+    /// to all, and some roll it back. The test must pass with either version and any mix of them.
+    ///
+    /// # Panics
+    /// If it is called after [`start`](Self::start).
+    #[track_caller]
+    pub fn next_version(&self, kinds: impl IntoIterator<Item = Kind>) {
+        assert!(!self.has_started(), "call `next_version` before `start`");
+        let kinds = kinds.into_iter().collect();
+        self.shared.lock().commands.push(Command::SetNextVersion(kinds));
+    }
+
+    /// Repeats a call until it is answered, as a persistent client would, even if it may already have run.
+    ///
+    /// It returns what the method returns: a `T`, or a `Result<T, E>` if it can refuse with an `E`. The run fails if
+    /// the error is final, or lasts for 30 simulated seconds without a fault. The call may also be a query, a
+    /// publication, or an `async` block that returns one of their errors.
+    #[track_caller]
+    pub fn retry<T, E: Retryable, F>(&self, mut call: impl FnMut() -> F) -> impl Future<Output = E::Answer<T>>
+    where
+        F: IntoFuture<Output = Result<T, E>>,
+    {
+        let place = Location::caller();
+        async move {
+            let began = self.resume_faults();
+            let mut backoff = FIRST_BACKOFF;
+            loop {
+                match E::answer(call().await) {
+                    Ok(answer) => return answer,
+                    Err(error) => self.report_attempt(place, began, &error),
+                }
+                sleep(backoff).await;
+                backoff = MAX_BACKOFF.min(backoff * 2);
+            }
+        }
+    }
+
+    /// Waits until the faults have ended, the cluster has recovered, and all durable calls, jobs and messages of topics
+    /// are done. No fault begins afterwards, until the next [`retry`](Self::retry) or [`jump`](Self::jump).
+    ///
+    /// It waits for retries, and for scheduled calls and waiting jobs that are due within ten seconds. The run fails
+    /// if work keeps failing for a simulated hour, or keeps running for five minutes. A dead letter counts as done.
+    pub async fn settle(&self) {
+        self.shared.lock().note("settle begins");
+        match settle(&self.shared, WORK_TIMEOUT).await {
+            Ok(()) => self.shared.lock().note("settle returns"),
+            Err(unfinished) => self.fail("work does not finish", unfinished.describe()).await,
+        }
+    }
+
+    /// Advances all wall clocks at once, so that scheduled calls and the waits of jobs become due. Timers and
+    /// deadlines are unaffected. Call [`settle`](Self::settle) before, so that the waits have begun, and afterwards.
+    ///
+    /// # Panics
+    /// If `by` exceeds 100 years.
+    #[track_caller]
+    pub fn jump(&self, by: Duration) {
+        assert!(by <= MAX_JUMP, "cannot jump by more than 100 years");
+        self.resume_faults();
+        let mut state = self.shared.lock();
+        state.jumped += by;
+        state.note(format!("the clocks jump by {by:?}"));
+    }
+
+    /// The simulated wall-clock time, without any member's skew. Each run begins on 2030-01-01 at 00:00 UTC.
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + self.shared.lock().wall_clock()
+    }
+
+    /// Returns an integer that depends on the seed of the run, and is the same in a replay.
+    ///
+    /// # Panics
+    /// If the range is empty.
+    #[track_caller]
+    pub fn random<T: TryFrom<i128> + TryInto<i128>>(&self, range: Range<T>) -> T {
+        // Only a `u128` can be too large.
+        let start = range.start.try_into().unwrap_or(i128::MAX);
+        let end = range.end.try_into().unwrap_or(i128::MAX);
+        assert!(start < end, "the range {start}..{end} is empty");
+
+        let mut state = self.shared.lock();
+        let is_test = state.process() == Some(ProcessId::CLIENT);
+        let random = if is_test { &mut state.random_of_test } else { &mut state.random_of_members };
+        let value = random.between(start, end);
+        drop(state);
+        T::try_from(value).unwrap_or_else(|_| panic!("{value} is not a value of the range's type"))
+    }
+
+    /// Runs a read-only query on the [tables](crate::WorldBuilder::tables). No fault affects it. The run fails if the
+    /// query does. Requires the feature `sqlite`.
+    #[cfg(feature = "sqlite")]
+    pub async fn query(&self, sql: Sql) -> Vec<SqlRow> {
+        let backend = self.shared.lock().backend.clone();
+        let Some(backend) = backend.filter(|backend| backend.runs_sql()) else {
+            return self.fail("a query has failed", "there are no tables: call `WorldBuilder::tables`".into()).await;
+        };
+        match backend.select(&sql).await {
+            Ok(rows) => rows,
+            Err(error) => self.fail("a query has failed", format!("`{}`: {error}", sql.text())).await,
+        }
+    }
+
+    fn has_started(&self) -> bool {
+        self.shared.lock().members > 0
+    }
+
+    async fn join(&self) -> ClusterContext {
+        self.await_stable_cluster().await;
+        let context = match self.start_client().await {
+            Ok(context) => context,
+            Err(error) => self.fail("the client fails to start", error.to_string()).await,
+        };
+        self.shared.lock().commands.push(Command::ClientStarted(context.clone()));
+        if !self.settings.has_witness {
+            sleep(MAJORITY_DELAY).await;
+        }
+
+        self.resume_faults();
+        self.shared.lock().reach(PointKind::Start, None);
+        // A short test would end before the next version has handled any of its calls.
+        if self.shared.lock().faults.iter().any(|fault| fault.action.needs_next_version()) {
+            self.await_stable_cluster().await;
+        }
+        context
+    }
+
+    async fn start_client(&self) -> Result<ClusterContext, StartError> {
+        let node =
+            Node { shared: self.shared.clone(), settings: Arc::clone(&self.settings), process: ProcessId::CLIENT };
+        let (cluster, context) = ClusterActor::start_client(node.configure(Vec::new())?).await?;
+        tokio::spawn(async move { cluster.ended().await });
+        Ok(context)
+    }
+
+    async fn await_stable_cluster(&self) {
+        self.shared.lock().stable_since = None;
+        while self.shared.lock().stable_since.is_none() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the current time.
+    fn resume_faults(&self) -> Duration {
+        let mut state = self.shared.lock();
+        state.injects = true;
+        state.last_progress = state.now;
+        state.now
+    }
+
+    /// Records a failed attempt of `retry`, and fails the run if a further one is pointless.
+    fn report_attempt(&self, place: &Location<'_>, began: Duration, error: &impl Retryable) {
+        let text = error.to_string();
+        let mut state = self.shared.lock();
+        state.note(format!("the call in line {} fails: {text}", place.line()));
+        if error.is_final() {
+            state.fail(format!("the call at {place} is rejected"), text);
+        } else if state.stable_since.is_some_and(|since| state.now > since.max(began) + RETRY_TIMEOUT) {
+            state.fail(format!("the call at {place} keeps failing"), text);
+        }
+    }
+
+    /// Never returns, because the engine drops the test.
+    async fn fail<T>(&self, rule: &str, message: String) -> T {
+        self.shared.lock().fail(rule, message);
+        pending().await
+    }
+}

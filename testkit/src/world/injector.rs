@@ -1,0 +1,150 @@
+//! Decides which faults begin at each injection point of a run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gristmill::ClusterIdentity;
+
+use super::fault::{Action, Fault, FaultKind};
+use super::plan::{Plan, PlannedFault, Point, PointKind};
+use super::random::{Random, hash};
+
+/// Fewer than the eight crashes after which a call counts as a poison message.
+const MAX_RANDOM_FAULTS: usize = 6;
+
+#[derive(Debug)]
+pub(super) struct Injector {
+    planned: Vec<PlannedFault>,
+    drawn: Vec<DrawnFault>,
+    numbering: Numbering,
+    counts: BTreeMap<(PointKind, Option<u16>), u32>,
+    /// The points so far.
+    pub(super) points: Vec<Point>,
+    /// The faults so far. This plan repeats the run.
+    pub(super) injected: Plan,
+}
+
+/// How a run identifies the points that it records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Numbering {
+    PerGrain,
+    /// For a test whose grains have other names in each run.
+    Global,
+}
+
+/// What the faults of a test are chosen from, according to its run without faults.
+#[derive(Debug)]
+pub(super) struct FaultSpace {
+    pub(super) actions: Vec<Action>,
+    pub(super) members: usize,
+    pub(super) points: Vec<Point>,
+    pub(super) numbering: Numbering,
+}
+
+/// A random fault. The points of its run are not known in advance, so it takes the first suitable one from `position`.
+#[derive(Debug)]
+struct DrawnFault {
+    position: usize,
+    delay: Duration,
+    fault: Fault,
+}
+
+impl Injector {
+    pub(super) fn planned(plan: &Plan, numbering: Numbering) -> Self {
+        Self {
+            planned: plan.faults.clone(),
+            drawn: Vec::new(),
+            numbering,
+            counts: BTreeMap::new(),
+            points: Vec::new(),
+            injected: Plan::new(plan.seed),
+        }
+    }
+
+    pub(super) fn random(seed: u64, space: &FaultSpace) -> Self {
+        Self { drawn: draw_faults(seed, space), ..Self::planned(&Plan::new(seed), space.numbering) }
+    }
+
+    /// Returns the faults that this event triggers.
+    pub(super) fn reach(&mut self, kind: PointKind, grain: Option<&ClusterIdentity>) -> Vec<PlannedFault> {
+        let global = self.count(kind, None);
+        let of_grain = grain.map_or(global, |grain| self.count(kind, Some(hash(grain) as u16)));
+        let point = match self.numbering {
+            Numbering::PerGrain => of_grain,
+            Numbering::Global => global,
+        };
+        let position = self.points.len();
+        self.points.push(point);
+
+        let mut faults: Vec<_> = self.planned.extract_if(.., |it| [global, of_grain].contains(&it.point)).collect();
+        let is_due = |drawn: &mut DrawnFault| {
+            drawn.position <= position && (kind == PointKind::Commit || !drawn.fault.action.needs_commit())
+        };
+        for DrawnFault { delay, fault, .. } in self.drawn.extract_if(.., is_due) {
+            faults.push(PlannedFault { point, delay, fault });
+        }
+        self.injected.faults.extend(&faults);
+        faults
+    }
+
+    fn count(&mut self, kind: PointKind, grain: Option<u16>) -> Point {
+        let count = self.counts.entry((kind, grain)).or_default();
+        let number = *count;
+        *count += 1;
+        Point { kind, grain, number }
+    }
+}
+
+fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {
+    let mut random = Random::new(seed, "faults");
+    // Each seed uses a few kinds only, so that they occur repeatedly (Groce et al., "Swarm Testing", 2012).
+    let mut kinds: Vec<_> = space.actions.chunk_by(|one, other| one.kind() == other.kind()).collect();
+    let enabled = 1 + random.below(4);
+    while kinds.len() > enabled {
+        kinds.remove(random.below(kinds.len()));
+    }
+
+    let mut faults: Vec<DrawnFault> = Vec::new();
+    let count = 1 + random.below(MAX_RANDOM_FAULTS);
+    while faults.len() < count
+        && let Some(actions) = kinds.get(random.below(kinds.len()))
+        && let Some(&action) = actions.get(random.below(actions.len()))
+    {
+        // Half of the faults disturb the recovery from the previous one.
+        let position = match faults.last() {
+            Some(previous) if random.one_in(2) => previous.position + random.below(5),
+            _ => random.below(space.points.len()),
+        };
+        if action.kind() == Some(FaultKind::Rollback) {
+            let upgrade = if random.one_in(2) { Action::Canary } else { Action::RollingUpgrade };
+            let fault = Fault::new(upgrade, random.below(space.members), Duration::ZERO);
+            faults.push(DrawnFault { position: 0, delay: Duration::ZERO, fault });
+        }
+        faults.push(draw_fault(&mut random, action, position, space.members));
+    }
+    faults
+}
+
+fn draw_fault(random: &mut Random, action: Action, position: usize, members: usize) -> DrawnFault {
+    let duration = match action {
+        Action::LateCommit => random.log_milliseconds(2..=6_000),
+        // Long enough for an eviction, with the default timing.
+        _ if random.one_in(3) => random.milliseconds(4_000..=10_000),
+        _ => random.log_milliseconds(100..=4_000),
+    };
+    let mut drawn = DrawnFault { position, delay: Duration::ZERO, fault: Fault::new(action, 0, duration) };
+    if action.needs_commit() {
+        return drawn;
+    }
+
+    if random.one_in(2) {
+        drawn.delay = random.log_milliseconds(1..=4_000);
+    }
+    if random.one_in(2) {
+        drawn.fault.member = random.below(members);
+    }
+    if action == Action::CutLink {
+        drawn.fault.peer = random.below(members);
+    }
+    drawn
+}

@@ -1,0 +1,155 @@
+//! What the project's own workloads need beyond the public API: single runs, scripted faults, and the history as data.
+//! Not a stable API.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill::ClusterContext;
+use gristmill::storage::GrainStorage;
+use tokio::sync::{Mutex, oneshot};
+
+use super::builder::WorldBuilder;
+pub use super::builder::{replay_if_asked, seeds_or};
+pub use super::engine::Run;
+pub use super::fault::{Action, Fault};
+use super::handle::World;
+pub use super::history::{CommitOutcome, Entry, Event, SentCommit, Version};
+pub use super::host::{Host, ProcessId};
+pub use super::plan::Plan;
+pub use super::report::{Divergence, Failure};
+pub use super::search::Search;
+pub use super::settle::Unfinished;
+use super::settle::settle;
+pub use super::state::Violation;
+use super::state::{Command, Task};
+
+/// Prepares the runs of a test, and leaves their choice to the caller.
+pub fn search(builder: WorldBuilder, test: &(impl AsyncFn(&World) + Sync)) -> Search<'_> {
+    Search::new(builder.0, test)
+}
+
+/// Runs a test once, with only the faults that it [injects](Internals::inject) itself.
+///
+/// # Panics
+/// If the run fails.
+#[track_caller]
+pub fn run_once(builder: WorldBuilder, seed: u64, test: impl AsyncFn(&World) + Sync) -> Run {
+    let run = search(builder, &test).run(&Plan::new(seed));
+    if run.violation.is_some() {
+        panic!("{}", Failure { run, divergence: None });
+    }
+    run
+}
+
+/// Further methods of a [`World`]. Grains and fake services may call them too.
+pub trait Internals {
+    /// The simulated time since the start, as in the history.
+    fn elapsed(&self) -> Duration;
+
+    /// The calling process; `None` in a destructor of one that has crashed.
+    fn process(&self) -> Option<ProcessId>;
+
+    /// The length of the history, which orders an observation relative to its entries.
+    fn position(&self) -> usize;
+
+    /// The entries from a position on.
+    fn history_from(&self, position: usize) -> Vec<Entry>;
+
+    /// Adds a line to the history.
+    fn note(&self, text: impl Into<String>);
+
+    /// Fails the run.
+    fn violate(&self, rule: &str, message: impl Into<String>);
+
+    /// The backend, without latency or faults.
+    fn database(&self) -> Option<Arc<dyn GrainStorage>>;
+
+    /// Begins a fault as soon as the calling process yields.
+    fn inject(&self, fault: Fault);
+
+    /// Ends stalls and the faults of the network and the database, as soon as the calling process yields.
+    fn heal(&self);
+
+    /// Ends the downtime of a member that has crashed.
+    fn start_now(&self, member: usize);
+
+    /// Runs a task in the process of a member. The receiver fails if that is not running, or ends first.
+    fn spawn_on<F>(
+        &self,
+        member: usize,
+        task: impl FnOnce(ClusterContext) -> F + Send + 'static,
+    ) -> oneshot::Receiver<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static;
+
+    /// Like [`World::settle`], but returns the work that is left after `timeout` on a stable cluster.
+    fn try_settle(&self, timeout: Duration) -> impl Future<Output = Result<(), Unfinished>> + Send;
+}
+
+impl Internals for World {
+    fn elapsed(&self) -> Duration {
+        self.shared.lock().now
+    }
+
+    fn process(&self) -> Option<ProcessId> {
+        self.shared.lock().process()
+    }
+
+    fn position(&self) -> usize {
+        self.shared.lock().history.len()
+    }
+
+    fn history_from(&self, position: usize) -> Vec<Entry> {
+        self.shared.lock().history.get(position..).unwrap_or_default().to_vec()
+    }
+
+    fn note(&self, text: impl Into<String>) {
+        self.shared.lock().note(text);
+    }
+
+    fn violate(&self, rule: &str, message: impl Into<String>) {
+        self.shared.lock().fail(rule, message);
+    }
+
+    fn database(&self) -> Option<Arc<dyn GrainStorage>> {
+        self.shared.lock().backend.clone()
+    }
+
+    fn inject(&self, fault: Fault) {
+        self.shared.lock().inject(Duration::ZERO, fault);
+    }
+
+    fn heal(&self) {
+        self.shared.lock().commands.push(Command::Heal);
+    }
+
+    fn start_now(&self, member: usize) {
+        self.shared.lock().commands.push(Command::StartNow(member));
+    }
+
+    fn spawn_on<F>(
+        &self,
+        member: usize,
+        task: impl FnOnce(ClusterContext) -> F + Send + 'static,
+    ) -> oneshot::Receiver<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let (sender, output) = oneshot::channel();
+        let sender = Arc::new(Mutex::new(Some(sender)));
+        let own_sender = Arc::clone(&sender);
+        let run = |context| async move {
+            let output = task(context).await;
+            if let Some(sender) = own_sender.lock().await.take() {
+                drop(sender.send(output));
+            }
+        };
+        let task = Task { run: Box::new(|context| Box::pin(run(context))), sender };
+        self.shared.lock().commands.push(Command::Spawn(member, task));
+        output
+    }
+
+    fn try_settle(&self, timeout: Duration) -> impl Future<Output = Result<(), Unfinished>> + Send {
+        settle(&self.shared, timeout)
+    }
+}

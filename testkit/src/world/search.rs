@@ -1,0 +1,154 @@
+//! Chooses the runs of a test, and shrinks one that fails.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::engine::{self, Body, Run};
+use super::fault::Action;
+use super::handle::World;
+use super::injector::{FaultSpace, Injector, Numbering};
+use super::plan::Plan;
+use super::report::{Divergence, Failure};
+use super::settings::Settings;
+use super::systematic;
+
+/// The simulated time after which shrinking gives up. Only a test that hangs reaches it.
+const SHRINK_BUDGET: Duration = Duration::from_secs(60 * 60);
+
+/// The runs of one test.
+pub struct Search<'a> {
+    settings: Arc<Settings>,
+    body: Box<Body<'a>>,
+    space: FaultSpace,
+    /// The number of runs so far.
+    pub runs: usize,
+    /// Their simulated time.
+    pub simulated: Duration,
+    /// Set if the two runs without faults were different.
+    pub divergence: Option<Divergence>,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(settings: Settings, body: &'a (impl AsyncFn(&World) + Sync)) -> Self {
+        Self {
+            settings: Arc::new(settings),
+            body: Box::new(move |world| Box::pin(async move { body(&world).await })),
+            space: FaultSpace { actions: Vec::new(), members: 0, points: Vec::new(), numbering: Numbering::PerGrain },
+            runs: 0,
+            simulated: Duration::ZERO,
+            divergence: None,
+        }
+    }
+
+    /// Runs the test without faults, with a fault at each point, and with the random faults of these seeds.
+    pub fn check_all(&mut self, seeds: Range<u64>) -> Result<(), Box<Failure>> {
+        self.check_without_faults()?;
+        for plan in systematic::plans(&self.space) {
+            let run = self.run(&plan);
+            self.check(run)?;
+        }
+        for seed in seeds {
+            let run = self.run_seed(seed);
+            self.check(run)?;
+        }
+        Ok(())
+    }
+
+    /// Finds the injection points of the test. A second run shows whether they are the same each time.
+    pub fn check_without_faults(&mut self) -> Result<(), Box<Failure>> {
+        let first = self.run(&Plan::default());
+        let first = self.check(first)?;
+        let mut second = self.run(&Plan::default());
+        let divergence = Divergence::between(&first, &second);
+        if second.violation.is_some() {
+            return Err(Box::new(Failure { run: second, divergence }));
+        }
+        self.divergence = divergence;
+
+        if first.points != second.points {
+            self.space.numbering = Numbering::Global;
+            let run = self.run(&Plan::default());
+            second = self.check(run)?;
+        }
+        self.space.actions = Action::ALL.iter().copied().filter(|action| self.allows(*action, &second)).collect();
+        self.space.members = second.members;
+        self.space.points = second.points;
+        Ok(())
+    }
+
+    /// Runs the test with random faults.
+    ///
+    /// # Panics
+    /// Unless [`check_without_faults`](Self::check_without_faults) has seen the test start a cluster.
+    pub fn run_seed(&mut self, seed: u64) -> Run {
+        assert!(self.space.members > 0, "the test starts no cluster: call `world.start(members, kinds).await`");
+        self.run_with(Injector::random(seed, &self.space))
+    }
+
+    /// Runs the test with exactly these faults.
+    pub fn run(&mut self, plan: &Plan) -> Run {
+        self.run_with(Injector::planned(plan, self.space.numbering))
+    }
+
+    /// Returns a run that has passed, and shrinks one that has failed.
+    pub fn check(&mut self, run: Run) -> Result<Run, Box<Failure>> {
+        if run.violation.is_none() {
+            return Ok(run);
+        }
+        let run = self.shrink(run);
+        let divergence = Divergence::between(&run, &self.run(&run.plan)).or(self.divergence.take());
+        Err(Box::new(Failure { run, divergence }))
+    }
+
+    fn run_with(&mut self, injector: Injector) -> Run {
+        let run = engine::run(&self.settings, injector, &self.body);
+        self.runs += 1;
+        self.simulated += run.duration;
+        run
+    }
+
+    fn allows(&self, action: Action, run: &Run) -> bool {
+        action.kind().is_none_or(|kind| !self.settings.excluded.contains(&kind))
+            && (self.settings.has_database || !action.needs_database())
+            && (run.has_next_version || !action.needs_next_version())
+    }
+
+    /// Removes faults for as long as the same rule is violated.
+    fn shrink(&mut self, mut failed: Run) -> Run {
+        let rule = |run: &Run| run.violation.as_ref().map(|violation| violation.rule.clone());
+        let deadline = self.simulated + SHRINK_BUDGET;
+        let mut tried = Vec::new();
+        while self.simulated < deadline
+            && let Some(plan) = smaller_plans(&failed.plan).into_iter().find(|plan| !tried.contains(plan))
+        {
+            let run = self.run(&plan);
+            tried.push(plan);
+            if rule(&run) == rule(&failed) {
+                failed = run;
+            }
+        }
+        failed
+    }
+}
+
+/// The plans with a single one of the faults, and then those with all but one.
+fn smaller_plans(plan: &Plan) -> Vec<Plan> {
+    let mut plans = Vec::new();
+    if plan.faults.len() > 2 {
+        plans.extend(plan.faults.iter().map(|fault| Plan { seed: plan.seed, faults: vec![*fault] }));
+    }
+    for index in (0..plan.faults.len()).rev() {
+        let mut smaller = plan.clone();
+        smaller.faults.remove(index);
+        plans.push(smaller);
+    }
+    plans
+}
+
+impl fmt::Debug for Search<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Search").field("runs", &self.runs).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,54 @@
+use std::fmt;
+use std::sync::Arc;
+
+use gristmill::ClusterConfigBuilder;
+use gristmill::storage::{GrainStorage, MemoryStorage};
+
+use super::fault::FaultKind;
+
+type Configure = dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder + Send + Sync;
+
+/// What all runs of a test have in common.
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub(super) seeds: u64,
+    pub(super) excluded: Vec<FaultKind>,
+    pub(super) has_database: bool,
+    pub(super) has_witness: bool,
+    #[cfg(feature = "sqlite")]
+    pub(super) scripts: Vec<String>,
+    pub(super) configure: Vec<Arc<Configure>>,
+}
+
+impl Settings {
+    /// Creates the empty database of a run.
+    pub(super) fn create_backend(&self) -> Option<Arc<dyn GrainStorage>> {
+        #[cfg(feature = "sqlite")]
+        if !self.scripts.is_empty() {
+            assert!(self.has_database, "`tables` needs a database: remove `without_database`");
+            let backend = gristmill::storage::SqliteStorage::in_memory(&self.scripts);
+            return Some(Arc::new(backend.unwrap_or_else(|error| panic!("cannot create the tables: {error}"))));
+        }
+        if self.has_database { Some(Arc::new(MemoryStorage::new())) } else { None }
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            seeds: 20,
+            excluded: Vec::new(),
+            has_database: true,
+            has_witness: true,
+            #[cfg(feature = "sqlite")]
+            scripts: Vec::new(),
+            configure: Vec::new(),
+        }
+    }
+}
+
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Settings").field("seeds", &self.seeds).field("excluded", &self.excluded).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,224 @@
+//! What the engine shares with the processes of a run. No code of a node or of the user runs under its lock.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+use std::time::Duration;
+
+use gristmill::generated::simulation::{Activity, ActivityKind};
+use gristmill::network::BoxFuture;
+use gristmill::storage::GrainStorage;
+use gristmill::{ClusterContext, ClusterIdentity, Kind};
+
+use super::database::{Database, Request};
+use super::fault::Fault;
+use super::history::{Entry, Event};
+use super::host::{Host, ProcessId};
+use super::injector::Injector;
+use super::network::Network;
+use super::plan::{PlannedFault, PointKind};
+use super::queue::Queue;
+use super::random::Random;
+
+/// The wall clock at the start of each run: 2030-01-01 00:00 UTC.
+const START_TIME: Duration = Duration::from_secs(1_893_456_000);
+
+#[derive(Clone)]
+pub(super) struct Shared(Arc<Mutex<State>>);
+
+pub(super) struct State {
+    /// The simulated time since the start.
+    pub(super) now: Duration,
+    /// The sum of the jumps of all wall clocks.
+    pub(super) jumped: Duration,
+    pub(super) running: Option<Running>,
+    pub(super) network: Network,
+    pub(super) database: Database,
+    pub(super) backend: Option<Arc<dyn GrainStorage>>,
+    /// Zero until the test starts the cluster.
+    pub(super) members: usize,
+    pub(super) commands: Vec<Command>,
+
+    pub(super) injector: Injector,
+    /// While this is false, events are not injection points.
+    pub(super) injects: bool,
+    /// The faults that were triggered, and have not begun.
+    pub(super) faults: Queue<Fault>,
+    /// Since when no fault is in effect, and all nodes agree on the members.
+    pub(super) stable_since: Option<Duration>,
+
+    pub(super) history: Vec<Entry>,
+    pub(super) turns: Vec<RunningTurn>,
+    pub(super) last_activity: Duration,
+    /// The last time at which the test has called the world.
+    pub(super) last_progress: Duration,
+    pub(super) violation: Option<Violation>,
+    pub(super) random_of_test: Random,
+    pub(super) random_of_members: Random,
+}
+
+/// The process that the engine is running.
+pub(super) struct Running {
+    pub(super) process: ProcessId,
+    /// Makes the engine regain control before the clock of the process advances.
+    pub(super) interrupt: Waker,
+}
+
+pub(super) struct RunningTurn {
+    pub(super) process: ProcessId,
+    pub(super) grain: ClusterIdentity,
+    /// By the wall clock.
+    pub(super) began: Duration,
+}
+
+/// A request of the test to the engine.
+pub(super) enum Command {
+    StartMembers(Vec<Kind>),
+    SetNextVersion(Vec<Kind>),
+    ClientStarted(ClusterContext),
+    Spawn(usize, Task),
+    StartNow(usize),
+    Heal,
+}
+
+pub(super) struct Task {
+    pub(super) run: Box<dyn FnOnce(ClusterContext) -> BoxFuture<'static, ()> + Send>,
+    /// Keeps the sender of its output until its process has ended. A runtime drops its tasks in a random order, which
+    /// must not become the order in which their receivers wake.
+    pub(super) sender: Arc<dyn Send + Sync>,
+}
+
+/// The reason why a run has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// The place of a panic, or the name of a check. Shrinking preserves it.
+    pub rule: String,
+    /// The details.
+    pub message: String,
+}
+
+impl Shared {
+    pub(super) fn new(injector: Injector, backend: Option<Arc<dyn GrainStorage>>) -> Self {
+        let seed = injector.injected.seed;
+        Self(Arc::new(Mutex::new(State {
+            now: Duration::ZERO,
+            jumped: Duration::ZERO,
+            running: None,
+            network: Network::new(seed),
+            database: Database::new(seed),
+            backend,
+            members: 0,
+            commands: Vec::new(),
+            injector,
+            injects: false,
+            faults: Queue::new(),
+            stable_since: None,
+            history: Vec::new(),
+            turns: Vec::new(),
+            last_activity: Duration::ZERO,
+            last_progress: Duration::ZERO,
+            violation: None,
+            random_of_test: Random::new(seed, "test"),
+            random_of_members: Random::new(seed, "members"),
+        })))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, State>> {
+        self.0.try_lock().ok()
+    }
+}
+
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shared").finish_non_exhaustive()
+    }
+}
+
+impl State {
+    /// The true time since the Unix epoch.
+    pub(super) fn wall_clock(&self) -> Duration {
+        START_TIME + self.jumped + self.now
+    }
+
+    pub(super) fn process(&self) -> Option<ProcessId> {
+        self.running.as_ref().map(|running| running.process)
+    }
+
+    pub(super) fn record(&mut self, event: Event) {
+        self.history.push(Entry { at: self.now, process: self.process(), event });
+    }
+
+    pub(super) fn note(&mut self, text: impl Into<String>) {
+        self.record(Event::Note(text.into()));
+    }
+
+    /// Ends the run. The first violation counts.
+    pub(super) fn fail(&mut self, rule: impl Into<String>, message: impl Into<String>) {
+        self.violation.get_or_insert(Violation { rule: rule.into(), message: message.into() });
+        self.interrupt();
+    }
+
+    pub(super) fn observe(&mut self, activity: Activity) {
+        // Without a running process, this is a destructor in one that has crashed.
+        let Some(process) = self.process() else { return };
+        let grain = &activity.grain;
+        let is_other = |turn: &RunningTurn| turn.process != process || turn.grain != *grain;
+        match activity.kind {
+            ActivityKind::TurnBegan { .. } => {
+                self.turns.push(RunningTurn { process, grain: grain.clone(), began: self.wall_clock() });
+            }
+            ActivityKind::TurnEnded { .. } => {
+                self.turns.retain(is_other);
+                self.reach(PointKind::TurnEnd, Some(grain));
+            }
+            ActivityKind::Deactivated { .. } => self.turns.retain(is_other),
+            ActivityKind::StepBegan { .. } => self.reach(PointKind::StepBegin, Some(grain)),
+            ActivityKind::StepEnded { .. } => self.reach(PointKind::StepEnd, Some(grain)),
+            _ => {}
+        }
+        self.last_activity = self.now;
+        self.record(Event::Activity(activity));
+    }
+
+    pub(super) fn submit(&mut self, request: Request) {
+        if let Some(summary) = request.commit.as_ref().and_then(|commit| commit.summary.as_ref()) {
+            self.last_activity = self.now;
+            self.reach(PointKind::Commit, Some(&summary.grain));
+        }
+        self.database.submit(self.now, request, &mut self.history);
+    }
+
+    /// Triggers the faults of an injection point.
+    pub(super) fn reach(&mut self, kind: PointKind, grain: Option<&ClusterIdentity>) {
+        if !self.injects || self.members == 0 {
+            return;
+        }
+        let here = match self.process() {
+            Some(ProcessId { host: Host::Member(member), .. }) => member,
+            _ => 0,
+        };
+        for PlannedFault { delay, mut fault, .. } in self.injector.reach(kind, grain) {
+            fault.member = (here + fault.member) % self.members;
+            fault.peer = (here + fault.peer) % self.members;
+            self.inject(delay, fault);
+        }
+    }
+
+    pub(super) fn inject(&mut self, delay: Duration, fault: Fault) {
+        self.faults.push(self.now + delay, fault);
+        self.stable_since = None;
+        if delay.is_zero() {
+            self.interrupt();
+        }
+    }
+
+    fn interrupt(&self) {
+        if let Some(running) = &self.running {
+            running.interrupt.wake_by_ref();
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The simulated database as a node sees it.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use gristmill::ClusterIdentity;
+use gristmill::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture};
+use gristmill_core::transaction::{Appended, IndexScan, Rows};
+use tokio::sync::oneshot;
+
+use super::database::Request;
+use super::history::SentCommit;
+use super::host::ProcessId;
+use super::state::Shared;
+use crate::stored::summarize;
+
+#[derive(Debug)]
+pub(super) struct SimulatedStorage {
+    pub(super) shared: Shared,
+    pub(super) process: ProcessId,
+    pub(super) runs_sql: bool,
+}
+
+impl SimulatedStorage {
+    fn request<T: Send + 'static>(
+        &self,
+        commit: Option<Arc<SentCommit>>,
+        operation: impl FnOnce(&dyn GrainStorage) -> Result<T, StorageError> + Send + 'static,
+    ) -> StorageFuture<'_, T> {
+        Box::pin(async move {
+            let (caller, response) = oneshot::channel();
+            self.shared.lock().submit(Request {
+                process: self.process,
+                commit,
+                execute: Box::new(|backend| Ok(Box::new(operation(backend)?))),
+                caller: Some(caller),
+            });
+            let value = response.await.map_err(|_| StorageError::Failed("the simulation has ended".into()))??;
+            let Ok(value) = value.downcast() else { unreachable!("the operation returns a `T`") };
+            Ok(*value)
+        })
+    }
+}
+
+/// Returns the result of an operation on an in-memory backend.
+fn complete<T>(mut operation: StorageFuture<'_, T>) -> Result<T, StorageError> {
+    match operation.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("an in-memory backend never waits"),
+    }
+}
+
+impl GrainStorage for SimulatedStorage {
+    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
+        let grain = grain.clone();
+        self.request(None, move |backend| complete(backend.load(&grain)))
+    }
+
+    fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
+        Box::pin(async { self.commit_and_locate(commit).await.map(drop) })
+    }
+
+    fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
+        let sent_at = self.shared.lock().now;
+        let sent = Arc::new(SentCommit { commit: commit.clone(), summary: summarize(commit), sent_at });
+        self.request(Some(Arc::clone(&sent)), move |backend| complete(backend.commit_and_locate(&sent.commit)))
+    }
+
+    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
+        let keys = keys.start.to_vec()..keys.end.to_vec();
+        self.request(None, move |backend| complete(backend.scan(&keys.start..&keys.end, order, limit)))
+    }
+
+    fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
+        let scan = scan.clone();
+        self.request(None, move |backend| complete(backend.scan_index(&scan)))
+    }
+
+    fn names<'a>(
+        &'a self,
+        kind: &'a str,
+        after: Option<&'a str>,
+        order: Order,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<String>> {
+        let kind = kind.to_owned();
+        let after = after.map(str::to_owned);
+        self.request(None, move |backend| complete(backend.names(&kind, after.as_deref(), order, limit)))
+    }
+
+    fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
+        let grain = grain.clone();
+        self.request(None, move |backend| complete(backend.reminders(&grain)))
+    }
+
+    fn replace_reminder<'a>(
+        &'a self,
+        grain: &'a ClusterIdentity,
+        method: &'a str,
+        old: Option<u64>,
+        new: Option<Reminder>,
+    ) -> StorageFuture<'a, ()> {
+        let grain = grain.clone();
+        let method = method.to_owned();
+        self.request(None, move |backend| complete(backend.replace_reminder(&grain, &method, old, new)))
+    }
+
+    fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
+        self.request(None, move |backend| complete(backend.due_reminders(now, again, limit)))
+    }
+
+    fn runs_sql(&self) -> bool {
+        self.runs_sql
+    }
+
+    fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
+        let sql = sql.clone();
+        self.request(None, move |backend| complete(backend.select(&sql)))
+    }
+}
