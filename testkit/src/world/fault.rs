@@ -76,6 +76,7 @@ macro_rules! actions {
 
 actions! {
     Crash: "crash", Some(FaultKind::Crash);
+    CrashInRealTime: "crash-in-real-time", Some(FaultKind::Crash);
     CrashAfterCommit: "crash-after-commit", Some(FaultKind::Crash);
     HostFailure: "host-failure", Some(FaultKind::Crash);
     CrashAll: "crash-all", Some(FaultKind::Crash);
@@ -112,6 +113,12 @@ impl Action {
         matches!(self, Self::CrashAfterCommit | Self::FailedCommit | Self::UnacknowledgedCommit | Self::LateCommit)
     }
 
+    /// Whether random runs use it. They do not wait in real time.
+    #[must_use]
+    pub const fn is_random(self) -> bool {
+        !matches!(self, Self::CrashInRealTime)
+    }
+
     pub(super) const fn needs_database(self) -> bool {
         self.needs_commit() || matches!(self.kind(), Some(FaultKind::Commit | FaultKind::Outage))
     }
@@ -139,6 +146,7 @@ impl fmt::Display for Fault {
         let time = self.duration;
         match self.action {
             Action::Crash => write!(f, "{member} crashes"),
+            Action::CrashInRealTime => write!(f, "{member} crashes, and the real clock reaches its next second"),
             Action::CrashAfterCommit => write!(f, "{member} crashes, but its commit is applied"),
             Action::HostFailure => write!(f, "{member} crashes with its host, which is down for {time:?}"),
             Action::CrashAll => write!(f, "all members crash"),

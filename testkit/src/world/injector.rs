@@ -97,8 +97,9 @@ impl Injector {
 
 fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {
     let mut random = Random::new(seed, "faults");
+    let actions: Vec<_> = space.actions.iter().copied().filter(|action| action.is_random()).collect();
     // Each seed uses a few kinds only, so that they occur repeatedly (Groce et al., "Swarm Testing", 2012).
-    let mut kinds: Vec<_> = space.actions.chunk_by(|one, other| one.kind() == other.kind()).collect();
+    let mut kinds: Vec<_> = actions.chunk_by(|one, other| one.kind() == other.kind()).collect();
     let enabled = 1 + random.below(4);
     while kinds.len() > enabled {
         kinds.remove(random.below(kinds.len()));

@@ -17,12 +17,15 @@ enum Places {
     Each(PointKind),
     /// Each commit and end of a step, and the end of each turn that has no commit.
     EachEffect,
+    /// The ends of the first three steps, for a fault that is expensive.
+    FirstSteps,
 }
 
 /// Each pass injects one action. Those that find the most mistakes come first.
 const PASSES: &[(Action, Places, Duration)] = &[
     (Action::Crash, Places::EachEffect, BRIEF),
     (Action::CrashAfterCommit, Places::Each(PointKind::Commit), BRIEF),
+    (Action::CrashInRealTime, Places::FirstSteps, BRIEF),
     (Action::UpgradeAll, Places::EachEffect, Duration::ZERO),
     (Action::RollbackAll, Places::EachEffect, Duration::ZERO),
     (Action::RollingUpgrade, Places::EachEffect, Duration::ZERO),
@@ -35,15 +38,8 @@ const PASSES: &[(Action, Places, Duration)] = &[
 pub(super) fn plans(space: &FaultSpace) -> Vec<Plan> {
     let mut plans = Vec::new();
     for &(action, places, duration) in PASSES {
-        if !space.actions.contains(&action) {
-            continue;
-        }
-        let mut rest = space.points.as_slice();
-        while let [point, later @ ..] = rest {
-            if places.include(point, later) {
-                plans.push(plan(action, *point, duration));
-            }
-            rest = later;
+        if space.actions.contains(&action) {
+            plans.extend(places.select(&space.points).into_iter().map(|point| plan(action, point, duration)));
         }
     }
     plans
@@ -60,15 +56,31 @@ fn plan(action: Action, point: Point, duration: Duration) -> Plan {
 }
 
 impl Places {
-    fn include(self, point: &Point, later: &[Point]) -> bool {
-        match (self, point.kind) {
-            (Self::Each(kind), _) => point.kind == kind,
-            (Self::EachEffect, PointKind::Commit | PointKind::StepEnd) => true,
-            (Self::EachEffect, PointKind::Start | PointKind::StepBegin) => false,
-            (Self::EachEffect, PointKind::TurnEnd) => {
+    fn select(self, points: &[Point]) -> Vec<Point> {
+        let of_kind = |kind| points.iter().copied().filter(move |point| point.kind == kind);
+        match self {
+            Self::Each(kind) => of_kind(kind).collect(),
+            Self::FirstSteps => of_kind(PointKind::StepEnd).take(3).collect(),
+            Self::EachEffect => effects(points),
+        }
+    }
+}
+
+fn effects(mut points: &[Point]) -> Vec<Point> {
+    let mut effects = Vec::new();
+    while let [point, later @ ..] = points {
+        let is_effect = match point.kind {
+            PointKind::Commit | PointKind::StepEnd => true,
+            PointKind::Start | PointKind::StepBegin => false,
+            PointKind::TurnEnd => {
                 let next = later.iter().find(|next| next.grain == point.grain);
                 next.is_none_or(|next| next.kind != PointKind::Commit)
             }
+        };
+        if is_effect {
+            effects.push(*point);
         }
+        points = later;
     }
+    effects
 }

@@ -1,6 +1,6 @@
 //! Carries out faults.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::clock::Direction;
 use super::supervisor::{Rollout, Supervisor};
@@ -42,6 +42,10 @@ impl Injection<'_> {
         let host = Host::Member(member);
         match action {
             Action::Crash => self.crash(member, Interruption::Lost),
+            Action::CrashInRealTime => {
+                self.crash(member, Interruption::Lost);
+                await_next_real_second();
+            }
             Action::CrashAfterCommit => self.crash(member, APPLIED_AT_ONCE),
             Action::HostFailure => {
                 self.partition_from_members();
@@ -142,4 +146,11 @@ impl Injection<'_> {
         let until = self.last_for(self.fault.duration);
         self.shared.lock().database.degrade(Period { condition, host, until });
     }
+}
+
+/// `SystemTime::now` cannot be simulated. A job that reads it in whole seconds between its steps would get the same
+/// value in its replay, which follows within milliseconds of real time.
+fn await_next_real_second() {
+    let fraction = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos();
+    std::thread::sleep(Duration::from_secs(1) - Duration::from_nanos(fraction.into()));
 }
