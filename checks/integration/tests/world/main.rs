@@ -1,4 +1,8 @@
 //! The simulation of real nodes, as users see it: its faults, its search and its reports.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
+mod faults;
+mod mistakes;
 mod nonces;
+mod search;
+mod shop;
