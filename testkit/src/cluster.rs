@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::node::{Role, TestNode};
 use crate::storage::FaultyStorage;
-use crate::wire::Wire;
+use crate::wire::{Wire, WiredStorage};
 
 /// Only a failing test waits this long.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -221,13 +221,14 @@ impl TestCluster {
     }
 
     /// Crashes a member if it is running, and restarts it at the same address. It keeps its number, gets a new id, and
-    /// loses the settings of [`add_member_with`](Self::add_member_with).
+    /// loses the settings of [`add_member_with`](Self::add_member_with). Its stall ends, but partitions remain.
     ///
     /// # Panics
     /// If the member fails to start.
     pub async fn restart(&mut self, node: usize) {
         self.crash(node).await;
         let old = self.member(node);
+        self.network.resume(&old.host);
         let started = self.start(Role::Member, &old.host, old.context().address().as_str(), |builder| builder).await;
         *self.node(node) = started;
     }
@@ -258,14 +259,20 @@ impl TestCluster {
             }
         };
 
-        let started = match configure(builder).build() {
+        let mut builder = configure(builder);
+        if let Some(backend) = ClusterConfigBuilder::storage_of(&builder) {
+            builder = builder.storage(WiredStorage::new(backend, Arc::clone(&wire)));
+        }
+
+        let started = match builder.build() {
             Ok(config) => TestNode::start(config, host.to_owned(), wire, role).await,
             Err(error) => Err(error.into()),
         };
         started.unwrap_or_else(|error| panic!("a node did not start: {error}\n{}", self.describe()))
     }
 
-    /// Shuts a node down gracefully. Does nothing if the node is already stopped.
+    /// Shuts a node down gracefully. Does nothing if the node is already stopped. A [stalled](Self::stall) node stays
+    /// stalled, so it stops without handing anything over.
     ///
     /// # Errors
     /// See [`ShutdownError`].
@@ -291,10 +298,13 @@ impl TestCluster {
         }
     }
 
-    /// Makes a node look stalled to the others: its traffic is held until [`heal`](Self::heal). Unlike a paused
-    /// process, the node keeps running.
+    /// Makes a node look stalled to the others: its traffic and its storage operations are held until
+    /// [`heal`](Self::heal), whichever backend it uses. An operation in flight may take effect, but its response is
+    /// held. Unlike a paused process, the node keeps running, so its timers fire and its calls time out.
+    ///
+    /// To cut a node off from its peers but not from the storage backend, use [`partition`](Self::partition).
     pub fn stall(&self, node: usize) {
-        self.partition([node], (0..self.nodes.len()).filter(|other| *other != node));
+        self.network.stall(&self.member(node).host);
     }
 
     /// Heals all partitions and ends all stalls.

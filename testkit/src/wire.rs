@@ -1,3 +1,5 @@
+mod storage;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -5,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use gristmill::{MemoryHost, Network};
 use gristmill_transport::network::BoxFuture;
 use gristmill_transport::{Listener, Stream};
+
+pub(crate) use self::storage::WiredStorage;
 
 /// The network interface of one host. A crash unplugs it, so that the node's remaining tasks reach no other host.
 #[derive(Debug)]

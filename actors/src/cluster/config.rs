@@ -405,6 +405,13 @@ impl ClusterConfigBuilder {
         Ok(config)
     }
 
+    /// The backend that was set last, for the test kit. Not a method, which could shadow one of a user's trait.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn storage_of(this: &Self) -> Option<Arc<dyn GrainStorage>> {
+        this.config.settings.storage.as_ref().map(Store::backend)
+    }
+
     fn check_addresses(&self) -> Result<(), ConfigError> {
         let listen = Address::from(self.config.listen.as_str());
         check("listen", &listen, is_host_and_port(&listen), HOST_AND_PORT)?;

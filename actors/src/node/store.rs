@@ -22,14 +22,14 @@ use crate::telemetry::statistics::{Operations, StorageMonitor, StorageReport};
 /// default that of the running grain, measures its operations, and turns a backend panic into [`StorageError::Failed`].
 #[derive(Debug, Clone)]
 pub(crate) struct Store {
-    shared: Arc<Shared<dyn GrainStorage>>,
+    shared: Arc<Shared>,
     caller: Option<Arc<Caller>>,
 }
 
 #[derive(Debug)]
-struct Shared<B: ?Sized> {
+struct Shared {
     monitor: StorageMonitor,
-    backend: B,
+    backend: Arc<dyn GrainStorage>,
 }
 
 macro_rules! forward {
@@ -43,7 +43,13 @@ macro_rules! forward {
 impl Store {
     pub(crate) fn new(backend: impl GrainStorage) -> Self {
         Caller::set_default(Running::storage_caller);
-        Self { shared: Arc::new(Shared { monitor: StorageMonitor::default(), backend }), caller: None }
+        let shared = Shared { monitor: StorageMonitor::default(), backend: Arc::new(backend) };
+        Self { shared: Arc::new(shared), caller: None }
+    }
+
+    /// For wrapping the backend before a node starts.
+    pub(crate) fn backend(&self) -> Arc<dyn GrainStorage> {
+        Arc::clone(&self.shared.backend)
     }
 
     /// The same backend, for operations on behalf of `caller`.

@@ -47,8 +47,10 @@ struct Hub {
     last_port: u64,
     /// The cut links, as (source, destination).
     cuts: BTreeSet<(String, String)>,
+    /// The hosts that are cut off from all others.
+    stalled: BTreeSet<String>,
     directions: Vec<Weak<Direction>>,
-    /// Wakes connection attempts that wait for a cut to heal.
+    /// Wakes the tasks that wait for a cut to heal or a stall to end.
     healing: Vec<Waker>,
 }
 
@@ -105,10 +107,24 @@ impl MemoryNetwork {
     pub fn heal(&self) {
         let mut hub = lock(&self.0);
         hub.cuts.clear();
-        hub.set(|_| true, Condition::Open);
-        for attempt in hub.healing.drain(..) {
-            attempt.wake();
-        }
+        hub.stalled.clear();
+        hub.reopen();
+    }
+
+    /// Cuts `host` off from all other hosts, including later ones, until it resumes or the network is healed.
+    #[doc(hidden)]
+    pub fn stall(&self, host: &str) {
+        let mut hub = lock(&self.0);
+        hub.stalled.insert(host.into());
+        hub.set(|direction| hub.is_cut(&direction.from, &direction.to), Condition::Cut);
+    }
+
+    /// Ends the stall of `host`. Other cuts remain.
+    #[doc(hidden)]
+    pub fn resume(&self, host: &str) {
+        let mut hub = lock(&self.0);
+        hub.stalled.remove(host);
+        hub.reopen();
     }
 
     /// Resets all connections. The hosts keep listening.
@@ -137,6 +153,14 @@ impl Hub {
         }
     }
 
+    /// Opens the links that are no longer cut.
+    fn reopen(&mut self) {
+        self.set(|direction| !self.is_cut(&direction.from, &direction.to), Condition::Open);
+        for task in self.healing.drain(..) {
+            task.wake();
+        }
+    }
+
     fn direction(&mut self, from: &str, to: &str) -> Arc<Direction> {
         let state = Mutex::new(DirectionState { condition: Condition::Open, reader: None });
         let direction = Arc::new(Direction { from: from.into(), to: to.into(), state });
@@ -146,7 +170,8 @@ impl Hub {
     }
 
     fn is_cut(&self, from: &str, to: &str) -> bool {
-        self.cuts.contains(&(from.into(), to.into()))
+        let is_stalled = self.stalled.contains(from) || self.stalled.contains(to);
+        (is_stalled && from != to) || self.cuts.contains(&(from.into(), to.into()))
     }
 }
 
@@ -155,6 +180,26 @@ impl Hub {
 pub struct MemoryHost {
     network: MemoryNetwork,
     name: String,
+}
+
+impl MemoryHost {
+    /// Waits for as long as this host is stalled.
+    #[doc(hidden)]
+    pub async fn resumed(&self) {
+        self.wait_while(|hub| hub.stalled.contains(&self.name)).await;
+    }
+
+    async fn wait_while(&self, is_blocked: impl Fn(&Hub) -> bool) {
+        std::future::poll_fn(|context| {
+            let mut hub = lock(&self.network.0);
+            if is_blocked(&hub) {
+                hub.healing.push(context.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(())
+        })
+        .await;
+    }
 }
 
 impl Network for MemoryHost {
@@ -184,15 +229,7 @@ impl Network for MemoryHost {
         Box::pin(async move {
             let host = host_of(address);
             // Connecting takes a packet in each direction.
-            std::future::poll_fn(|context| {
-                let mut hub = lock(&self.network.0);
-                if hub.is_cut(&self.name, host) || hub.is_cut(host, &self.name) {
-                    hub.healing.push(context.waker().clone());
-                    return Poll::Pending;
-                }
-                Poll::Ready(())
-            })
-            .await;
+            self.wait_while(|hub| hub.is_cut(&self.name, host) || hub.is_cut(host, &self.name)).await;
             let mut hub = lock(&self.network.0);
             let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, address);
             let listener = hub.listeners.get(address).ok_or_else(refused)?.clone();

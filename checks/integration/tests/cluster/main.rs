@@ -25,6 +25,7 @@ mod redelivery;
 mod requests;
 mod superseding;
 mod supervision;
+mod test_cluster;
 mod topics;
 mod unknown_methods;
 mod upgrades;

@@ -92,7 +92,7 @@ async fn the_younger_of_two_outlives_the_older() {
     let grain = cluster.owned_by(0, "test").next().unwrap();
     call(cluster.member(1), &grain).await;
 
-    cluster.stall(0);
+    cluster.partition([0], [1]);
     fail(&of_older);
     cluster.eventually("the younger is alone", |cluster| is_alone(cluster.member(1))).await;
     assert_eq!(call(cluster.member(1), &grain).await, cluster.member(1).id().to_string());
@@ -167,7 +167,7 @@ async fn an_evicted_member_rejoins_through_the_roster() {
     let configure = move |builder| with_witness(builder, &shared).on_eviction(OnEviction::Rejoin);
     let cluster = builder(3, &probe, &storage).configure(configure).start().await;
     let before = cluster.member(2).id();
-    cluster.stall(2);
+    cluster.partition([2], [0, 1]);
     cluster.eventually("the minority is evicted", |cluster| is_fenced(cluster.member(2))).await;
     sleep(Duration::from_secs(30)).await;
     cluster.heal();

@@ -135,7 +135,7 @@ async fn late_save_of_an_evicted_member_is_not_acknowledged() {
     let until = tokio::time::Instant::now() + Duration::from_secs(5);
     of_old.before(move |_| tokio::time::sleep_until(until).map(Ok));
     with_latency(&of_old);
-    cluster.stall(0);
+    cluster.partition([0], [1]);
     let take_over = async {
         cluster.eventually("the younger is alone", |it| it.member(1).context().topology().members().len() == 1).await;
         assert_eq!(new.balance().await, Ok(1));
