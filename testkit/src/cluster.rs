@@ -280,7 +280,12 @@ impl TestCluster {
         self.node(node).stop(Shutdown::graceful(Duration::from_secs(10))).await
     }
 
-    /// Simulates a process crash: the node's connections are reset, and its address is released.
+    /// Simulates a process crash: the node's connections are reset, its address is released, and its grains stop
+    /// without `on_deactivate`. It loses its storage backend, but an operation in flight may still take effect.
+    ///
+    /// Unlike in a real crash, destructors run, and these survive: tasks and threads that a grain has spawned itself,
+    /// as with `tokio::spawn`; statics; and the dependencies of a kind. A surviving task reaches neither grains nor
+    /// stored state through this node, but its other effects still happen.
     pub async fn crash(&mut self, node: usize) {
         self.member(node).wire.unplug();
         self.network.crash(&self.member(node).host);

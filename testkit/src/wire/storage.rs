@@ -1,10 +1,14 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use gristmill::{ClusterIdentity, Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageFuture};
+use gristmill::{
+    ClusterIdentity, Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture,
+};
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
 
 use super::Wire;
+
+const CRASHED: &str = "the node has crashed";
 
 /// A storage backend as one node reaches it: requests and responses both pass the node's [`Wire`].
 #[derive(Debug)]
@@ -24,9 +28,9 @@ impl WiredStorage {
         call: impl FnOnce() -> StorageFuture<'a, T> + Send + 'a,
     ) -> StorageFuture<'a, T> {
         Box::pin(async move {
-            self.wire.host.resumed().await;
+            self.wire.pass().await.map_err(|_| StorageError::Unavailable(CRASHED.into()))?;
             let response = call().await;
-            self.wire.host.resumed().await;
+            self.wire.pass().await.map_err(|_| StorageError::Failed(CRASHED.into()))?;
             response
         })
     }

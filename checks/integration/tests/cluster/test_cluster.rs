@@ -131,3 +131,24 @@ async fn a_stalled_member_can_be_shut_down() {
     cluster.eventually("all agree", TestCluster::all_agree).await;
     assert!(!is_fenced(&cluster, 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_survives_a_crash_cannot_save() {
+    let mut cluster = builder(1).start().await;
+    let state = load(&cluster).await;
+    cluster.crash(0).await;
+    save(state).await.unwrap().unwrap_err();
+    assert!(!is_stored(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_discards_the_save_that_a_stall_holds() {
+    let mut cluster = builder(1).start().await;
+    let state = load(&cluster).await;
+    cluster.stall(0);
+    let saved = save(state);
+    sleep(LATENCY).await;
+    cluster.restart(0).await;
+    saved.await.unwrap().unwrap_err();
+    assert!(!is_stored(&cluster).await);
+}
