@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill::{
-    ClusterConfig, ClusterConfigBuilder, ClusterIdentity, Kind, MemoryNetwork, MemoryProvider, MemoryStorage, Shutdown,
-    ShutdownError, Timing, Topology,
+    ClusterConfig, ClusterConfigBuilder, ClusterIdentity, GrainStorage, Kind, MemoryNetwork, MemoryProvider,
+    MemoryStorage, Shutdown, ShutdownError, Timing, Topology,
 };
 #[cfg(feature = "sqlite")]
-use gristmill::{GrainStorage as _, Sql, SqlRow, SqliteStorage};
+use gristmill::{Sql, SqlRow, SqliteStorage};
 use tokio::time::Instant;
 
 use crate::node::{Role, TestNode};
@@ -209,7 +209,8 @@ impl TestCluster {
         self.nodes.len() - 1
     }
 
-    /// Starts a client and returns its number.
+    /// Starts a client and returns its number. It gets the members' storage backend only if its
+    /// [configuration](TestClusterBuilder::configure) needs one: for the witness, a stored kind or an index.
     ///
     /// # Panics
     /// If the client fails to start.
@@ -260,15 +261,26 @@ impl TestCluster {
         };
 
         let mut builder = configure(builder);
-        if let Some(backend) = ClusterConfigBuilder::storage_of(&builder) {
+        let backend = self.backend_for(&builder);
+        if let Some(backend) = backend.clone() {
             builder = builder.storage(WiredStorage::new(backend, Arc::clone(&wire)));
         }
 
         let started = match builder.build() {
-            Ok(config) => TestNode::start(config, host.to_owned(), wire, role).await,
+            Ok(config) => TestNode::start(config, host.to_owned(), wire, role, backend).await,
             Err(error) => Err(error.into()),
         };
         started.unwrap_or_else(|error| panic!("a node did not start: {error}\n{}", self.describe()))
+    }
+
+    /// The configured backend or, for a client that cannot start without one, that of the members.
+    fn backend_for(&self, builder: &ClusterConfigBuilder) -> Option<Arc<dyn GrainStorage>> {
+        let configured = ClusterConfigBuilder::storage_of(builder);
+        if configured.is_some() || !ClusterConfigBuilder::needs_storage(builder) {
+            return configured;
+        }
+        let of_member = self.running().find(|node| node.role == Role::Member).and_then(|node| node.backend.clone());
+        Some(of_member.unwrap_or_else(|| Arc::new(self.storage.clone())))
     }
 
     /// Shuts a node down gracefully. Does nothing if the node is already stopped. A [stalled](Self::stall) node stays

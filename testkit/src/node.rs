@@ -2,7 +2,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gristmill::{
     Cluster, ClusterActor, ClusterConfig, ClusterContext, ClusterEvent, ClusterIdentity, EventStream, GrainContext,
-    GrainError, MemberId, Shutdown, StartError, TopologyUpdated, Turn,
+    GrainError, GrainStorage, MemberId, Shutdown, StartError, TopologyUpdated, Turn,
 };
 
 use crate::wire::Wire;
@@ -13,6 +13,8 @@ pub struct TestNode {
     pub(crate) host: String,
     pub(crate) wire: Arc<Wire>,
     pub(crate) role: Role,
+    /// The configured backend, which the faults of this node do not affect.
+    pub(crate) backend: Option<Arc<dyn GrainStorage>>,
     cluster: Option<Cluster>,
     context: ClusterContext,
     events: Arc<Mutex<Vec<ClusterEvent>>>,
@@ -30,13 +32,14 @@ impl TestNode {
         host: String,
         wire: Arc<Wire>,
         role: Role,
+        backend: Option<Arc<dyn GrainStorage>>,
     ) -> Result<Self, StartError> {
         let events = record(config.events());
         let (cluster, context) = match role {
             Role::Member => ClusterActor::start_member(config).await?,
             Role::Client => ClusterActor::start_client(config).await?,
         };
-        Ok(Self { host, wire, role, cluster: Some(cluster), context, events })
+        Ok(Self { host, wire, role, backend, cluster: Some(cluster), context, events })
     }
 
     /// The node's context. After a shutdown or crash every call fails.

@@ -412,6 +412,14 @@ impl ClusterConfigBuilder {
         this.config.settings.storage.as_ref().map(Store::backend)
     }
 
+    /// Whether the configuration is invalid without a storage backend, for the test kit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_storage(this: &Self) -> bool {
+        let is_stored = |kind: &Kind| kind.needs_storage || !kind.indexes.is_empty();
+        this.config.settings.witness || this.config.kinds.iter().any(is_stored)
+    }
+
     fn check_addresses(&self) -> Result<(), ConfigError> {
         let listen = Address::from(self.config.listen.as_str());
         check("listen", &listen, is_host_and_port(&listen), HOST_AND_PORT)?;

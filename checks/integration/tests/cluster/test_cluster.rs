@@ -2,14 +2,45 @@
 
 use std::time::Duration;
 
+use gristmill::query::Index;
 use gristmill::storage::{GrainStorage as _, MemoryStorage, StorageError};
-use gristmill::{ClusterConfigBuilder, ClusterEvent, State, Timing};
+use gristmill::{ClusterConfigBuilder, ClusterEvent, GrainError, Kind, State, Timing};
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 const GRAIN: (&str, &str) = ("counter", "a");
 const LATENCY: Duration = Duration::from_millis(50);
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Account {
+    cents: u64,
+}
+
+#[gristmill::grain]
+impl Account {
+    pub(crate) fn deposit(&mut self, cents: u64) -> u64 {
+        self.cents += cents;
+        self.cents
+    }
+}
+
+/// A trait grain, whose kind needs a storage backend only for its index.
+#[gristmill::grain]
+trait Counter {
+    async fn count(&mut self) -> Result<u64, GrainError>;
+}
+
+struct Zero;
+
+impl Counter for Zero {
+    async fn count(&mut self) -> Result<u64, GrainError> {
+        Ok(0)
+    }
+}
+
+const COUNTS: Index<CounterClient, u64, u64> = Index::new("counts", |count| Some(*count));
 
 fn builder(members: usize) -> TestClusterBuilder {
     TestCluster::builder().members(members).timing(Timing::lan())
@@ -151,4 +182,42 @@ async fn a_crash_discards_the_save_that_a_stall_holds() {
     cluster.restart(0).await;
     saved.await.unwrap().unwrap_err();
     assert!(!is_stored(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_joins_a_cluster_with_the_witness() {
+    let mut cluster = with_witness(2).kind(Kind::of::<Account>()).start().await;
+    let client = cluster.add_client().await;
+    assert_eq!(AccountClient::new(cluster.member(client).context(), "a").deposit(5).await, Ok(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_joins_with_a_configured_stored_kind() {
+    let mut cluster = builder(1).configure(|builder| builder.kind(Kind::of::<Account>())).start().await;
+    let client = cluster.add_client().await;
+    assert_eq!(AccountClient::new(cluster.member(client).context(), "a").deposit(5).await, Ok(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_joins_with_a_configured_index() {
+    let mut cluster = builder(1).configure(|builder| builder.kind(Zero::kind(|| Zero).index(COUNTS))).start().await;
+    let client = cluster.add_client().await;
+    assert_eq!(cluster.member(client).context().find(COUNTS).count().await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_gets_the_backend_that_the_members_use() {
+    let mut cluster = with_own_backend().await;
+    save(load(&cluster).await).await.unwrap().unwrap();
+    let client = cluster.add_client().await;
+    let state = State::<u64>::load(&cluster.member(client).grain_context(GRAIN)).await;
+    assert_eq!(*state.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_has_no_backend_unless_it_needs_one() {
+    let mut cluster = builder(1).kind(Kind::of::<Account>()).start().await;
+    let client = cluster.add_client().await;
+    let state = State::<u64>::load(&cluster.member(client).grain_context(GRAIN)).await;
+    assert_eq!(state.err(), Some(StorageError::NoStorage));
 }
