@@ -221,16 +221,20 @@ impl TestCluster {
         self.nodes.len() - 1
     }
 
-    /// Crashes a member if it is running, and restarts it at the same address. It keeps its number, gets a new id, and
+    /// Crashes a node if it is running, and restarts it at the same address. It keeps its number, gets a new id, and
     /// loses the settings of [`add_member_with`](Self::add_member_with). Its stall ends, but partitions remain.
     ///
     /// # Panics
-    /// If the member fails to start.
+    /// If the node fails to start.
     pub async fn restart(&mut self, node: usize) {
         self.crash(node).await;
         let old = self.member(node);
         self.network.resume(&old.host);
-        let started = self.start(Role::Member, &old.host, old.context().address().as_str(), |builder| builder).await;
+        let listen = match old.role {
+            Role::Member => old.context().address().to_string(),
+            Role::Client => format!("{}:0", old.host),
+        };
+        let started = self.start(old.role, &old.host, &listen, |builder| builder).await;
         *self.node(node) = started;
     }
 

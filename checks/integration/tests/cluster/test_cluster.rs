@@ -221,3 +221,13 @@ async fn a_client_has_no_backend_unless_it_needs_one() {
     let state = State::<u64>::load(&cluster.member(client).grain_context(GRAIN)).await;
     assert_eq!(state.err(), Some(StorageError::NoStorage));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_restarts_as_a_client() {
+    let mut cluster = builder(1).start().await;
+    let client = cluster.add_client().await;
+    let old = cluster.member(client).id();
+    cluster.restart(client).await;
+    assert_ne!(cluster.member(client).id(), old);
+    assert_eq!(cluster.member(client).context().topology().members().len(), 1);
+}
