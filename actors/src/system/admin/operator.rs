@@ -91,6 +91,11 @@ pub enum OperatorError {
     /// The member started the command, but did not rejoin in time. It keeps trying unless it has stopped.
     #[error("the member did not rejoin within {0:?}: check its log")]
     NotBack(Duration),
+    /// The member is back under a new id, but not in the wanted state. A restart or an eviction has interrupted the
+    /// command, or another command has undone it. Retry with the new id.
+    #[doc(hidden)]
+    #[error("the member has restarted or rejoined as {0}, and the command is not in effect: repeat it")]
+    Restarted(MemberId),
 }
 
 impl ClusterContext {
@@ -147,13 +152,15 @@ impl Operator {
     /// subscriptions end and its shared values are removed.
     ///
     /// # Errors
-    /// See [`OperatorError`].
+    /// See [`OperatorError`]. If the member's process restarts during the drain, this fails as soon as it is back.
     pub async fn drain(&self, member: MemberId) -> Result<Returned, OperatorError> {
         let member = self.member(member)?;
-        let id = self.rejoin(&member, Hosting::Drained).await?;
+        let rejoined = self.rejoin(&member, Hosting::Drained).await?;
 
-        // The other hosts may have left during the drain.
-        may_drain(&self.cluster.topology(), &member).map_err(refused)?;
+        // The other hosts may have left during the drain. The member then resumes hosting, which is not a restart.
+        let host = if is_drained(&rejoined) { &member } else { &rejoined };
+        may_drain(&self.cluster.topology(), host).map_err(refused)?;
+        let id = confirm(&rejoined, Hosting::Drained)?;
         let report = self.cluster.report_of(id, Wanted::default()).await?;
         Ok(Returned { id, cut_off: report.cut_off })
     }
@@ -164,7 +171,8 @@ impl Operator {
     /// See [`OperatorError`].
     pub async fn host(&self, member: MemberId) -> Result<Returned, OperatorError> {
         let member = self.member(member)?;
-        let id = self.rejoin(&member, Hosting::Active).await?;
+        let rejoined = self.rejoin(&member, Hosting::Active).await?;
+        let id = confirm(&rejoined, Hosting::Active)?;
         Ok(Returned { id, cut_off: 0 })
     }
 
@@ -178,18 +186,22 @@ impl Operator {
         self.send(owner(self.cluster.node(), &grain)?, CommandAction::Deactivate(grain)).await
     }
 
-    /// Makes a member rejoin in the wanted state, unless it is in that state. Returns its id afterwards.
-    async fn rejoin(&self, member: &Member, wanted: Hosting) -> Result<MemberId, OperatorError> {
-        let hosts = wanted == Hosting::Active;
-        let is_done = |it: &&Member| it.address == member.address && is_drained(it) != hosts;
-        if !is_done(&member) {
-            self.send(member.id, CommandAction::Host(hosts)).await?;
+    /// Asks a member to rejoin in the wanted state, unless it is in that state. Returns the next instance at its
+    /// address, whose state may differ.
+    async fn rejoin(&self, member: &Member, wanted: Hosting) -> Result<Member, OperatorError> {
+        if Hosting::of(member) == wanted {
+            return Ok(member.clone());
         }
+        let before = self.cluster.topology();
+        self.send(member.id, CommandAction::Host(wanted == Hosting::Active)).await?;
 
+        // Earlier instances may still be listed, and clock skew can give them a higher id.
+        let is_new = |id| id != member.id && before.member(id).is_none() && !before.blocked().contains(&id);
+        let is_successor = |it: &&Member| it.address == member.address && is_new(it.id);
         let rejoined = async {
             loop {
-                if let Some(rejoined) = self.cluster.topology().members().iter().find(is_done) {
-                    return rejoined.id;
+                if let Some(rejoined) = self.cluster.topology().members().iter().find(is_successor) {
+                    return rejoined.clone();
                 }
                 sleep(REJOIN_POLL_INTERVAL).await;
             }
@@ -225,6 +237,17 @@ impl Operator {
 enum Hosting {
     Active,
     Drained,
+}
+
+impl Hosting {
+    fn of(member: &Member) -> Self {
+        if is_drained(member) { Self::Drained } else { Self::Active }
+    }
+}
+
+/// Returns the id of a member that has rejoined, if it is in the wanted state.
+fn confirm(rejoined: &Member, wanted: Hosting) -> Result<MemberId, OperatorError> {
+    if Hosting::of(rejoined) == wanted { Ok(rejoined.id) } else { Err(OperatorError::Restarted(rejoined.id)) }
 }
 
 fn refused(CommandRefusal { sole_host_of: kinds }: CommandRefusal) -> OperatorError {

@@ -266,3 +266,38 @@ async fn drain_reports_the_grains_it_cut_off() {
     let operator = context(&cluster, 0).operator("oncall").grace(Duration::from_secs(2));
     assert_eq!(operator.drain(cluster.member(1).id()).await.unwrap().cut_off, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_during_a_drain_is_reported_at_once() {
+    let (mut cluster, probe) = start(3).await;
+    let _call = held(&cluster, &probe, 0, 1).await;
+    let member = context(&cluster, 1);
+    let operator = context(&cluster, 0).operator("oncall");
+    let (drained, restarted_at) = tokio::join!(operator.drain(member.id()), restart_while_returning(&mut cluster, 1));
+
+    let error = drained.unwrap_err().to_string();
+    let id = cluster.member(1).id();
+    assert!(error.contains(&format!("restarted or rejoined as {id}")), "{error}");
+    assert!(restarted_at.elapsed() < Duration::from_secs(1));
+    operator.drain(id).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_completes_the_command_to_host() {
+    let (mut cluster, _probe) = start(3).await;
+    let operator = context(&cluster, 0).operator("oncall");
+    let drained = operator.drain(cluster.member(1).id()).await.unwrap().id;
+    cluster.eventually("it is ready", |cluster| cluster.member(1).context().health().is_ok()).await;
+    let (hosts, restarted_at) = tokio::join!(operator.host(drained), restart_while_returning(&mut cluster, 1));
+
+    assert_eq!(hosts.unwrap().id, cluster.member(1).id());
+    assert!(restarted_at.elapsed() < Duration::from_secs(1));
+}
+
+/// Restarts a member once it has begun a command. Returns the time at which it was back.
+async fn restart_while_returning(cluster: &mut TestCluster, node: usize) -> Instant {
+    let member = context(cluster, node);
+    cluster.eventually("it leaves", |_| member.health() == Err(Unhealthy::Returning)).await;
+    cluster.restart(node).await;
+    Instant::now()
+}
