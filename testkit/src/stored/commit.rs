@@ -6,7 +6,7 @@ use bytes::Bytes;
 use gristmill::ClusterIdentity;
 use gristmill::generated::simulation::{SYSTEM_KIND, excerpt, json_excerpt};
 use gristmill::storage::{Commit, NewState, RowChange, StateChange};
-use gristmill_core::topic::log::RESUME;
+use gristmill_core::topic::log::{RESUME, entry_rows};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::job::{JOB, Step, wake_up_id};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
@@ -36,7 +36,7 @@ pub fn summarize(commit: &Commit) -> Option<CommitSummary> {
 
     let mut parts = Vec::from_iter(commit.state.as_ref().and_then(describe_state));
     parts.extend(rows.iter().filter_map(|row| row.describe(&grain)));
-    parts.extend(describe_collections(&rows));
+    parts.extend(describe_collections(&grain, &rows));
     parts.extend(commit.sql.iter().map(|sql| format!("SQL {}", excerpt(sql.text()))));
     if parts.is_empty() {
         parts.push(rows.iter().find_map(|row| row.describe_minor(&grain))?.into());
@@ -75,15 +75,20 @@ fn describe_state(state: &StateChange) -> Option<String> {
     }
 }
 
-fn describe_collections(rows: &[Row<'_>]) -> Vec<String> {
+fn describe_collections(grain: &ClusterIdentity, rows: &[Row<'_>]) -> Vec<String> {
     let mut counts = BTreeMap::new();
     for row in rows {
         if let RowKind::Collection { name } = row.kind {
-            let verb = if row.value.is_some() { "" } else { "removes " };
+            let verb = if row.value.is_some() { "stores" } else { "removes" };
             *counts.entry((name, verb)).or_default() += 1;
         }
     }
-    counts.into_iter().map(|((name, verb), count)| format!("{verb}{} of {name}", counted(count, "row"))).collect()
+    let describe = |name, count| match topic_name(grain) {
+        None => format!("{} of {name}", counted(count, "row")),
+        Some(_) if entry_rows(grain).start == keys::collection(grain, name) => counted(count, "message"),
+        Some(_) => counted(count, "subscriber"),
+    };
+    counts.into_iter().map(|((name, verb), count)| format!("{verb} {}", describe(name, count))).collect()
 }
 
 /// The change of a grain's row.
