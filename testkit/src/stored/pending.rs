@@ -1,5 +1,6 @@
 //! Lists the work in a database that is not done yet.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
@@ -8,7 +9,7 @@ use gristmill::ClusterIdentity;
 use gristmill::generated::simulation::{SYSTEM_KIND, incomplete_index};
 use gristmill::storage::{GrainStorage, Order, StorageError};
 use gristmill_core::topic::log::{self, RESUME, SubscriberKeys, Subscription};
-use gristmill_core::transaction::job::{Jobs, Step};
+use gristmill_core::transaction::job::{JobId, Jobs, Step};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
 use gristmill_core::transaction::{Entry, Rows};
 use prost::Message;
@@ -27,9 +28,13 @@ pub struct PendingWork {
     pub grain: ClusterIdentity,
     /// The type of work.
     pub kind: WorkKind,
+    /// The method or the job that will run, or the name of the index.
+    pub method: String,
     /// The time for which it only waits, in milliseconds since 1970. If that has passed, or is `None`, it should be
     /// running.
     pub due: Option<u64>,
+    /// The first end of the waits that a job is in. It may run steps concurrently.
+    pub deadline: Option<u64>,
     /// Why its last attempt has failed. The errors of subscribers and reminders are not stored.
     pub error: Option<String>,
     /// A description, without the grain and the error.
@@ -54,8 +59,8 @@ pub enum WorkKind {
 }
 
 impl PendingWork {
-    const fn new(grain: ClusterIdentity, kind: WorkKind, text: String) -> Self {
-        Self { grain, kind, due: None, error: None, text }
+    fn new(grain: ClusterIdentity, kind: WorkKind, method: &str, text: String) -> Self {
+        Self { grain, kind, method: method.into(), due: None, deadline: None, error: None, text }
     }
 }
 
@@ -102,7 +107,7 @@ fn call(entry: &Entry) -> Option<PendingWork> {
     let adjective = if entry.call.due == 0 { "durable" } else { "scheduled" };
     let text = format!("{adjective} call {}", describe_call(&entry.call, &grain));
     let error = (entry.attempts() > 0).then(|| entry.last_error().unwrap_or(CRASHED).into());
-    Some(PendingWork { grain, kind, due: entry.next_attempt(), error, text })
+    Some(PendingWork { due: entry.next_attempt(), error, ..PendingWork::new(grain, kind, &entry.call.method, text) })
 }
 
 /// `rows` are those of all jobs, so that a job is found even if it has lost its wake-up.
@@ -113,25 +118,35 @@ fn jobs(rows: &Rows, wake_ups: &[Entry]) -> Result<Vec<PendingWork>, StorageErro
 
     let mut work = Vec::new();
     for grain in grains {
-        let prefix = keys::jobs(&grain, &[]);
-        let own: Rows = rows.iter().filter(|(key, _)| key.starts_with(&prefix)).cloned().collect();
-        let deadlines: Vec<_> = own.iter().filter_map(|(key, value)| deadline(key, value)).collect();
-        let wake_up = wake_ups.iter().map(|entry| &entry.call).find(|call| call.target() == grain);
+        let own = with_prefix(rows, &keys::jobs(&grain, &[]));
         let jobs = Jobs::load(&grain, own).map_err(|error| StorageError::Invalid(error.to_string()))?;
-        work.extend(jobs.pending(wake_up, &deadlines).map(|job| PendingWork {
-            due: job.due,
-            error: job.error.map(String::from),
-            ..PendingWork::new(grain.clone(), WorkKind::Job, format!("job {}", describe_call(job.call, &grain)))
-        }));
+        let wake_up = wake_ups.iter().map(|entry| &entry.call).find(|call| call.target() == grain);
+        let deadline = |job: &JobId| first_deadline(with_prefix(rows, &keys::jobs(&grain, &[b"S", job])));
+        for job in jobs.pending(wake_up, deadline) {
+            let text = format!("job {}", describe_call(job.call, &grain));
+            work.push(PendingWork {
+                due: job.due,
+                deadline: deadline(&job.call.id),
+                error: job.error.map(String::from),
+                ..PendingWork::new(grain.clone(), WorkKind::Job, &job.call.method, text)
+            });
+        }
     }
     Ok(work)
 }
 
-/// The end of a wait, if the row records one.
-fn deadline(key: &[u8], value: &[u8]) -> Option<u64> {
-    keys::classify(key).filter(|(_, kind)| *kind == RowKind::JobStep)?;
-    let step = Step::decode(value).ok().filter(|step| step.is_deadline)?;
-    str::from_utf8(&step.value).ok()?.parse().ok()
+fn with_prefix(rows: &Rows, prefix: &[u8]) -> Rows {
+    rows.iter().filter(|(key, _)| key.starts_with(prefix)).cloned().collect()
+}
+
+/// The first deadline among the waits of a job that have not recorded their result.
+fn first_deadline(steps: Rows) -> Option<u64> {
+    let mut latest = BTreeMap::new();
+    for step in decode_all::<Step>(steps).ok()? {
+        latest.insert(step.name.clone(), step);
+    }
+    let waits = latest.values().filter(|step| step.is_deadline);
+    waits.filter_map(|step| str::from_utf8(&step.value).ok()?.parse().ok()).min()
 }
 
 async fn topic_messages(
@@ -151,7 +166,7 @@ async fn topic_messages(
         let unhandled = messages.iter().filter(|message| message.number > position.max(start)).count();
         if unhandled > 0 {
             let text = format!("{} of topic {name} for {method}", counted(unhandled, "message"));
-            work.push(PendingWork::new(grain, WorkKind::TopicMessages, text));
+            work.push(PendingWork::new(grain, WorkKind::TopicMessages, &method, text));
         }
     }
     Ok(work)
@@ -162,7 +177,7 @@ async fn reminders(database: &dyn GrainStorage, grain: &ClusterIdentity) -> Resu
     reminders.sort_by(|one, other| one.method.cmp(&other.method));
     let work = reminders.into_iter().map(|reminder| PendingWork {
         due: Some(reminder.due),
-        ..PendingWork::new(grain.clone(), WorkKind::Reminder, format!("reminder {}", reminder.method))
+        ..PendingWork::new(grain.clone(), WorkKind::Reminder, &reminder.method, format!("reminder {}", reminder.method))
     });
     Ok(work.collect())
 }
@@ -172,7 +187,8 @@ async fn index_build(
     record: ClusterIdentity,
 ) -> Result<Option<PendingWork>, StorageError> {
     let index = incomplete_index(database, &record).await?;
-    Ok(index.map(|index| PendingWork::new(record, WorkKind::IndexBuild, format!("the build of the index {index}"))))
+    Ok(index
+        .map(|index| PendingWork::new(record, WorkKind::IndexBuild, &index, format!("the build of the index {index}"))))
 }
 
 async fn scan(database: &dyn GrainStorage, keys: Range<Bytes>) -> Result<Rows, StorageError> {

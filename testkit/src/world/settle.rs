@@ -2,10 +2,14 @@
 //!
 //! It reads the database directly, because a call to a grain would wake work that is stuck.
 
+mod observed;
+
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+use self::observed::Observed;
 use super::state::{Shared, State};
 use crate::stored::{PendingWork, pending_work};
 
@@ -13,6 +17,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Work that is scheduled for this long after the recovery is awaited too. The limit ends the wait for recurring work.
 const HORIZON: Duration = Duration::from_secs(10);
+
+/// After this time on a stable cluster, further failures, turns and short waits of jobs count as recurring work.
+const RECURRING_AFTER: Duration = Duration::from_secs(60);
 
 /// The time without activity that one-way messages and spawned tasks get, which the database does not show.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
@@ -37,44 +44,132 @@ pub struct Unfinished {
 
 /// Faults continue meanwhile, because most of a test's durable calls and steps run during this wait.
 pub(super) async fn settle(shared: &Shared, timeout: Duration) -> Result<(), Unfinished> {
-    let began = shared.lock().now;
-    let mut horizon = shared.lock().wall_clock() + HORIZON;
-    let mut skipped = Duration::ZERO;
+    let mut settling = Settling::new(timeout, &shared.lock());
     loop {
         sleep(POLL_INTERVAL).await;
-        let stable_since = shared.lock().stable_since;
-        let Some(stable_since) = stable_since else {
-            horizon = shared.lock().wall_clock() + HORIZON;
+        if shared.lock().stable_since.is_none() {
             continue;
-        };
-
+        }
         let work = read_work(shared).await;
         let mut state = shared.lock();
         state.last_progress = state.now;
-        if work.iter().any(|work| work.error.is_some()) {
-            horizon = state.wall_clock() + HORIZON;
-        }
-        let unfinished = Unfinished::before(horizon, work, &state);
-        let calm_since = stable_since.max(began);
-        let is_quiet = state.now >= state.last_activity.max(calm_since) + QUIET_PERIOD;
-        if unfinished.is_empty() && (is_quiet || state.wall_clock() > horizon) {
+        if let Poll::Ready(result) = settling.poll(work, &mut state) {
             state.injects = false;
-            return Ok(());
+            return result;
         }
-        if state.now > calm_since + timeout || skipped > MAX_SKIPPED {
-            state.injects = false;
-            return Err(unfinished);
+    }
+}
+
+/// The progress of one call of [`settle`].
+struct Settling {
+    timeout: Duration,
+    /// The start of the call, or the last recovery if that is later.
+    calm_since: Duration,
+    /// The work that has been due ever since. `None` until the next poll.
+    backlog: Option<Vec<PendingWork>>,
+    /// Work that is due after this time of the wall clock is not awaited.
+    horizon: Duration,
+    /// When nothing was left for the first time after the horizon.
+    done_at: Option<Duration>,
+    skipped: Duration,
+    observed: Observed,
+}
+
+impl Settling {
+    fn new(timeout: Duration, state: &State) -> Self {
+        Self {
+            timeout,
+            calm_since: state.now,
+            backlog: None,
+            horizon: Duration::ZERO,
+            done_at: None,
+            skipped: Duration::ZERO,
+            observed: Observed::default(),
+        }
+    }
+
+    fn poll(&mut self, work: Vec<PendingWork>, state: &mut State) -> Poll<Result<(), Unfinished>> {
+        let Some(stable_since) = state.stable_since else { return Poll::Pending };
+        if stable_since > self.calm_since {
+            self.calm_since = stable_since;
+            self.backlog = None;
+        }
+
+        let work = self.add_observations(work, state);
+        self.move_horizon(&work, state);
+        let mut unfinished = self.unfinished(work, state);
+        let is_quiet = state.now >= state.last_activity.max(self.calm_since) + QUIET_PERIOD;
+        if unfinished.is_empty() {
+            return if is_quiet || self.is_never_quiet(state) { Poll::Ready(Ok(())) } else { Poll::Pending };
+        }
+        if state.now > self.calm_since + self.timeout || self.skipped > MAX_SKIPPED {
+            for work in &mut unfinished.work {
+                self.observed.add_activation_error(work);
+            }
+            return Poll::Ready(Err(unfinished));
         }
 
         if is_quiet && let Some(wait) = unfinished.idle_time(state.wall_clock()) {
-            state.note(format!("settle skips {wait:?} of waiting"));
+            state.note(format!("settle skips {wait:.1?} of waiting"));
             state.jumped += wait;
-            skipped += wait;
-            if unfinished.work.iter().any(|work| work.error.is_some()) {
-                horizon += wait;
+            self.skipped += wait;
+            if unfinished.work.iter().any(|work| work.error.is_some()) && !self.is_recurring(state) {
+                self.horizon += wait;
             }
         }
+        Poll::Pending
     }
+
+    /// Adds the errors that are not stored, and removes the jobs that have just begun a long wait.
+    fn add_observations(&mut self, work: Vec<PendingWork>, state: &State) -> Vec<PendingWork> {
+        self.observed.update(state);
+        let soon = state.wall_clock() + if self.is_recurring(state) { Duration::ZERO } else { HORIZON };
+        let waits_long = |job: &PendingWork| {
+            let ends_later = job.deadline.is_some_and(|end| Duration::from_millis(end) > soon);
+            ends_later && job.error.is_none() && self.observed.are_jobs_idle(&job.grain, &work)
+        };
+        let mut remaining: Vec<_> = work.iter().filter(|work| !waits_long(work)).cloned().collect();
+        for work in remaining.iter_mut().filter(|work| is_due(work, state.wall_clock())) {
+            self.observed.add_turn_failure(work);
+        }
+        remaining
+    }
+
+    /// Work that a fault or a failure has delayed may schedule more, which a run without the delay would await.
+    fn move_horizon(&mut self, work: &[PendingWork], state: &State) {
+        let is_first_poll = self.backlog.is_none();
+        let backlog = self.backlog.get_or_insert_with(|| work.to_vec());
+        backlog.retain(|old| is_due(old, state.wall_clock()) && work.iter().any(|new| is_same(old, new)));
+        let has_failure = work.iter().any(|work| work.error.is_some());
+        if is_first_poll || !backlog.is_empty() || has_failure && !self.is_recurring(state) {
+            self.horizon = state.wall_clock() + HORIZON;
+            self.done_at = None;
+        }
+    }
+
+    fn unfinished(&self, mut work: Vec<PendingWork>, state: &State) -> Unfinished {
+        work.retain(|work| work.error.is_some() || is_due(work, self.horizon));
+        let turns = state.turns.iter().filter(|turn| turn.began <= self.horizon || !self.is_recurring(state));
+        Unfinished { work, turns: turns.map(|turn| turn.grain.clone()).collect() }
+    }
+
+    fn is_recurring(&self, state: &State) -> bool {
+        state.now > self.calm_since + RECURRING_AFTER
+    }
+
+    /// Whether activity, such as that of a timer, has outlasted both the horizon and the work.
+    fn is_never_quiet(&mut self, state: &State) -> bool {
+        state.wall_clock() > self.horizon && state.now >= *self.done_at.get_or_insert(state.now) + QUIET_PERIOD
+    }
+}
+
+fn is_due(work: &PendingWork, time: Duration) -> bool {
+    work.due.is_none_or(|due| Duration::from_millis(due) <= time)
+}
+
+/// The next occurrence of a recurring call is different work, because it has another time.
+fn is_same(old: &PendingWork, new: &PendingWork) -> bool {
+    old.grain == new.grain && old.kind == new.kind && old.method == new.method && old.due == new.due
 }
 
 async fn read_work(shared: &Shared) -> Vec<PendingWork> {
@@ -83,12 +178,6 @@ async fn read_work(shared: &Shared) -> Vec<PendingWork> {
 }
 
 impl Unfinished {
-    fn before(horizon: Duration, mut work: Vec<PendingWork>, state: &State) -> Self {
-        work.retain(|work| work.error.is_some() || work.due.is_none_or(|due| Duration::from_millis(due) <= horizon));
-        let turns = state.turns.iter().filter(|turn| turn.began <= horizon);
-        Self { work, turns: turns.map(|turn| turn.grain.clone()).collect() }
-    }
-
     const fn is_empty(&self) -> bool {
         self.work.is_empty() && self.turns.is_empty()
     }

@@ -6,4 +6,5 @@ mod history;
 mod mistakes;
 mod nonces;
 mod search;
+mod settle;
 mod shop;

@@ -1,5 +1,6 @@
 //! Tells from stored rows alone whether a job runs or only waits.
 
+use super::message::JobId;
 use super::table::{Jobs, StartedJob};
 use crate::transaction::stored::format::StoredCall;
 
@@ -15,12 +16,17 @@ pub struct PendingJob<'a> {
 }
 
 impl Jobs {
-    /// Lists the jobs, given the grain's wake-up and the deadlines that their waits have recorded.
+    /// Lists the jobs, given the grain's wake-up and the first deadline of each job's waits.
     ///
     /// A job that has begun to wait counts as running until the next wake-up has released it.
-    pub fn pending(&self, wake_up: Option<&StoredCall>, deadlines: &[u64]) -> impl Iterator<Item = PendingJob<'_>> {
+    pub fn pending(
+        &self,
+        wake_up: Option<&StoredCall>,
+        deadline: impl Fn(&JobId) -> Option<u64>,
+    ) -> impl Iterator<Item = PendingJob<'_>> {
         // Unless all jobs wait, the wake-up is periodic, and its time is unrelated to theirs.
-        let ends_wait = |time: &u64| deadlines.contains(time) || self.iter().any(|job| job.progress.retry_at == *time);
+        let ends_wait =
+            |time: &u64| self.iter().any(|job| job.progress.retry_at == *time || deadline(&job.call.id) == Some(*time));
         let idle_until = wake_up.map(|call| call.due).filter(ends_wait);
         let is_woken = wake_up.is_some();
         self.iter().map(move |job| {

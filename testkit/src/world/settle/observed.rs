@@ -1,0 +1,123 @@
+//! What the history shows about pending work, and the database does not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gristmill::ClusterIdentity;
+use gristmill::generated::simulation::{Activity, ActivityKind};
+
+use crate::stored::{PendingWork, WorkKind};
+use crate::world::history::Event;
+use crate::world::host::ProcessId;
+use crate::world::state::State;
+
+/// The backoffs of subscribers and reminders are not stored. These estimates only decide how much time is skipped.
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(10 * 60);
+const REMINDER_LEASE: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct Observed {
+    /// The number of entries of the history that were read.
+    position: usize,
+    /// By the text of their identity.
+    grains: BTreeMap<String, ObservedGrain>,
+}
+
+#[derive(Default)]
+struct ObservedGrain {
+    /// The process of each running attempt of a job.
+    attempts: Vec<ProcessId>,
+    /// The process of each running step.
+    steps: Vec<ProcessId>,
+    /// The methods whose last turn has failed.
+    failures: BTreeMap<String, TurnFailure>,
+    activation_error: Option<String>,
+}
+
+struct TurnFailure {
+    error: String,
+    /// By the wall clock.
+    at: Duration,
+    backoff: Duration,
+}
+
+impl Observed {
+    /// Reads the entries that were added since the last call.
+    pub(super) fn update(&mut self, state: &State) {
+        for entry in state.history.iter().skip(self.position) {
+            match (&entry.event, entry.process) {
+                (Event::Activity(Activity { grain, kind }), Some(process)) => {
+                    let at = state.wall_clock().saturating_sub(state.now.saturating_sub(entry.at));
+                    self.grains.entry(grain.to_string()).or_default().apply(kind, process, at);
+                }
+                (Event::Ended, Some(process)) => {
+                    for grain in self.grains.values_mut() {
+                        grain.attempts.retain(|other| *other != process);
+                        grain.steps.retain(|other| *other != process);
+                    }
+                }
+                _ => {}
+            }
+        }
+        self.position = state.history.len();
+    }
+
+    /// Whether all jobs of a grain have resumed, and none runs a step. The database shows that up to ten seconds later.
+    pub(super) fn are_jobs_idle(&self, grain: &ClusterIdentity, work: &[PendingWork]) -> bool {
+        let jobs = work.iter().filter(|work| work.kind == WorkKind::Job && work.grain == *grain).count();
+        self.grain(grain).is_some_and(|grain| grain.attempts.len() >= jobs && grain.steps.is_empty())
+    }
+
+    /// Adds the error and the backoff of a subscriber or a reminder whose last turn has failed.
+    pub(super) fn add_turn_failure(&self, work: &mut PendingWork) {
+        let min_backoff = match work.kind {
+            WorkKind::TopicMessages => FIRST_BACKOFF,
+            WorkKind::Reminder => REMINDER_LEASE,
+            _ => return,
+        };
+        if let Some(failure) = self.grain(&work.grain).and_then(|grain| grain.failures.get(&work.method)) {
+            work.error = Some(failure.error.clone());
+            work.due = (failure.at + failure.backoff.max(min_backoff)).as_millis().try_into().ok();
+        }
+    }
+
+    /// Adds the reason why the grain cannot be activated.
+    pub(super) fn add_activation_error(&self, work: &mut PendingWork) {
+        if let Some(error) = self.grain(&work.grain).and_then(|grain| grain.activation_error.as_ref()) {
+            work.error = Some(format!("the grain cannot be activated: {error}"));
+        }
+    }
+
+    fn grain(&self, grain: &ClusterIdentity) -> Option<&ObservedGrain> {
+        self.grains.get(&grain.to_string())
+    }
+}
+
+impl ObservedGrain {
+    fn apply(&mut self, activity: &ActivityKind, process: ProcessId, at: Duration) {
+        match activity {
+            ActivityKind::Activated => self.activation_error = None,
+            ActivityKind::ActivationFailed { error } => self.activation_error = Some(error.clone()),
+            ActivityKind::Deactivated { .. } => self.attempts.retain(|other| *other != process),
+            ActivityKind::JobBegan { .. } => self.attempts.push(process),
+            ActivityKind::JobEnded { .. } => remove_one(&mut self.attempts, process),
+            ActivityKind::StepBegan { .. } => self.steps.push(process),
+            ActivityKind::StepEnded { .. } => remove_one(&mut self.steps, process),
+            ActivityKind::TurnEnded { method, error } => {
+                let last = self.failures.remove(method);
+                if let Some(error) = error {
+                    let backoff = last.map_or(FIRST_BACKOFF, |last| MAX_BACKOFF.min(last.backoff * 2));
+                    self.failures.insert(method.clone(), TurnFailure { error: error.clone(), at, backoff });
+                }
+            }
+            ActivityKind::TurnBegan { .. } | ActivityKind::Read { .. } => {}
+        }
+    }
+}
+
+fn remove_one(processes: &mut Vec<ProcessId>, process: ProcessId) {
+    if let Some(index) = processes.iter().position(|other| *other == process) {
+        processes.swap_remove(index);
+    }
+}
