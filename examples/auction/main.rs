@@ -2,6 +2,7 @@
 //! ```text
 //! $ cargo run -p gristmill-examples --example auction -- auction.sqlite 127.0.0.1:8080 127.0.0.1:7711 127.0.0.1:7711
 //! ```
+//! `cargo test --workspace --test simulated_examples auction` runs `simulation.rs`.
 
 mod gateway;
 mod house;

@@ -13,6 +13,9 @@
 //! 2344 payments: 1640 made, 78 of them refunded; 704 declined; 710 sent twice
 //! ok: bank
 //! ```
+//!
+//! `cargo test --workspace --test simulated_examples bank` runs `simulation.rs`, which crashes a simulated cluster at
+//! every commit.
 
 mod accounts;
 #[path = "../support/members.rs"]
