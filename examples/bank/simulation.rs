@@ -27,6 +27,22 @@ fn no_cent_is_lost_or_booked_twice() {
     });
 }
 
+#[test]
+fn a_refund_reaches_an_account_that_was_closed_since() {
+    World::builder().seeds(2).simulate(async |world| {
+        let context = world.start(2, [Kind::of::<Account>()]).await;
+        let [alice, closed] = ["alice", "closed"].map(|name| AccountClient::new(&context, name));
+        world.retry(|| alice.deposit(OPENING).once("opening")).await.unwrap();
+        world.retry(|| closed.close()).await;
+
+        pay(world, &alice, "closed").await;
+        world.retry(|| alice.close()).await;
+        world.settle().await;
+
+        assert_eq!(alice.balance().await, Ok(OPENING));
+    });
+}
+
 /// Pays a random amount. Returns the cents that were debited, according to the answer.
 async fn pay(world: &World, from: &AccountClient, to: &str) -> u64 {
     let cents = world.random(1..700);
