@@ -1,2 +1,43 @@
 //! One workload that mixes all features, with an oracle for `docs/semantics.md`.
+//!
+//! [`workload`] is one run, and lists the features. Each [`feature`] has a module with its operations, and a submodule
+//! with its rules. `docs/internals/simulation.md` has the commands.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
+#![allow(dead_code, unused_imports)]
+
+mod caller;
+mod change;
+mod counts;
+mod feature;
+mod grains;
+mod history;
+mod known_faults;
+mod random;
+mod recorder;
+mod runner;
+mod setup;
+mod workload;
+
+// The features.
+mod calls;
+
+use gristmill_testkit::internal::seeds_or;
+
+use self::runner::{Repetition, run_seeds};
+
+#[test]
+fn mixed_workload_passes_a_few_seeds() {
+    run_seeds(0..3, Repetition::Once);
+}
+
+#[test]
+#[ignore = "drill"]
+fn mixed_workload_passes_many_seeds() {
+    run_seeds(seeds_or(36), Repetition::Once);
+}
+
+#[test]
+#[ignore = "drill"]
+fn mixed_workload_is_deterministic() {
+    run_seeds(seeds_or(6), Repetition::Twice);
+}

@@ -1,0 +1,143 @@
+//! What an operation works with: a node, its random choices, and direct calls that are recorded.
+
+use std::time::Duration;
+
+use gristmill::{CallError, ClusterContext};
+use tokio::time::sleep;
+
+use crate::change::{Change, ChangeId, ErrorKind, ExecutionId, Grain, PlannedError};
+use crate::grains::{self, CallOptions, Refused};
+use crate::random::Random;
+use crate::recorder::Recorder;
+use crate::setup::Setup;
+
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+
+const IDS_PER_OPERATION: u32 = 100;
+const KEYED_ATTEMPTS: usize = 3;
+
+pub(crate) struct Caller {
+    /// The client's or a member's.
+    pub(crate) context: ClusterContext,
+    pub(crate) recorder: Recorder,
+    pub(crate) setup: Setup,
+    pub(crate) random: Random,
+    /// The number of the operation in its run.
+    pub(crate) operation: u32,
+    ids: u32,
+}
+
+/// A direct call or a one-way message has started.
+#[derive(Debug)]
+pub(crate) struct Sent {
+    pub(crate) change: ChangeId,
+    pub(crate) target: Grain,
+    pub(crate) mode: Mode,
+    pub(crate) operation: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Plain,
+    Keyed,
+    OneWay,
+}
+
+/// A direct call has returned.
+#[derive(Debug)]
+pub(crate) struct Returned {
+    pub(crate) change: ChangeId,
+    pub(crate) target: Grain,
+    pub(crate) mode: Mode,
+    pub(crate) result: Reply,
+    /// The time since its deadline.
+    pub(crate) overdue: Duration,
+}
+
+pub(crate) type Reply = Result<ExecutionId, CallError<Refused>>;
+
+impl Caller {
+    pub(crate) fn new(
+        context: ClusterContext,
+        recorder: Recorder,
+        setup: Setup,
+        random: Random,
+        operation: u32,
+    ) -> Self {
+        Self { context, recorder, setup, random, operation, ids: 0 }
+    }
+
+    /// A number that is unique in the run, and independent of faults.
+    pub(crate) fn next_id(&mut self) -> u32 {
+        self.ids += 1;
+        assert!(self.ids < IDS_PER_OPERATION);
+        self.operation * IDS_PER_OPERATION + self.ids
+    }
+
+    pub(crate) fn any_ledger(&mut self) -> Grain {
+        self.random.pick(&Grain::LEDGERS)
+    }
+
+    pub(crate) fn any_grain(&mut self) -> Grain {
+        if self.random.one_in(3) {
+            self.random.pick(&[Grain::Profile, Grain::Tally, Grain::Relay])
+        } else {
+            self.any_ledger()
+        }
+    }
+
+    /// A change that succeeds, and has no effect but its entry in the log.
+    pub(crate) fn change(&mut self) -> Change {
+        let id = ChangeId { number: self.next_id(), sender: None };
+        let duration = if self.random.one_in(5) { self.random.milliseconds(1..200) } else { Duration::ZERO };
+        // Every other operation has no metadata, and must not see that of an earlier turn.
+        let tag = self.operation.is_multiple_of(2).then_some(self.operation);
+        Change { id, tag, error: None, effects: Vec::new(), duration }
+    }
+
+    /// A change that may be refused, or may fail or panic at first.
+    pub(crate) fn unreliable_change(&mut self) -> Change {
+        let error = self.random.pick(&[
+            PlannedError { kind: ErrorKind::Refusal, executions: None },
+            PlannedError { kind: ErrorKind::Refusal, executions: Some(1) },
+            PlannedError { kind: ErrorKind::Failure, executions: Some(1) },
+            PlannedError { kind: ErrorKind::Panic, executions: Some(1) },
+        ]);
+        Change { error: self.random.one_in(4).then_some(error), ..self.change() }
+    }
+
+    /// Makes a plain or a keyed call.
+    pub(crate) async fn submit(&mut self, target: Grain, change: &Change) {
+        if self.random.one_in(2) {
+            self.call_with_retries(target, change).await;
+        } else {
+            self.call(target, change, Mode::Plain, TIMEOUT).await;
+        }
+    }
+
+    pub(crate) async fn call_with_retries(&self, target: Grain, change: &Change) {
+        for _ in 0..KEYED_ATTEMPTS {
+            if self.call(target, change, Mode::Keyed, TIMEOUT).await {
+                return;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Returns `false` if a retry could have another result.
+    pub(crate) async fn call(&self, target: Grain, change: &Change, mode: Mode, timeout: Duration) -> bool {
+        self.recorder.record_and_note(Sent { change: change.id, target, mode, operation: self.operation });
+        if mode == Mode::OneWay {
+            return grains::notify(&self.context, target, change).await.is_ok();
+        }
+
+        let deadline = self.recorder.now().time + timeout;
+        let key = (mode == Mode::Keyed).then(|| change.id.number.to_string());
+        let result = grains::call(&self.context, target, change, CallOptions { key, timeout }).await;
+
+        let is_final = result.as_ref().err().is_none_or(CallError::is_final);
+        let overdue = self.recorder.now().time.saturating_sub(deadline);
+        self.recorder.record_and_note(Returned { change: change.id, target, mode, result, overdue });
+        is_final
+    }
+}

@@ -1,0 +1,62 @@
+//! Direct calls: plain, with an idempotency key, and one-way.
+
+mod rules;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use crate::caller::{Caller, Mode, TIMEOUT};
+use crate::feature::{Feature, operation};
+
+pub(crate) const FEATURE: Feature = Feature {
+    operations: &[
+        operation!(call).weight(2).rarity(1),
+        operation!(call_with_short_deadline),
+        operation!(call_with_duplicates).weight(2),
+        operation!(send_in_sequence),
+        operation!(send_burst),
+    ],
+    final_operations: &[],
+    rules: rules::RULES,
+    expected_counts: &[],
+};
+
+async fn call(mut caller: Caller) {
+    let target = caller.any_grain();
+    let change = caller.unreliable_change();
+    caller.call(target, &change, Mode::Plain, TIMEOUT).await;
+}
+
+async fn call_with_short_deadline(mut caller: Caller) {
+    let target = caller.any_grain();
+    let change = caller.unreliable_change();
+    let timeout = caller.random.milliseconds(1..20);
+    caller.call(target, &change, Mode::Plain, timeout).await;
+}
+
+/// Sends a concurrent duplicate, and a later one.
+async fn call_with_duplicates(mut caller: Caller) {
+    let target = caller.any_grain();
+    let change = caller.unreliable_change();
+    let timeouts = [caller.random.milliseconds(1..100), TIMEOUT];
+    join_all(timeouts.map(|timeout| caller.call(target, &change, Mode::Keyed, timeout))).await;
+
+    sleep(caller.random.milliseconds(0..1_500)).await;
+    caller.call_with_retries(target, &change).await;
+}
+
+async fn send_in_sequence(mut caller: Caller) {
+    let target = caller.any_grain();
+    for mode in [Mode::OneWay, Mode::OneWay, Mode::OneWay, Mode::Plain] {
+        let change = caller.change();
+        caller.call(target, &change, mode, TIMEOUT).await;
+        sleep(caller.random.milliseconds(0..10)).await;
+    }
+}
+
+async fn send_burst(mut caller: Caller) {
+    let target = caller.any_grain();
+    let messages: Vec<_> =
+        (0..4).map(|_| (caller.change(), caller.random.pick(&[Mode::Plain, Mode::OneWay]))).collect();
+    join_all(messages.iter().map(|(change, mode)| caller.call(target, change, *mode, TIMEOUT))).await;
+}

@@ -1,0 +1,177 @@
+//! The message that all grains understand. It says what a turn does, so one method serves every way to call a grain.
+
+use std::fmt;
+use std::time::Duration;
+
+use gristmill::ClusterIdentity;
+use serde::{Deserialize, Serialize};
+
+/// One of the workload's grains. There are few, so that operations collide.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Grain {
+    /// A struct grain with all features.
+    Ledger(u8),
+    /// A struct grain whose next version has a further field.
+    Profile,
+    /// A trait grain.
+    Tally,
+    /// A memory grain.
+    Relay,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Change {
+    pub(crate) id: ChangeId,
+    /// The metadata that its turn should see.
+    pub(crate) tag: Option<u32>,
+    pub(crate) error: Option<PlannedError>,
+    /// They precede the error, which must undo them.
+    pub(crate) effects: Vec<Effect>,
+    pub(crate) duration: Duration,
+}
+
+/// Printed as `1203`, or as `1203<e7` if execution 7 has sent it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ChangeId {
+    pub(crate) number: u32,
+    /// It distinguishes what each attempt of a turn has sent.
+    pub(crate) sender: Option<ExecutionId>,
+}
+
+/// Identifies one execution of a change. A grain's state is the log of those that it has committed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ExecutionId(pub(crate) u32);
+
+/// How the first executions of a change on a grain end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PlannedError {
+    pub(crate) kind: ErrorKind,
+    /// `None` for all of them.
+    pub(crate) executions: Option<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ErrorKind {
+    Refusal,
+    Failure,
+    Panic,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Effect {
+    Send(DurableCall),
+    /// Cancels the scheduled call with this name.
+    Cancel(u8),
+    Publish(Delivery, Change),
+    /// Only for a ledger.
+    Subscribe(Delivery),
+    /// Only for a ledger.
+    Unsubscribe(Delivery),
+    /// Inserts a row with this primary key into an SQL table.
+    TakeSeat(u32),
+    Delete,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Call {
+    pub(crate) target: Grain,
+    pub(crate) change: Change,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DurableCall {
+    pub(crate) call: Call,
+    /// Its target is a ledger.
+    pub(crate) fallback: Option<Call>,
+    pub(crate) schedule: Option<Schedule>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Schedule {
+    pub(crate) delay: Duration,
+    pub(crate) name: Option<u8>,
+}
+
+/// The workload has one topic of each type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Delivery {
+    Durable,
+    AtMostOnce,
+}
+
+impl Grain {
+    pub(crate) const LEDGERS: [Self; 3] = [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2)];
+    pub(crate) const STORED: [Self; 5] =
+        [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2), Self::Profile, Self::Tally];
+
+    /// `None` for a grain of the library.
+    pub(crate) fn of(identity: &ClusterIdentity) -> Option<Self> {
+        match &*identity.kind {
+            "ledger" => identity.identity.parse().ok().map(Self::Ledger),
+            "profile" => Some(Self::Profile),
+            "tally" => Some(Self::Tally),
+            "relay" => Some(Self::Relay),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn identity(self) -> ClusterIdentity {
+        let kind = match self {
+            Self::Ledger(_) => "ledger",
+            Self::Profile => "profile",
+            Self::Tally => "tally",
+            Self::Relay => "relay",
+        };
+        (kind, self.name()).into()
+    }
+
+    pub(crate) fn name(self) -> String {
+        if let Self::Ledger(number) = self { number.to_string() } else { "0".into() }
+    }
+}
+
+impl Change {
+    pub(crate) fn with(mut self, effect: Effect) -> Self {
+        self.effects.push(effect);
+        self
+    }
+
+    pub(crate) fn deletes(&self) -> bool {
+        self.effects.contains(&Effect::Delete)
+    }
+
+    pub(crate) fn fails_for_good(&self) -> bool {
+        self.error.is_some_and(|error| error.kind != ErrorKind::Refusal && error.executions.is_none())
+    }
+
+    /// Names the execution of this change as the sender of the changes in its effects.
+    pub(crate) fn set_sender_of_effects(&mut self, sender: ExecutionId) {
+        for effect in &mut self.effects {
+            match effect {
+                Effect::Send(DurableCall { call, fallback, .. }) => {
+                    call.change.id.sender = Some(sender);
+                    if let Some(fallback) = fallback {
+                        fallback.change.id.sender = Some(sender);
+                    }
+                }
+                Effect::Publish(_, message) => message.id.sender = Some(sender),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl fmt::Debug for ChangeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.sender {
+            Some(sender) => write!(f, "{}<{sender:?}", self.number),
+            None => write!(f, "{}", self.number),
+        }
+    }
+}
+
+impl fmt::Debug for ExecutionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "e{}", self.0)
+    }
+}

@@ -1,0 +1,92 @@
+//! The struct grain in which all features meet.
+
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _, stream};
+use gristmill::query::Index;
+use gristmill::{CallError, Collection, Turn, View};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::client::topic;
+use super::execution::{Refused, execute};
+use crate::change::{Change, Effect, ExecutionId};
+use crate::recorder::Recorder;
+
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Ledger {
+    pub(crate) log: Vec<ExecutionId>,
+}
+
+#[gristmill::grain]
+impl Ledger {
+    /// The number of rows that a ledger keeps.
+    pub const MAX_ROWS: usize = 4;
+
+    /// The newest entries of the log, by their position.
+    const ROWS: Collection<u64, ExecutionId> = Collection::new("rows");
+
+    pub const LATEST: Index<LedgerClient, Self, u32> = Index::new("latest", |ledger| Some(ledger.log.last()?.0));
+
+    pub async fn apply(
+        &mut self,
+        turn: &Turn<Self>,
+        recorder: &Recorder,
+        change: Change,
+    ) -> Result<ExecutionId, CallError<Refused>> {
+        let position = self.log.len() as u64;
+        let execution = execute(turn, recorder, &mut self.log, change);
+
+        Self::ROWS.insert(turn, &position, &execution.id);
+        if let Some(oldest) = position.checked_sub(Self::MAX_ROWS as u64) {
+            Self::ROWS.remove(turn, &oldest);
+        }
+        for effect in &execution.change.effects {
+            match effect {
+                Effect::Subscribe(delivery) => turn.subscribe(&topic(*delivery)),
+                Effect::Unsubscribe(delivery) => turn.unsubscribe(&topic(*delivery)),
+                _ => {}
+            }
+        }
+        execution.finish().await
+    }
+
+    #[call(subscriber)]
+    async fn receive(
+        &mut self,
+        turn: &Turn<Self>,
+        recorder: &Recorder,
+        change: Change,
+    ) -> Result<(), CallError<Refused>> {
+        self.apply(turn, recorder, change).await.map(drop)
+    }
+
+    pub async fn log(&self, delay: Duration) -> Vec<ExecutionId> {
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        self.log.clone()
+    }
+
+    pub async fn rows(&self, view: &View<Self>) -> Result<Vec<ExecutionId>, CallError> {
+        let rows = Self::ROWS.ascending(view, .., 100).await?;
+        Ok(rows.into_iter().map(|(_, execution)| execution).collect())
+    }
+
+    /// A change, so that it sees rows that are not committed yet.
+    pub async fn rows_in_turn(&mut self, turn: &Turn<Self>) -> Result<Vec<ExecutionId>, CallError> {
+        let rows = Self::ROWS.ascending(turn, .., 100).await?;
+        Ok(rows.into_iter().map(|(_, execution)| execution).collect())
+    }
+
+    pub fn watch(&self, view: &View<Self>) -> impl Stream<Item = Vec<ExecutionId>> {
+        view.changes().map(|ledger| ledger.log.clone())
+    }
+
+    pub fn count_to(&self, end: usize, interval: Duration) -> impl Stream<Item = usize> {
+        stream::iter(0..end).then(move |number| async move {
+            sleep(interval).await;
+            number
+        })
+    }
+}

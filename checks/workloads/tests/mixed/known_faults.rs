@@ -1,0 +1,12 @@
+//! Faults of Gristmill that are known and not fixed yet. The oracle tolerates exactly these.
+//!
+//! A fix removes its variant, and with it the tolerance. What `docs/semantics.md` permits is not listed here: a rule
+//! quotes that in [`History::permits`](crate::history::History::permits).
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum KnownFault {
+    /// A subscriber whose handler keeps failing is not reported as a problem.
+    StuckSubscriberIsNotReported,
+    /// The topic keeps a row with the name of a deleted subscriber.
+    DeletedSubscriberStaysInTopic,
+}

@@ -1,0 +1,114 @@
+//! One run: concurrent operations under faults, the recovery, and then the rules.
+
+use std::iter::repeat_n;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, join_all};
+use gristmill::ClusterContext;
+use gristmill_testkit::World;
+use gristmill_testkit::internal::Internals as _;
+use tokio::time::sleep;
+
+use crate::caller::Caller;
+use crate::counts::Counts;
+use crate::feature::{Feature, Operation};
+use crate::grains;
+use crate::history::History;
+use crate::random::Random;
+use crate::recorder::Recorder;
+use crate::setup::Setup;
+
+const FEATURES: &[Feature] = &[crate::calls::FEATURE];
+
+/// The same in each run, because the faults of all seeds are spread over the length of seed 0.
+const OPERATIONS: usize = 40;
+
+/// How long work may run on a stable cluster. It covers the 30 s for which a topic waits for a handler.
+const WORK_TIMEOUT: Duration = Duration::from_secs(45);
+
+struct Workload {
+    context: ClusterContext,
+    recorder: Recorder,
+    setup: Setup,
+    random: Random,
+    started: u32,
+}
+
+pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
+    let recorder = Recorder::new(world.clone(), counts);
+    world.next_version(grains::next_version(&recorder));
+    let context = world.start(setup.members, grains::first_version(&recorder)).await;
+
+    let mut workload = Workload { context, recorder, setup, random: Random::new(world), started: 0 };
+    workload.run_operations().await;
+
+    world.note("settle begins");
+    let unfinished = world.try_settle(WORK_TIMEOUT).await.err().unwrap_or_default();
+    world.note("settle returns");
+    for work in &unfinished.work {
+        workload.recorder.record_and_note(work.clone());
+    }
+    workload.run_final_operations().await;
+
+    let history = History::read(&workload.recorder, setup, unfinished).await;
+    for rule in FEATURES.iter().flat_map(|feature| feature.rules) {
+        if let Err(message) = (rule.check)(&history) {
+            return world.violate(rule.name, message);
+        }
+    }
+}
+
+pub(crate) fn expected_counts() -> impl Iterator<Item = &'static str> {
+    let others = FEATURES.iter().flat_map(|feature| feature.expected_counts).copied();
+    operations().map(|operation| operation.name).chain(others)
+}
+
+fn operations() -> impl Iterator<Item = &'static Operation> {
+    FEATURES.iter().flat_map(|feature| feature.operations)
+}
+
+impl Workload {
+    async fn run_operations(&mut self) {
+        // With a subset, the same few features meet repeatedly (Groce et al., "Swarm Testing", 2012).
+        let enabled = operations().filter(|operation| self.random.one_in(operation.rarity));
+        let weighted: Vec<_> = enabled.flat_map(|operation| repeat_n(operation, operation.weight)).collect();
+
+        let mut running = Vec::new();
+        for _ in 0..OPERATIONS {
+            let operation = self.random.pick(&weighted);
+            running.push(self.start(operation));
+            let longest_pause = self.random.pick(&[3, 30, 1_000]);
+            sleep(self.random.milliseconds(0..longest_pause)).await;
+        }
+        join_all(running).await;
+    }
+
+    /// Returns a future for the end of the operation, or of its process.
+    fn start(&mut self, operation: &'static Operation) -> BoxFuture<'static, ()> {
+        let mut caller = self.next_caller();
+        let task = move |context| {
+            caller.context = context;
+            caller.recorder.counts.add(operation.name);
+            caller.recorder.world.note(operation.name);
+            (operation.run)(caller)
+        };
+        if self.random.one_in(3) {
+            let member = self.random.range(0..self.setup.members);
+            self.recorder.world.spawn_on(member, task).map(drop).boxed()
+        } else {
+            tokio::spawn(task(self.context.clone())).map(drop).boxed()
+        }
+    }
+
+    async fn run_final_operations(&mut self) {
+        for operation in FEATURES.iter().flat_map(|feature| feature.final_operations) {
+            (operation.run)(self.next_caller()).await;
+        }
+    }
+
+    fn next_caller(&mut self) -> Caller {
+        self.started += 1;
+        Caller::new(self.context.clone(), self.recorder.clone(), self.setup, self.random.fork(), self.started)
+    }
+}
