@@ -1,33 +1,21 @@
+//! The cluster events of all members, and their invariants.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
 use gristmill::{ClusterEvent, MemberId, MemberStatus};
+use gristmill_testkit::internal::{self, Event, Host, ProcessId};
 
-/// The observations of all nodes in order, and their invariants. A failed check prints the full history.
-#[derive(Clone, Default)]
+/// The events in order. A failed check prints the full history.
+#[derive(Default)]
 pub(crate) struct History(Vec<Entry>);
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Entry {
-    /// Simulated time.
-    pub(crate) at: Duration,
-    /// The process that saw it.
-    pub(crate) by: String,
-    pub(crate) seen: Seen,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) enum Seen {
-    Event(ClusterEvent),
-    /// A grain replied to a call, in turn number `turn` of its activation.
-    Answered {
-        grain: String,
-        activation: String,
-        turn: u64,
-    },
-    /// A call has failed, with this error.
-    Failed(String),
+    at: Duration,
+    by: ProcessId,
+    pub(crate) event: ClusterEvent,
 }
 
 /// A description of a violation, followed by the history.
@@ -40,23 +28,33 @@ impl fmt::Debug for Violation {
 }
 
 impl History {
-    pub(crate) fn record(&mut self, at: Duration, by: &str, seen: Seen) {
-        self.0.push(Entry { at, by: by.into(), seen });
+    pub(crate) fn extend(&mut self, entries: Vec<internal::Entry>) {
+        for entry in entries {
+            if let internal::Entry { at, process: Some(by), event: Event::Cluster(event) } = entry
+                && by.host != Host::Client
+            {
+                self.0.push(Entry { at, by, event });
+            }
+        }
     }
 
     pub(crate) fn entries(&self) -> &[Entry] {
         &self.0
     }
 
-    /// The events of one process, with their times.
-    pub(crate) fn events<'a>(
-        &'a self,
-        by: &'a str,
-    ) -> impl DoubleEndedIterator<Item = (Duration, &'a ClusterEvent)> + 'a {
-        self.0.iter().filter(move |entry| entry.by == by).filter_map(|entry| match &entry.seen {
-            Seen::Event(event) => Some((entry.at, event)),
+    pub(crate) fn events(&self, by: ProcessId) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.0.iter().filter(move |entry| entry.by == by)
+    }
+
+    /// Whether a member was fenced, and has not joined since.
+    pub(crate) fn is_fenced(&self, member: usize) -> bool {
+        let entries = self.0.iter().filter(|entry| entry.by.host == Host::Member(member));
+        let last = entries.rev().find_map(|entry| match entry.event {
+            ClusterEvent::Fenced { .. } => Some(true),
+            ClusterEvent::Started { .. } | ClusterEvent::Rejoined { .. } => Some(false),
             _ => None,
-        })
+        });
+        last == Some(true)
     }
 
     fn violation(&self, what: impl fmt::Display) -> Violation {
@@ -66,10 +64,10 @@ impl History {
     /// FT-1, FT-5: once a node sees a member as dead, removed or gone from the topology, it does so until
     /// `forgotten_after` has passed since the removal.
     pub(crate) fn no_member_returns(&self, forgotten_after: Duration) -> Result<(), Violation> {
-        let mut views = BTreeMap::<&str, Option<View>>::new();
+        let mut views = BTreeMap::<ProcessId, Option<View>>::new();
         for entry in &self.0 {
-            let Seen::Event(event) = &entry.seen else { continue };
-            let view = views.entry(&entry.by).or_insert_with(|| Some(View::default()));
+            let event = &entry.event;
+            let view = views.entry(entry.by).or_insert_with(|| Some(View::default()));
             match event {
                 ClusterEvent::Started { .. } | ClusterEvent::Rejoined { .. } => *view = Some(View::default()),
                 // Between two node instances, events of both may arrive.
@@ -87,7 +85,7 @@ impl History {
     /// FT-2: all `observers` detect within `limit` that a member stopped at `since`.
     pub(crate) fn all_detect_failure(
         &self,
-        observers: &[String],
+        observers: &[ProcessId],
         member: MemberId,
         since: Duration,
         limit: Duration,
@@ -98,12 +96,10 @@ impl History {
             _ => false,
         };
         for observer in observers {
-            match self.events(observer).find(|(at, event)| *at >= since && knows(event)) {
-                Some((at, _)) if at - since <= limit => {}
+            match self.events(*observer).find(|entry| entry.at >= since && knows(&entry.event)) {
+                Some(entry) if entry.at - since <= limit => {}
                 late => {
-                    return Err(
-                        self.violation(format!("{observer} detects the failure of {member} late or never: {late:?}"))
-                    );
+                    return Err(self.violation(format!("{observer:?} misses the failure of {member}: {late:?}")));
                 }
             }
         }
@@ -111,10 +107,10 @@ impl History {
     }
 
     /// FT-3: no node instance of these processes was ever declared dead.
-    pub(crate) fn no_false_death(&self, healthy: &[String]) -> Result<(), Violation> {
+    pub(crate) fn no_false_death(&self, healthy: &[ProcessId]) -> Result<(), Violation> {
         let mut ids = BTreeSet::new();
         for process in healthy {
-            ids.extend(self.events(process).filter_map(|(_, event)| match event {
+            ids.extend(self.events(*process).filter_map(|entry| match &entry.event {
                 ClusterEvent::Started { member: id } | ClusterEvent::Rejoined { new: id, .. } => Some(*id),
                 _ => None,
             }));
@@ -122,25 +118,25 @@ impl History {
         if ids.len() < healthy.len() {
             return Err(self.violation("one of them has never started"));
         }
-        for Entry { by, seen, .. } in &self.0 {
-            let dies = match seen {
-                Seen::Event(ClusterEvent::MemberStatusChanged { member, to, .. }) => {
+        for Entry { by, event, .. } in &self.0 {
+            let dies = match event {
+                ClusterEvent::MemberStatusChanged { member, to, .. } => {
                     *to == MemberStatus::Dead && ids.contains(&member.id)
                 }
-                Seen::Event(ClusterEvent::Fenced { member, .. }) => ids.contains(member),
+                ClusterEvent::Fenced { member, .. } => ids.contains(member),
                 _ => false,
             };
             if dies {
-                return Err(self.violation(format!("{by}: {seen:?}")));
+                return Err(self.violation(format!("{by:?}: {event:?}")));
             }
         }
         Ok(())
     }
 
     /// FT-4: the last topologies of these processes have the same content.
-    pub(crate) fn all_agree(&self, observers: &[String]) -> Result<(), Violation> {
-        let last = |observer: &String| {
-            self.events(observer).rev().find_map(|(_, event)| match event {
+    pub(crate) fn all_agree(&self, observers: &[ProcessId]) -> Result<(), Violation> {
+        let last = |observer: &ProcessId| {
+            self.events(*observer).rev().find_map(|entry| match &entry.event {
                 ClusterEvent::TopologyUpdated(updated) => Some(updated.topology.hash()),
                 _ => None,
             })
@@ -152,14 +148,13 @@ impl History {
 
     /// FT-6, FT-7: a member was fenced before any other process removed it from its topology.
     pub(crate) fn fenced_before_takeover(&self, member: MemberId) -> Result<(), Violation> {
-        let fences =
-            |entry: &&Entry| matches!(entry.seen, Seen::Event(ClusterEvent::Fenced { member: id, .. }) if id == member);
+        let fences = |entry: &&Entry| matches!(entry.event, ClusterEvent::Fenced { member: id, .. } if id == member);
         let Some(fenced) = self.0.iter().find(fences) else {
             return Err(self.violation(format!("{member} was never fenced")));
         };
         let mut owners = BTreeSet::new();
         for entry in self.0.iter().filter(|entry| entry.by != fenced.by && entry.at < fenced.at) {
-            if let Seen::Event(ClusterEvent::TopologyUpdated(updated)) = &entry.seen {
+            if let ClusterEvent::TopologyUpdated(updated) = &entry.event {
                 if updated.topology.member(member).is_some() {
                     owners.insert(&entry.by);
                 } else if owners.contains(&entry.by) {
@@ -169,26 +164,13 @@ impl History {
         }
         Ok(())
     }
-
-    /// FT-9: no activation answers two calls with the same turn, nor a caller's later call with an earlier turn.
-    pub(crate) fn turns_answer_once(&self) -> Result<(), Violation> {
-        let mut turns = BTreeSet::new();
-        let mut last = BTreeMap::new();
-        for entry in &self.0 {
-            if let Seen::Answered { activation, turn, .. } = &entry.seen {
-                let later = last.insert((&entry.by, activation), *turn).is_none_or(|last| last < *turn);
-                if !later || !turns.insert((activation, *turn)) {
-                    return Err(self.violation(format!("{entry:?}")));
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|Entry { at, by, seen }| writeln!(f, "{:>10.3} {by}: {seen:?}", at.as_secs_f64()))
+        self.0
+            .iter()
+            .try_for_each(|Entry { at, by, event }| writeln!(f, "{:>10.3} {by:?}: {event:?}", at.as_secs_f64()))
     }
 }
 
@@ -250,13 +232,13 @@ mod tests {
 
     const A: MemberId = MemberId::new(1);
     const B: MemberId = MemberId::new(2);
+    const ON_A: ProcessId = ProcessId { host: Host::Member(0), restarts: 0 };
+    const ON_B: ProcessId = ProcessId { host: Host::Member(1), restarts: 0 };
+    const ON_C: ProcessId = ProcessId { host: Host::Member(2), restarts: 0 };
 
-    fn history(events: impl IntoIterator<Item = (u64, &'static str, ClusterEvent)>) -> History {
-        let mut history = History::default();
-        for (at, by, event) in events {
-            history.record(Duration::from_secs(at), by, Seen::Event(event));
-        }
-        history
+    fn history(events: impl IntoIterator<Item = (u64, ProcessId, ClusterEvent)>) -> History {
+        let entry = |(at, by, event)| Entry { at: Duration::from_secs(at), by, event };
+        History(events.into_iter().map(entry).collect())
     }
 
     fn fenced(member: MemberId) -> ClusterEvent {
@@ -278,7 +260,7 @@ mod tests {
     }
 
     fn returns(events: &[(u64, ClusterEvent)], forgotten_after: u64) -> bool {
-        let history = history(events.iter().map(|(at, event)| (*at, "a", event.clone())));
+        let history = history(events.iter().map(|(at, event)| (*at, ON_A, event.clone())));
         history.no_member_returns(Duration::from_secs(forgotten_after)).is_err()
     }
 
@@ -298,28 +280,27 @@ mod tests {
     #[test]
     fn false_death_is_detected() {
         let started = |by, member| (0, by, ClusterEvent::Started { member });
-        for dies in [(1, "a", status(B, Suspect, Dead)), (1, "b", fenced(B))] {
-            let history = history([started("a", A), started("b", B), dies]);
-            assert!(history.no_false_death(&["a".into()]).is_ok());
-            assert!(history.no_false_death(&["a".into(), "b".into()]).is_err());
+        for dies in [(1, ON_A, status(B, Suspect, Dead)), (1, ON_B, fenced(B))] {
+            let history = history([started(ON_A, A), started(ON_B, B), dies]);
+            assert!(history.no_false_death(&[ON_A]).is_ok());
+            assert!(history.no_false_death(&[ON_A, ON_B]).is_err());
         }
     }
 
     #[test]
     fn missed_failure_is_detected() {
-        let history = history([(3, "a", status(B, Suspect, Dead)), (4, "c", topology(&[A]))]);
-        let notice = |observers: &[&str], limit| {
-            let observers: Vec<_> = observers.iter().map(ToString::to_string).collect();
-            history.all_detect_failure(&observers, B, Duration::from_secs(2), Duration::from_secs(limit)).is_ok()
+        let history = history([(3, ON_A, status(B, Suspect, Dead)), (4, ON_C, topology(&[A]))]);
+        let notice = |observers: &[ProcessId], limit| {
+            history.all_detect_failure(observers, B, Duration::from_secs(2), Duration::from_secs(limit)).is_ok()
         };
-        assert!(notice(&["a", "c"], 2) && !notice(&["a", "c"], 1) && !notice(&["a", "d"], 9));
+        assert!(notice(&[ON_A, ON_C], 2) && !notice(&[ON_A, ON_C], 1) && !notice(&[ON_A, ON_B], 9));
     }
 
     #[test]
     fn disagreement_is_detected() {
         let agree = |last: &[MemberId]| {
-            let history = history([(1, "a", topology(&[A, B])), (2, "b", topology(last))]);
-            history.all_agree(&["a".into(), "b".into()]).is_ok()
+            let history = history([(1, ON_A, topology(&[A, B])), (2, ON_B, topology(last))]);
+            history.all_agree(&[ON_A, ON_B]).is_ok()
         };
         assert!(agree(&[A, B]) && !agree(&[A]));
     }
@@ -327,26 +308,12 @@ mod tests {
     #[test]
     fn early_takeover_is_detected() {
         let fenced_at = |at| {
-            let fenced = (at, "b", fenced(B));
-            let mut events = vec![(1, "a", topology(&[A, B])), (5, "a", topology(&[A])), fenced];
+            let fenced = (at, ON_B, fenced(B));
+            let mut events = vec![(1, ON_A, topology(&[A, B])), (5, ON_A, topology(&[A])), fenced];
             events.sort_by_key(|(at, ..)| *at);
             history(events).fenced_before_takeover(B).is_ok()
         };
         assert!(fenced_at(4) && !fenced_at(6));
         assert!(history([]).fenced_before_takeover(B).is_err());
-    }
-
-    #[test]
-    fn duplicate_reply_is_detected() {
-        let answers = |turns: &[(&str, u64)]| {
-            let mut history = History::default();
-            for (by, turn) in turns {
-                let grain = "g".into();
-                let activation = "x".into();
-                history.record(Duration::ZERO, by, Seen::Answered { grain, activation, turn: *turn });
-            }
-            history.turns_answer_once().is_ok()
-        };
-        assert!(answers(&[("a", 1), ("a", 2)]) && !answers(&[("a", 1), ("b", 1)]) && !answers(&[("a", 2), ("a", 1)]));
     }
 }
