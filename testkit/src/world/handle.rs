@@ -191,8 +191,13 @@ impl World {
     async fn start_client(&self) -> Result<ClusterContext, StartError> {
         let node =
             Node { shared: self.shared.clone(), settings: Arc::clone(&self.settings), process: ProcessId::CLIENT };
-        let (cluster, context) = ClusterActor::start_client(node.configure(Vec::new())?).await?;
-        tokio::spawn(async move { cluster.ended().await });
+        let config = Arc::new(node.configure(Vec::new())?);
+        self.shared.lock().client_config = Arc::downgrade(&config);
+        let (cluster, context) = ClusterActor::start_client((*config).clone()).await?;
+        tokio::spawn(async move {
+            let _config = config;
+            cluster.ended().await
+        });
         Ok(context)
     }
 

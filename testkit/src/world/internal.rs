@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::ClusterContext;
 use gristmill::storage::GrainStorage;
+use gristmill::{ClusterConfig, ClusterContext};
 use tokio::sync::{Mutex, oneshot};
 
 use super::builder::WorldBuilder;
@@ -64,6 +64,9 @@ pub trait Internals {
     /// The backend, without latency or faults.
     fn database(&self) -> Option<Arc<dyn GrainStorage>>;
 
+    /// The configuration of the client, which an admin server needs; `None` unless the client is running.
+    fn client_config(&self) -> Option<Arc<ClusterConfig>>;
+
     /// Begins a fault as soon as the calling process yields.
     fn inject(&self, fault: Fault);
 
@@ -113,6 +116,10 @@ impl Internals for World {
 
     fn database(&self) -> Option<Arc<dyn GrainStorage>> {
         self.shared.lock().backend.clone()
+    }
+
+    fn client_config(&self) -> Option<Arc<ClusterConfig>> {
+        self.shared.lock().client_config.upgrade()
     }
 
     fn inject(&self, fault: Fault) {

@@ -1,14 +1,14 @@
 //! What the engine shares with the processes of a run. No code of a node or of the user runs under its lock.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
 use gristmill::generated::simulation::{Activity, ActivityKind};
 use gristmill::network::BoxFuture;
 use gristmill::storage::GrainStorage;
-use gristmill::{ClusterContext, ClusterIdentity, Kind};
+use gristmill::{ClusterConfig, ClusterContext, ClusterIdentity, Kind};
 
 use super::database::{Database, Request};
 use super::fault::Fault;
@@ -37,6 +37,8 @@ pub(super) struct State {
     pub(super) backend: Option<Arc<dyn GrainStorage>>,
     /// Zero until the test starts the cluster.
     pub(super) members: usize,
+    /// The client owns it, because its network refers to this state.
+    pub(super) client_config: Weak<ClusterConfig>,
     pub(super) commands: Vec<Command>,
 
     pub(super) injector: Injector,
@@ -108,6 +110,7 @@ impl Shared {
             database: Database::new(seed),
             backend,
             members: 0,
+            client_config: Weak::new(),
             commands: Vec::new(),
             injector,
             injects: false,
