@@ -5,8 +5,8 @@ use std::time::Duration;
 use gristmill::{CallError, ClusterContext};
 use tokio::time::sleep;
 
-use crate::change::{Change, ChangeId, ErrorKind, ExecutionId, Grain, PlannedError};
-use crate::grains::{self, CallOptions, Refused};
+use crate::change::{Call, Change, ChangeId, DurableCall, ErrorKind, ExecutionId, Grain, PlannedError};
+use crate::grains::{self, CallOptions, LedgerClient, Refused};
 use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::setup::Setup;
@@ -24,6 +24,8 @@ pub(crate) struct Caller {
     pub(crate) random: Random,
     /// The number of the operation in its run.
     pub(crate) operation: u32,
+    /// The metadata of its calls.
+    pub(crate) tag: Option<u32>,
     ids: u32,
 }
 
@@ -48,11 +50,21 @@ pub(crate) enum Mode {
 pub(crate) struct Returned {
     pub(crate) change: ChangeId,
     pub(crate) target: Grain,
-    pub(crate) mode: Mode,
     pub(crate) result: Reply,
     /// The time since its deadline.
     pub(crate) overdue: Duration,
 }
+
+/// A one-way message was sent without an error.
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) change: ChangeId,
+    pub(crate) target: Grain,
+}
+
+/// An operation is about to delete this grain.
+#[derive(Debug)]
+pub(crate) struct Deleting(pub(crate) Grain);
 
 pub(crate) type Reply = Result<ExecutionId, CallError<Refused>>;
 
@@ -64,7 +76,9 @@ impl Caller {
         random: Random,
         operation: u32,
     ) -> Self {
-        Self { context, recorder, setup, random, operation, ids: 0 }
+        // Every other operation has no metadata, and must not see that of an earlier turn.
+        let tag = operation.is_multiple_of(2).then_some(operation);
+        Self { context, recorder, setup, random, operation, tag, ids: 0 }
     }
 
     /// A number that is unique in the run, and independent of faults.
@@ -90,9 +104,7 @@ impl Caller {
     pub(crate) fn change(&mut self) -> Change {
         let id = ChangeId { number: self.next_id(), sender: None };
         let duration = if self.random.one_in(5) { self.random.milliseconds(1..200) } else { Duration::ZERO };
-        // Every other operation has no metadata, and must not see that of an earlier turn.
-        let tag = self.operation.is_multiple_of(2).then_some(self.operation);
-        Change { id, tag, error: None, effects: Vec::new(), duration }
+        Change { id, tag: self.tag, error: None, effects: Vec::new(), duration }
     }
 
     /// A change that may be refused, or may fail or panic at first.
@@ -104,6 +116,17 @@ impl Caller {
             PlannedError { kind: ErrorKind::Panic, executions: Some(1) },
         ]);
         Change { error: self.random.one_in(4).then_some(error), ..self.change() }
+    }
+
+    /// An unreliable change, with or without a fallback.
+    pub(crate) fn durable_call(&mut self, target: Grain) -> DurableCall {
+        let call = Call { target, change: self.unreliable_change() };
+        let fallback = self.random.one_in(2).then(|| Call { target: self.any_ledger(), change: self.change() });
+        DurableCall { call, fallback, schedule: None }
+    }
+
+    pub(crate) fn ledger(&self, ledger: Grain) -> LedgerClient {
+        LedgerClient::new(&self.context, ledger.name())
     }
 
     /// Makes a plain or a keyed call.
@@ -128,7 +151,11 @@ impl Caller {
     pub(crate) async fn call(&self, target: Grain, change: &Change, mode: Mode, timeout: Duration) -> bool {
         self.recorder.record_and_note(Sent { change: change.id, target, mode, operation: self.operation });
         if mode == Mode::OneWay {
-            return grains::notify(&self.context, target, change).await.is_ok();
+            let is_accepted = grains::notify(&self.context, target, change).await.is_ok();
+            if is_accepted {
+                self.recorder.record(Accepted { change: change.id, target });
+            }
+            return is_accepted;
         }
 
         let deadline = self.recorder.now().time + timeout;
@@ -137,7 +164,7 @@ impl Caller {
 
         let is_final = result.as_ref().err().is_none_or(CallError::is_final);
         let overdue = self.recorder.now().time.saturating_sub(deadline);
-        self.recorder.record_and_note(Returned { change: change.id, target, mode, result, overdue });
+        self.recorder.record_and_note(Returned { change: change.id, target, result, overdue });
         is_final
     }
 }

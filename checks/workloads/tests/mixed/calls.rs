@@ -18,7 +18,7 @@ pub(crate) const FEATURE: Feature = Feature {
     ],
     final_operations: &[],
     rules: rules::RULES,
-    expected_counts: &[],
+    expected_counts: &["call: has not run", "call: undone", "call: committed with an unknown outcome"],
 };
 
 async fn call(mut caller: Caller) {

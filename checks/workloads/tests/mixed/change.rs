@@ -136,6 +136,14 @@ impl Change {
         self
     }
 
+    pub(crate) fn calls(&self) -> impl Iterator<Item = &DurableCall> {
+        self.effects.iter().filter_map(|effect| if let Effect::Send(call) = effect { Some(call) } else { None })
+    }
+
+    pub(crate) fn seat(&self) -> Option<u32> {
+        self.effects.iter().find_map(|effect| if let Effect::TakeSeat(seat) = effect { Some(*seat) } else { None })
+    }
+
     pub(crate) fn deletes(&self) -> bool {
         self.effects.contains(&Effect::Delete)
     }

@@ -8,6 +8,8 @@ pub(crate) mod profile;
 mod relay;
 mod tally;
 
+use std::time::Duration;
+
 use gristmill::hosting::IncomingCall;
 use gristmill::{GrainError, Kind};
 
@@ -23,6 +25,9 @@ use crate::recorder::Recorder;
 /// The interceptor of the ledgers denies calls with this tag.
 pub(crate) const DENIED_TAG: u32 = u32::MAX;
 
+/// Short enough to occur in a run.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) fn first_version(recorder: &Recorder) -> [Kind; 4] {
     let profile = Kind::with::<profile::first::Profile>(recorder.clone());
     [ledger(recorder), profile, tally(recorder), Kind::with::<Relay>(recorder.clone())]
@@ -35,7 +40,7 @@ pub(crate) fn next_version(recorder: &Recorder) -> [Kind; 4] {
 }
 
 fn ledger(recorder: &Recorder) -> Kind {
-    Kind::with::<Ledger>(recorder.clone()).intercept(check_tag)
+    Kind::with::<Ledger>(recorder.clone()).intercept(check_tag).idle_after(IDLE_TIMEOUT)
 }
 
 fn tally(recorder: &Recorder) -> Kind {

@@ -1,16 +1,21 @@
 //! What the rules judge: the observations of a run, its commits in the database's order, and what is stored at its end.
 
+mod calls;
 mod commits;
+mod events;
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::ops::Deref;
 
 use gristmill::storage::Order;
 use gristmill_core::transaction::keys::Table;
 use gristmill_core::transaction::{Entry as CallEntry, Rows, StoredCall};
 use gristmill_testkit::internal::{Entry, Event, Internals as _, Unfinished};
 
+pub(crate) use self::calls::StoredChange;
 pub(crate) use self::commits::{AppliedCommit, StoredState};
+use crate::caller::{Deleting, Returned};
 use crate::change::{ChangeId, ExecutionId, Grain};
 use crate::counts::Counts;
 use crate::grains::Execution;
@@ -28,10 +33,24 @@ pub(crate) struct History {
     /// All rows at the end.
     pub(crate) rows: Rows,
     pub(crate) dead_letters: Vec<StoredCall>,
+    /// Each write of a change as a durable call.
+    pub(crate) stored_calls: Vec<StoredChange>,
+    /// Those that are still stored at the end.
+    pub(crate) remaining_calls: Vec<StoredChange>,
     states: Vec<StoredState>,
+    /// By their id.
+    executions: Vec<Observed<Execution>>,
+    commit_order: Vec<(Moment, ExecutionId)>,
     committed: BTreeMap<ExecutionId, Moment>,
     observations: Observations,
     counts: Counts,
+}
+
+/// An execution that the database has committed.
+#[derive(Clone, Copy)]
+pub(crate) struct Committed<'a> {
+    pub(crate) at: Moment,
+    pub(crate) execution: &'a Observed<Execution>,
 }
 
 impl History {
@@ -44,16 +63,28 @@ impl History {
         let events: Vec<_> = recorder.world.history_from(0).into_iter().enumerate().map(observed_event).collect();
         let commits: Vec<_> = events.iter().filter_map(AppliedCommit::of).collect();
         let states: Vec<_> = commits.iter().filter_map(AppliedCommit::state).collect();
+        let stored_calls: Vec<_> = commits.iter().flat_map(StoredChange::all_of).collect();
+        let remaining_calls = rows.iter().filter_map(|(key, row)| StoredChange::find(&stored_calls, key, row));
+
+        let committed = commits::committed_executions(&commits, &states);
+        let mut commit_order: Vec<_> = committed.iter().map(|(id, at)| (*at, *id)).collect();
+        commit_order.sort();
+
+        let observations = recorder.observations();
         Self {
             setup,
             unfinished,
-            committed: commits::committed_executions(&commits, &states),
+            committed,
+            commit_order,
+            remaining_calls: remaining_calls.cloned().collect(),
+            stored_calls,
+            executions: observations.of_type().cloned().collect(),
             dead_letters: CallEntry::all(dead_letters).map(|entry| entry.call).collect(),
             events,
             commits,
             rows,
             states,
-            observations: recorder.observations(),
+            observations,
             counts: recorder.counts.clone(),
         }
     }
@@ -72,20 +103,69 @@ impl History {
         self.states(grain).filter(|state| state.data.is_none()).map(|state| state.at)
     }
 
+    /// The logs that the database has held for a grain during a period.
+    pub(crate) fn logs(&self, grain: Grain, from: Moment, to: Moment) -> Vec<&[ExecutionId]> {
+        let first = self.states(grain).rfind(|state| state.at <= from).map_or(&[][..], |state| &state.log);
+        let later = self.states(grain).filter(|state| from < state.at && state.at <= to);
+        [first].into_iter().chain(later.map(|state| state.log.as_slice())).collect()
+    }
+
+    /// The logs that `oldest` and each later turn have left, if they were stored by then. They are more than the
+    /// database has held, because one commit can store several turns.
+    pub(crate) fn snapshots(&self, grain: Grain, oldest: Option<ExecutionId>, by: Moment) -> Vec<&[ExecutionId]> {
+        let since = oldest.and_then(|oldest| self.committed_at(oldest));
+        let mut snapshots: Vec<&[ExecutionId]> = vec![&[]];
+        for state in self.states(grain).take_while(|state| state.at <= by) {
+            let previous = snapshots.last().unwrap().len();
+            for length in state.log.len().min(previous + 1)..=state.log.len() {
+                let snapshot = &state.log[..length];
+                if (Some(state.at), snapshot.last().copied()) <= (since, oldest) {
+                    snapshots.clear();
+                }
+                snapshots.push(snapshot);
+            }
+        }
+        snapshots
+    }
+
+    /// The newest execution of a grain whose reply a caller had received by then.
+    pub(crate) fn last_answered(&self, grain: Grain, by: Moment) -> Option<ExecutionId> {
+        let replies = self.observed::<Returned>().filter(|returned| returned.target == grain && returned.at < by);
+        replies.flat_map(|returned| &returned.result).copied().max_by_key(|id| (self.committed_at(*id), *id))
+    }
+
+    /// The deletion of a grain that has calls but no record looks like a check of its version. Such a commit counts if
+    /// an operation has asked for a deletion.
     pub(crate) fn is_deleted_after(&self, grain: Grain, moment: Moment) -> bool {
-        self.deletions(grain).any(|deletion| deletion >= moment)
+        let is_requested = |by| self.observed::<Deleting>().any(|deleting| deleting.0 == grain && deleting.at < by);
+        let mut commits = self.commits.iter().filter(|commit| commit.at >= moment && commit.leaves_no_record(grain));
+        commits.any(|commit| commit.deleted_grain().is_some() || is_requested(commit.at))
     }
 
     pub(crate) fn execution(&self, id: ExecutionId) -> &Observed<Execution> {
-        self.observed().nth(id.0 as usize).unwrap()
+        &self.executions[id.0 as usize]
     }
 
     pub(crate) fn executions_of(&self, change: ChangeId) -> impl Iterator<Item = &Observed<Execution>> {
-        self.observed::<Execution>().filter(move |execution| execution.change.id == change)
+        self.executions.iter().filter(move |execution| execution.change.id == change)
     }
 
     pub(crate) fn committed_at(&self, execution: ExecutionId) -> Option<Moment> {
         self.committed.get(&execution).copied()
+    }
+
+    /// In the database's order.
+    pub(crate) fn committed(&self) -> impl Iterator<Item = Committed<'_>> {
+        self.commit_order.iter().map(|&(at, id)| Committed { at, execution: self.execution(id) })
+    }
+
+    pub(crate) fn commits_of(&self, change: ChangeId) -> impl Iterator<Item = Committed<'_>> {
+        self.executions_of(change)
+            .filter_map(|execution| Some(Committed { at: self.committed_at(execution.id)?, execution }))
+    }
+
+    pub(crate) fn first_stored(&self, change: ChangeId, table: Table) -> Option<Moment> {
+        self.stored_calls.iter().find(|stored| stored.change.id == change && stored.table == table).map(|it| it.at)
     }
 
     pub(crate) fn count(&self, name: impl Into<String>) {
@@ -108,6 +188,26 @@ impl History {
         }
         applies
     }
+}
+
+impl Committed<'_> {
+    /// One commit can store several executions.
+    pub(crate) fn is_before(&self, other: &Self) -> bool {
+        (self.at, self.id) < (other.at, other.id)
+    }
+}
+
+impl Deref for Committed<'_> {
+    type Target = Execution;
+
+    fn deref(&self) -> &Execution {
+        self.execution
+    }
+}
+
+/// Each item with each later one.
+pub(crate) fn ordered_pairs<T>(items: &[T]) -> impl Iterator<Item = (&T, &T)> {
+    items.iter().enumerate().flat_map(|(index, first)| items[index + 1..].iter().map(move |second| (first, second)))
 }
 
 fn observed_event((position, entry): (usize, Entry)) -> Observed<Event> {

@@ -7,6 +7,4 @@
 pub(crate) enum KnownFault {
     /// A subscriber whose handler keeps failing is not reported as a problem.
     StuckSubscriberIsNotReported,
-    /// The topic keeps a row with the name of a deleted subscriber.
-    DeletedSubscriberStaysInTopic,
 }

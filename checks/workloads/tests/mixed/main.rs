@@ -19,7 +19,20 @@ mod setup;
 mod workload;
 
 // The features.
+mod activations;
 mod calls;
+mod deletion;
+mod durable_calls;
+mod liveness;
+mod metadata;
+mod operator;
+mod queries;
+mod reads;
+mod reminders;
+mod streams;
+mod tables;
+mod topics;
+mod turns;
 
 use gristmill_testkit::internal::seeds_or;
 

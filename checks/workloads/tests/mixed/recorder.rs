@@ -27,7 +27,7 @@ pub(crate) struct Observations {
 }
 
 /// A recorded value.
-#[derive(Debug)]
+#[derive(Clone)]
 pub(crate) struct Observed<T> {
     pub(crate) at: Moment,
     /// `None` in a destructor of a process that has crashed.
@@ -88,6 +88,12 @@ impl<T> Deref for Observed<T> {
 
     fn deref(&self) -> &T {
         &self.value
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Observed<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} at {:?}", self.value, self.at)
     }
 }
 

@@ -19,7 +19,23 @@ use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::setup::Setup;
 
-const FEATURES: &[Feature] = &[crate::calls::FEATURE];
+/// Liveness is first, because its final operation must precede any call that could wake stuck work.
+const FEATURES: &[Feature] = &[
+    crate::liveness::FEATURE,
+    crate::turns::FEATURE,
+    crate::calls::FEATURE,
+    crate::reads::FEATURE,
+    crate::queries::FEATURE,
+    crate::streams::FEATURE,
+    crate::durable_calls::FEATURE,
+    crate::topics::FEATURE,
+    crate::tables::FEATURE,
+    crate::metadata::FEATURE,
+    crate::reminders::FEATURE,
+    crate::deletion::FEATURE,
+    crate::operator::FEATURE,
+    crate::activations::FEATURE,
+];
 
 /// The same in each run, because the faults of all seeds are spread over the length of seed 0.
 const OPERATIONS: usize = 40;

@@ -58,6 +58,17 @@ impl AppliedCommit {
         })
     }
 
+    /// The grain whose record it removes.
+    pub(crate) fn deleted_grain(&self) -> Option<Grain> {
+        let change = self.sent.commit.state.as_ref()?;
+        Grain::of(&change.grain).filter(|_| change.old.is_some() && change.new == NewState::Nothing)
+    }
+
+    pub(super) fn leaves_no_record(&self, grain: Grain) -> bool {
+        let change = self.sent.commit.state.as_ref();
+        change.is_some_and(|change| change.new == NewState::Nothing && Grain::of(&change.grain) == Some(grain))
+    }
+
     pub(super) fn state(&self) -> Option<StoredState> {
         let change = self.sent.commit.state.as_ref()?;
         let grain = Grain::of(&change.grain)?;

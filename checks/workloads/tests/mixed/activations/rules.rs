@@ -1,0 +1,148 @@
+//! The sections "Activations", "Members" and "Partitions" of `docs/semantics.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gristmill::generated::simulation::ActivityKind;
+use gristmill::membership::MemberId;
+use gristmill::monitoring::ClusterEvent;
+use gristmill_testkit::internal::{Event, ProcessId};
+
+use super::FinalCall;
+use crate::caller::Returned;
+use crate::change::Grain;
+use crate::feature::{Rule, Verdict, ensure, rules};
+use crate::history::{History, ordered_pairs};
+use crate::recorder::Moment;
+
+pub(super) const RULES: &[Rule] = rules![
+    activation_runs_one_turn_at_a_time,
+    activations_overlap_only_after_an_eviction,
+    replaced_activation_starts_no_turn,
+    evicted_member_starts_no_turn,
+    each_grain_answers_after_the_recovery,
+];
+
+#[derive(Debug)]
+struct Activation {
+    grain: Grain,
+    process: ProcessId,
+    member: Option<MemberId>,
+    began: Moment,
+    ended: Option<Moment>,
+    /// The starts of its turns and reads.
+    turns: Vec<Moment>,
+}
+
+fn activation_runs_one_turn_at_a_time(history: &History) -> Verdict {
+    let mut running = BTreeSet::new();
+    for event in &history.events {
+        let Event::Activity(activity) = &event.value else { continue };
+        let Some(grain) = Grain::of(&activity.grain) else { continue };
+        match activity.kind {
+            ActivityKind::TurnBegan { .. } => {
+                ensure!(running.insert((grain, event.process)), "{activity} begins at {:?}, during another", event.at);
+            }
+            ActivityKind::TurnEnded { .. } | ActivityKind::Deactivated { .. } => {
+                running.remove(&(grain, event.process));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A member that has paused keeps its activations until it learns of its eviction.
+fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
+    let evictions = evictions(history);
+    for (first, second) in ordered_pairs(&activations(history)).filter(|(first, second)| first.overlaps(second)) {
+        let is_evicted = [first, second].iter().any(|it| it.member.is_some_and(|id| evictions.contains_key(&id)));
+        ensure!(history.permits("A member stalls and is declared dead", is_evicted), "{first:?} overlaps {second:?}");
+    }
+    Ok(())
+}
+
+fn replaced_activation_starts_no_turn(history: &History) -> Verdict {
+    for (first, second) in ordered_pairs(&activations(history)).filter(|(first, second)| first.overlaps(second)) {
+        let Some(takeover) = second.turns.first() else { continue };
+        ensure!(first.turns.iter().all(|turn| turn < takeover), "{first:?} continues after {second:?}");
+    }
+    Ok(())
+}
+
+fn evicted_member_starts_no_turn(history: &History) -> Verdict {
+    let evictions = evictions(history);
+    for activation in activations(history) {
+        let Some(eviction) = activation.member.and_then(|member| evictions.get(&member)) else { continue };
+        ensure!(activation.turns.iter().all(|turn| turn < eviction), "{activation:?} was evicted at {eviction:?}");
+    }
+    for event in &history.events {
+        match event.value {
+            Event::Cluster(ClusterEvent::Fenced { .. }) => history.count("member: evicted while running"),
+            Event::Cluster(ClusterEvent::Rejoined { .. }) => history.count("member: rejoins"),
+            Event::Cluster(ClusterEvent::WithdrawalEnded { .. }) => history.count("member: ends a withdrawal"),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn each_grain_answers_after_the_recovery(history: &History) -> Verdict {
+    for call in history.observed::<FinalCall>() {
+        let first = history.observed::<Returned>().find(|returned| returned.change == call.0).unwrap();
+        ensure!(first.result.is_ok(), "{first:?}");
+    }
+    Ok(())
+}
+
+/// When any node has first removed each member, or the member has stopped its grains.
+fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
+    let mut evictions = BTreeMap::new();
+    for event in &history.events {
+        let member = match &event.value {
+            Event::Cluster(ClusterEvent::MemberQuarantined { member, .. }) => member.id,
+            Event::Cluster(ClusterEvent::Fenced { member, .. }) => *member,
+            _ => continue,
+        };
+        evictions.entry(member).or_insert(event.at);
+    }
+    evictions
+}
+
+fn activations(history: &History) -> Vec<Activation> {
+    let mut all: Vec<Activation> = Vec::new();
+    for event in &history.events {
+        let Some(process) = event.process else { continue };
+        let mut active = all.iter_mut().rev().filter(|it| it.process == process && it.ended.is_none());
+        match &event.value {
+            Event::Ended => active.for_each(|activation| activation.ended = Some(event.at)),
+            Event::Cluster(ClusterEvent::ActivationStarted { identity, member, .. }) => {
+                if let Some(activation) = active.find(|it| Some(it.grain) == Grain::of(identity)) {
+                    activation.member = Some(*member);
+                }
+            }
+            Event::Activity(activity) => {
+                let Some(grain) = Grain::of(&activity.grain) else { continue };
+                match (&activity.kind, active.find(|it| it.grain == grain)) {
+                    (ActivityKind::Activated, _) => all.push(Activation::new(grain, process, event.at)),
+                    (ActivityKind::Deactivated { .. }, Some(activation)) => activation.ended = Some(event.at),
+                    (ActivityKind::TurnBegan { .. } | ActivityKind::Read { .. }, Some(activation)) => {
+                        activation.turns.push(event.at);
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+impl Activation {
+    const fn new(grain: Grain, process: ProcessId, began: Moment) -> Self {
+        Self { grain, process, member: None, began, ended: None, turns: Vec::new() }
+    }
+
+    fn overlaps(&self, later: &Self) -> bool {
+        self.grain == later.grain && self.ended.is_none_or(|ended| ended > later.began)
+    }
+}

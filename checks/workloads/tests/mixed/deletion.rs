@@ -1,0 +1,72 @@
+//! Deletion by a turn, by a caller and by an operator.
+
+mod rules;
+
+use gristmill::report::internal::Inspector;
+
+use crate::caller::{Caller, Deleting};
+use crate::change::{Effect, Grain};
+use crate::feature::{Feature, operation};
+use crate::recorder::Moment;
+
+pub(crate) const FEATURE: Feature = Feature {
+    operations: &[
+        operation!(delete_in_a_turn).rarity(4),
+        operation!(delete_by_a_durable_call).rarity(4),
+        operation!(delete).rarity(4),
+        operation!(erase).rarity(4),
+    ],
+    final_operations: &[],
+    rules: rules::RULES,
+    expected_counts: &["deletion: committed"],
+};
+
+/// A deletion excuses a missing call, so the other grains are spared.
+const TARGETS: [Grain; 3] = [Grain::Ledger(2), Grain::Ledger(2), Grain::Tally];
+
+/// A deletion from outside has returned `Ok`.
+#[derive(Debug)]
+struct Deleted {
+    grain: Grain,
+    started: Moment,
+}
+
+/// The call that the deleting turn sends must still be delivered.
+async fn delete_in_a_turn(mut caller: Caller) {
+    let grain = choose_target(&mut caller);
+    let call = caller.durable_call(Grain::Ledger(0));
+    let change = caller.unreliable_change().with(Effect::Send(call)).with(Effect::Delete);
+    caller.submit(grain, &change).await;
+}
+
+/// A second call waits in the inbox during the deletion.
+async fn delete_by_a_durable_call(mut caller: Caller) {
+    let grain = choose_target(&mut caller);
+    let sender = caller.any_grain();
+    let mut deletion = caller.durable_call(grain);
+    deletion.call.change.effects.push(Effect::Delete);
+    let change = caller.change().with(Effect::Send(deletion)).with(Effect::Send(caller.durable_call(grain)));
+    caller.submit(sender, &change).await;
+}
+
+async fn delete(mut caller: Caller) {
+    let grain = choose_target(&mut caller);
+    let started = caller.recorder.now();
+    if caller.context.grain(grain.identity()).delete().await.is_ok() {
+        caller.recorder.record_and_note(Deleted { grain, started });
+    }
+}
+
+async fn erase(mut caller: Caller) {
+    let grain = choose_target(&mut caller);
+    let started = caller.recorder.now();
+    if Inspector(caller.context).erase(grain.identity()).await.is_ok() {
+        caller.recorder.record_and_note(Deleted { grain, started });
+    }
+}
+
+fn choose_target(caller: &mut Caller) -> Grain {
+    let grain = caller.random.pick(&TARGETS);
+    caller.recorder.record_and_note(Deleting(grain));
+    grain
+}

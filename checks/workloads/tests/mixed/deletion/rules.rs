@@ -1,0 +1,59 @@
+//! The section "Deleting a grain" of `docs/guide/transactions.md`.
+
+use std::collections::BTreeSet;
+
+use gristmill::storage::RowChange;
+use gristmill_core::transaction::keys::{self, RowKind, Table};
+
+use super::Deleted;
+use crate::change::Grain;
+use crate::feature::{Rule, Verdict, ensure, rules};
+use crate::history::History;
+
+pub(super) const RULES: &[Rule] =
+    rules![deletion_removes_the_state, deletion_removes_all_rows, deletion_removes_waiting_calls];
+
+fn deletion_removes_the_state(history: &History) -> Verdict {
+    for deleted in history.observed::<Deleted>() {
+        let logs = history.logs(deleted.grain, deleted.started, deleted.at);
+        ensure!(logs.iter().any(|log| log.is_empty()), "{deleted:?}, but it has had {logs:?}");
+    }
+    for commit in history.committed().filter(|commit| commit.change.deletes()) {
+        let logs = history.logs(commit.grain, commit.at, commit.at);
+        ensure!(logs.iter().all(|log| log.is_empty()), "{:?} leaves {logs:?}", commit.execution);
+    }
+    Ok(())
+}
+
+/// Other grains may add to the inbox concurrently, so it has a rule of its own.
+fn deletion_removes_all_rows(history: &History) -> Verdict {
+    let mut stored = BTreeSet::new();
+    for commit in &history.commits {
+        for (key, change) in &commit.sent.commit.rows {
+            match change {
+                RowChange::Add(_) | RowChange::Set(_) | RowChange::Append(_) => stored.insert(key),
+                RowChange::Remove | RowChange::Clear => stored.remove(key),
+            };
+        }
+
+        let Some(grain) = commit.deleted_grain() else { continue };
+        history.count("deletion: committed");
+        for (owner, kind) in stored.iter().filter_map(|key| keys::classify(key)) {
+            let is_left = Grain::of(&owner) == Some(grain) && kind != RowKind::Inbox;
+            ensure!(!is_left, "the deletion of {grain:?} at {:?} leaves a row: {kind:?}", commit.at);
+        }
+    }
+    Ok(())
+}
+
+fn deletion_removes_waiting_calls(history: &History) -> Verdict {
+    for deletion in history.committed().filter(|commit| commit.change.deletes()) {
+        for later in history.committed().filter(|it| it.grain == deletion.grain && it.at > deletion.at) {
+            let mut calls =
+                history.stored_calls.iter().filter(|it| it.table == Table::Inbox && it.target == later.grain);
+            let was_waiting = calls.any(|it| it.change.id == later.change.id && it.at < deletion.execution.at);
+            ensure!(!was_waiting, "{:?} has survived the deletion by {:?}", later.execution, deletion.id);
+        }
+    }
+    Ok(())
+}

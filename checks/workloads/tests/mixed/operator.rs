@@ -1,0 +1,123 @@
+//! An operator drains members, deactivates grains, and retries and discards calls.
+
+mod rules;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill::membership::MemberId;
+use gristmill::report::internal::{CallCommand, CallQuery, Filter, Inspector, Status};
+use tokio::time::{sleep, timeout};
+
+use crate::caller::{Caller, TIMEOUT};
+use crate::change::ChangeId;
+use crate::feature::{Feature, operation};
+use crate::history::History;
+use crate::recorder::Moment;
+
+pub(crate) const FEATURE: Feature = Feature {
+    operations: &[
+        operation!(drain_and_host).rarity(4),
+        operation!(deactivate).weight(2),
+        operation!(retry).weight(2),
+        operation!(discard).rarity(3),
+    ],
+    final_operations: &[],
+    rules: rules::RULES,
+    expected_counts: &[
+        "operator: drained",
+        "operator: hosts again",
+        "operator: Retry Refused",
+        "operator: Retry Failing",
+        "operator: Retry Scheduled",
+        "operator: Discard Refused",
+        "operator: Discard Failing",
+        "operator: Discard Scheduled",
+        "operator: Discard Waiting",
+    ],
+};
+
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Command {
+    Retry,
+    Discard,
+}
+
+/// A command for the stored call with this id is about to be sent.
+#[derive(Debug)]
+struct Commanding {
+    command: Command,
+    call: Bytes,
+}
+
+/// The command has reported that it has changed the call.
+#[derive(Debug)]
+struct Commanded {
+    command: Command,
+    call: Bytes,
+    status: Status,
+    started: Moment,
+}
+
+/// A member has rejoined with this id, after a drain.
+#[derive(Debug)]
+struct Drained(MemberId);
+
+/// Whether an operator has sent this command for a change, with any outcome.
+pub(crate) fn is_commanded(history: &History, command: Command, change: ChangeId) -> bool {
+    let mut commands = history.observed::<Commanding>().filter(|it| it.command == command);
+    commands.any(|it| history.stored_calls.iter().any(|stored| stored.id == it.call && stored.change.id == change))
+}
+
+/// If either command fails, the member may stay drained.
+async fn drain_and_host(mut caller: Caller) {
+    let members: Vec<_> = caller.context.topology().members().iter().map(|member| member.id).collect();
+    if members.is_empty() {
+        return;
+    }
+    let operator = caller.context.operator("workload").grace(GRACE_PERIOD);
+    let Ok(Ok(drained)) = timeout(TIMEOUT, operator.drain(caller.random.pick(&members))).await else { return };
+    caller.recorder.counts.add("operator: drained");
+    caller.recorder.record_and_note(Drained(drained.id));
+
+    sleep(caller.random.milliseconds(0..1_000)).await;
+    if let Ok(Ok(_)) = timeout(TIMEOUT, operator.host(drained.id)).await {
+        caller.recorder.counts.add("operator: hosts again");
+    }
+}
+
+async fn deactivate(mut caller: Caller) {
+    let grain = caller.any_grain();
+    drop(caller.context.operator("workload").end(grain.identity()).await);
+}
+
+async fn retry(caller: Caller) {
+    command_any_call(caller, Command::Retry).await;
+}
+
+async fn discard(caller: Caller) {
+    command_any_call(caller, Command::Discard).await;
+}
+
+/// Uses the requests of the admin server, which also work on a client.
+async fn command_any_call(mut caller: Caller, command: Command) {
+    let inspector = Inspector(caller.context);
+    let Ok(mut page) = inspector.calls(CallQuery { limit: 100, ..CallQuery::default() }).await else { return };
+    page.items.retain(|item| matches!(&*item.method, "apply" | "receive"));
+    if page.items.is_empty() {
+        return;
+    }
+    let item = &page.items[caller.random.range(0..page.items.len())];
+    let status = item.status();
+
+    let started = caller.recorder.now();
+    caller.recorder.record_and_note(Commanding { command, call: item.id.clone() });
+    let filter = Filter { id: Some(item.id.clone()), status: Some(status.into()), ..Filter::default() };
+    let request = CallCommand { filter, after: Bytes::new(), discards: command == Command::Discard };
+    if inspector.change_calls(request).await.is_ok_and(|changed| changed.count > 0) {
+        caller.recorder.counts.add(format!("operator: {command:?} {status:?}"));
+        caller.recorder.record_and_note(Commanded { command, call: item.id.clone(), status, started });
+    }
+}
