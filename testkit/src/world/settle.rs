@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use self::observed::Observed;
 use super::state::{Shared, State};
-use crate::stored::{PendingWork, pending_work};
+use crate::stored::{PendingWork, WorkKind, pending_work};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -129,6 +129,10 @@ impl Settling {
             ends_later && job.error.is_none() && self.observed.are_jobs_idle(&job.grain, &work)
         };
         let mut remaining: Vec<_> = work.iter().filter(|work| !waits_long(work)).cloned().collect();
+        // A new index is built only when all members have it, which a canary never brings about.
+        if self.observed.has_mixed_versions() {
+            remaining.retain(|work| work.kind != WorkKind::IndexBuild);
+        }
         for work in remaining.iter_mut().filter(|work| is_due(work, state.wall_clock())) {
             self.observed.add_turn_failure(work);
         }

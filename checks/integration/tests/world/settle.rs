@@ -12,6 +12,7 @@ use gristmill::{CallError, ClusterIdentity, Kind, Turn};
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once};
+use gristmill_testkit::stored::{WorkKind, pending_work};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -343,4 +344,45 @@ fn no_fault_makes_settle_return_early() {
             assert!(service.done() > 0, "{work:?}");
         });
     }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Shelf {
+    books: u32,
+}
+
+#[gristmill::grain]
+impl Shelf {
+    pub fn add(&mut self) {
+        self.books += 1;
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct IndexedShelf {
+    books: u32,
+}
+
+#[gristmill::grain(kind = "shelf")]
+impl IndexedShelf {
+    const BOOKS: Index<IndexedShelfClient, Self, u32> = Index::new("books", |shelf| Some(shelf.books));
+
+    pub fn add(&mut self) {
+        self.books += 1;
+    }
+}
+
+#[test]
+fn index_that_only_a_canary_has_is_not_awaited() {
+    run_once(World::builder(), 0, async |world| {
+        world.next_version([Kind::of::<IndexedShelf>()]);
+        let context = world.start(2, [Kind::of::<Shelf>()]).await;
+        ShelfClient::new(&context, "poetry").add().await.unwrap();
+        world.inject(Fault::new(Action::Canary, 0, Duration::ZERO));
+        sleep(5 * SECOND).await;
+        world.try_settle(5 * SECOND).await.unwrap();
+
+        let work = pending_work(&*world.database().unwrap()).await.unwrap();
+        assert!(work.iter().any(|work| work.kind == WorkKind::IndexBuild), "{work:?}");
+    });
 }

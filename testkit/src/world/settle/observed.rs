@@ -7,8 +7,8 @@ use gristmill::ClusterIdentity;
 use gristmill::generated::simulation::{Activity, ActivityKind};
 
 use crate::stored::{PendingWork, WorkKind};
-use crate::world::history::Event;
-use crate::world::host::ProcessId;
+use crate::world::history::{Event, Version};
+use crate::world::host::{Host, ProcessId};
 use crate::world::state::State;
 
 /// The backoffs of subscribers and reminders are not stored. These estimates only decide how much time is skipped.
@@ -22,6 +22,7 @@ pub(super) struct Observed {
     position: usize,
     /// By the text of their identity.
     grains: BTreeMap<String, ObservedGrain>,
+    versions: BTreeMap<Host, Version>,
 }
 
 #[derive(Default)]
@@ -51,6 +52,9 @@ impl Observed {
                     let at = state.wall_clock().saturating_sub(state.now.saturating_sub(entry.at));
                     self.grains.entry(grain.to_string()).or_default().apply(kind, process, at);
                 }
+                (Event::Started(version), Some(process)) => {
+                    self.versions.insert(process.host, *version);
+                }
                 (Event::Ended, Some(process)) => {
                     for grain in self.grains.values_mut() {
                         grain.attempts.retain(|other| *other != process);
@@ -61,6 +65,10 @@ impl Observed {
             }
         }
         self.position = state.history.len();
+    }
+
+    pub(super) fn has_mixed_versions(&self) -> bool {
+        [Version::First, Version::Next].iter().all(|wanted| self.versions.values().any(|version| version == wanted))
     }
 
     /// Whether all jobs of a grain have resumed, and none runs a step. The database shows that up to ten seconds later.
