@@ -1,10 +1,14 @@
 //! The message that all grains understand. It says what a turn does, so one method serves every way to call a grain.
 
+pub(crate) mod job;
+
 use std::fmt;
 use std::time::Duration;
 
 use gristmill::ClusterIdentity;
 use serde::{Deserialize, Serialize};
+
+use self::job::JobEffect;
 
 /// One of the workload's grains. There are few, so that operations collide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -67,6 +71,8 @@ pub(crate) enum Effect {
     Subscribe(Delivery),
     /// Only for a ledger.
     Unsubscribe(Delivery),
+    /// Only for a ledger.
+    Job(JobEffect),
     /// Inserts a row with this primary key into an SQL table.
     TakeSeat(u32),
     Delete,

@@ -15,7 +15,7 @@ use gristmill::{GrainError, Kind};
 
 pub(crate) use self::client::{CallOptions, TAG, call, notify, topic};
 pub(crate) use self::execution::{Execution, Refused};
-pub(crate) use self::ledger::{Ledger, LedgerClient};
+pub(crate) use self::ledger::{Ledger, LedgerClient, job};
 pub(crate) use self::relay::Receipt;
 use self::relay::Relay;
 use self::tally::{StoredTally, Tally as _};

@@ -3,6 +3,7 @@
 mod calls;
 mod commits;
 mod events;
+pub(crate) mod jobs;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use gristmill_testkit::internal::{Entry, Event, Internals as _, Unfinished};
 
 pub(crate) use self::calls::StoredChange;
 pub(crate) use self::commits::{AppliedCommit, StoredState};
+use self::jobs::StoredJob;
 use crate::caller::{Deleting, Returned};
 use crate::change::{ChangeId, ExecutionId, Grain};
 use crate::counts::Counts;
@@ -37,6 +39,7 @@ pub(crate) struct History {
     pub(crate) stored_calls: Vec<StoredChange>,
     /// Those that are still stored at the end.
     pub(crate) remaining_calls: Vec<StoredChange>,
+    pub(crate) jobs: Vec<StoredJob>,
     states: Vec<StoredState>,
     /// By their id.
     executions: Vec<Observed<Execution>>,
@@ -45,6 +48,10 @@ pub(crate) struct History {
     observations: Observations,
     counts: Counts,
 }
+
+/// The cluster has settled, and the final operations are about to call its grains.
+#[derive(Debug)]
+pub(crate) struct Settled;
 
 /// An execution that the database has committed.
 #[derive(Clone, Copy)]
@@ -71,7 +78,7 @@ impl History {
         commit_order.sort();
 
         let observations = recorder.observations();
-        Self {
+        let history = Self {
             setup,
             unfinished,
             committed,
@@ -85,8 +92,10 @@ impl History {
             rows,
             states,
             observations,
+            jobs: Vec::new(),
             counts: recorder.counts.clone(),
-        }
+        };
+        Self { jobs: jobs::all_jobs(&history), ..history }
     }
 
     /// The recorded values of a type, in order.

@@ -23,6 +23,7 @@ mod activations;
 mod calls;
 mod deletion;
 mod durable_calls;
+mod jobs;
 mod liveness;
 mod metadata;
 mod operator;

@@ -59,7 +59,8 @@ pub(crate) fn run_seeds(seeds: Range<u64>, repetition: Repetition) {
             summary.compare(seed, &run, &search.run_seed(seed));
         }
         summary.report_violation(seed, run, search);
-        if fails_fast && !summary.failures.is_empty() {
+        let is_found = workload::only_rule().is_some_and(|rule| summary.failures.contains_key(&rule));
+        if is_found || fails_fast && !summary.failures.is_empty() {
             break;
         }
     }
@@ -73,6 +74,7 @@ pub(crate) fn run_seeds(seeds: Range<u64>, repetition: Repetition) {
 
 fn find_injection_points(search: &mut Search<'_>, seed: u64) {
     if let Err(failure) = search.check_without_faults() {
+        print_violation(seed, &failure.run);
         panic!("{failure}\nThat value selects the first setup. For this one, use GRISTMILL_SEEDS={seed}..{}", seed + 1);
     }
     if let Some(divergence) = &search.divergence {
@@ -107,12 +109,12 @@ impl Summary {
     /// Shrinks only the first violation of each rule.
     fn report_violation(&mut self, seed: u64, run: Run, search: &mut Search<'_>) {
         let Some(violation) = &run.violation else { return };
-        let first_line = violation.message.lines().next().unwrap_or_default();
-        eprintln!("seed {seed}: {}: {first_line} (GRISTMILL_REPLAY={})", violation.rule, run.plan);
+        print_violation(seed, &run);
 
         let seeds = self.failures.entry(violation.rule.clone()).or_default();
         seeds.push(seed);
         if seeds.len() == 1
+            && workload::only_rule().is_none()
             && let Err(failure) = search.check(run)
         {
             eprintln!("{:?}\n{failure}\n", SETUPS[Setup::index_of(seed)]);
@@ -134,6 +136,13 @@ impl Summary {
             assert!(missing.is_empty(), "no seed has reached {missing:?}");
         }
     }
+}
+
+/// `.ci/defects` parses this line.
+fn print_violation(seed: u64, run: &Run) {
+    let Some(violation) = &run.violation else { return };
+    let first_line = violation.message.lines().next().unwrap_or_default();
+    eprintln!("seed {seed}: {}: {first_line} (GRISTMILL_REPLAY={})", violation.rule, run.plan);
 }
 
 /// Includes the runs without faults, and those of shrinking.

@@ -1,5 +1,6 @@
 //! One run: concurrent operations under faults, the recovery, and then the rules.
 
+use std::env;
 use std::iter::repeat_n;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::caller::Caller;
 use crate::counts::Counts;
 use crate::feature::{Feature, Operation};
 use crate::grains;
-use crate::history::History;
+use crate::history::{History, Settled};
 use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::setup::Setup;
@@ -29,6 +30,7 @@ const FEATURES: &[Feature] = &[
     crate::streams::FEATURE,
     crate::durable_calls::FEATURE,
     crate::topics::FEATURE,
+    crate::jobs::FEATURE,
     crate::tables::FEATURE,
     crate::metadata::FEATURE,
     crate::reminders::FEATURE,
@@ -61,18 +63,25 @@ pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
 
     world.note("settle begins");
     let unfinished = world.try_settle(WORK_TIMEOUT).await.err().unwrap_or_default();
-    world.note("settle returns");
+    workload.recorder.record_and_note(Settled);
     for work in &unfinished.work {
         workload.recorder.record_and_note(work.clone());
     }
     workload.run_final_operations().await;
 
     let history = History::read(&workload.recorder, setup, unfinished).await;
-    for rule in FEATURES.iter().flat_map(|feature| feature.rules) {
+    let only = only_rule();
+    let rules = FEATURES.iter().flat_map(|feature| feature.rules);
+    for rule in rules.filter(|rule| only.as_ref().is_none_or(|only| only == rule.name)) {
         if let Err(message) = (rule.check)(&history) {
             return world.violate(rule.name, message);
         }
     }
+}
+
+/// The search for a planted defect checks one rule, so that no other hides its violation.
+pub(crate) fn only_rule() -> Option<String> {
+    env::var("GRISTMILL_RULE").ok()
 }
 
 pub(crate) fn expected_counts() -> impl Iterator<Item = &'static str> {

@@ -72,7 +72,7 @@ fn schedule<G>(turn: &Turn<G>, schedule: Option<Schedule>, call: impl OutgoingCa
     }
 }
 
-fn request(context: &ClusterContext, target: Grain, change: &Change) -> Request<ExecutionId, Refused> {
+pub(super) fn request(context: &ClusterContext, target: Grain, change: &Change) -> Request<ExecutionId, Refused> {
     match target {
         Grain::Ledger(_) => LedgerClient::new(context, target.name()).apply(change.clone()),
         Grain::Profile => ProfileClient::new(context, target.name()).apply(change.clone()),

@@ -94,7 +94,7 @@ impl Execution {
                     turn.execute(insert.bind(i64::from(*seat)).bind(i64::from(self.id.0)));
                 }
                 Effect::Delete => turn.delete_grain(),
-                Effect::Subscribe(_) | Effect::Unsubscribe(_) => {}
+                Effect::Subscribe(_) | Effect::Unsubscribe(_) | Effect::Job(_) => {}
             }
         }
         if self.grain == Grain::Relay || self.change.deletes() {

@@ -1,21 +1,28 @@
 //! The struct grain in which all features meet.
 
+pub(crate) mod job;
+
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
+use gristmill::durable::Job;
 use gristmill::query::Index;
 use gristmill::{CallError, Collection, Turn, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use self::job::JobRefused;
 use super::client::topic;
-use super::execution::{Refused, execute};
+use super::execution::{Execution, Refused, execute};
+use crate::change::job::{JobNumber, Program};
 use crate::change::{Change, Effect, ExecutionId};
 use crate::recorder::Recorder;
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Ledger {
     pub(crate) log: Vec<ExecutionId>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    approvals: Vec<JobNumber>,
 }
 
 #[gristmill::grain]
@@ -34,21 +41,11 @@ impl Ledger {
         recorder: &Recorder,
         change: Change,
     ) -> Result<ExecutionId, CallError<Refused>> {
-        let position = self.log.len() as u64;
-        let execution = execute(turn, recorder, &mut self.log, change);
+        self.execute(turn, recorder, change).finish().await
+    }
 
-        Self::ROWS.insert(turn, &position, &execution.id);
-        if let Some(oldest) = position.checked_sub(Self::MAX_ROWS as u64) {
-            Self::ROWS.remove(turn, &oldest);
-        }
-        for effect in &execution.change.effects {
-            match effect {
-                Effect::Subscribe(delivery) => turn.subscribe(&topic(*delivery)),
-                Effect::Unsubscribe(delivery) => turn.unsubscribe(&topic(*delivery)),
-                _ => {}
-            }
-        }
-        execution.finish().await
+    pub async fn run(job: &Job<Self>, recorder: &Recorder, program: Program) -> Result<(), CallError<JobRefused>> {
+        job::run(job, recorder, &program).await
     }
 
     #[call(subscriber)]
@@ -88,5 +85,26 @@ impl Ledger {
             sleep(interval).await;
             number
         })
+    }
+}
+
+impl Ledger {
+    fn execute(&mut self, turn: &Turn<Self>, recorder: &Recorder, change: Change) -> Execution {
+        let position = self.log.len() as u64;
+        let execution = execute(turn, recorder, &mut self.log, change);
+
+        Self::ROWS.insert(turn, &position, &execution.id);
+        if let Some(oldest) = position.checked_sub(Self::MAX_ROWS as u64) {
+            Self::ROWS.remove(turn, &oldest);
+        }
+        for effect in &execution.change.effects {
+            match effect {
+                Effect::Subscribe(delivery) => turn.subscribe(&topic(*delivery)),
+                Effect::Unsubscribe(delivery) => turn.unsubscribe(&topic(*delivery)),
+                Effect::Job(effect) => job::perform(self, turn, effect),
+                _ => {}
+            }
+        }
+        execution
     }
 }

@@ -64,7 +64,7 @@ impl AppliedCommit {
         Grain::of(&change.grain).filter(|_| change.old.is_some() && change.new == NewState::Nothing)
     }
 
-    pub(super) fn leaves_no_record(&self, grain: Grain) -> bool {
+    pub(crate) fn leaves_no_record(&self, grain: Grain) -> bool {
         let change = self.sent.commit.state.as_ref();
         change.is_some_and(|change| change.new == NewState::Nothing && Grain::of(&change.grain) == Some(grain))
     }

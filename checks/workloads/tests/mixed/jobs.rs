@@ -1,0 +1,174 @@
+//! Jobs: their steps, updates, calls and waits, and all the ways in which they end.
+
+mod operator;
+mod polling;
+mod programs;
+mod rules;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use gristmill::report::internal::Status;
+use tokio::time::{sleep, timeout};
+
+use self::programs::{any_job, job_with, update, work};
+use self::rules::{Approving, IDLE_WITHIN};
+use crate::caller::{Caller, Deleting, Mode, TIMEOUT};
+use crate::change::ErrorKind::{Failure, Refusal};
+use crate::change::job::{Instruction, JobEffect, PlannedJob, Work};
+use crate::change::{Change, Effect, Grain};
+use crate::feature::{Feature, operation};
+
+pub(crate) const FEATURE: Feature = Feature {
+    operations: &[
+        operation!(start_job).weight(2),
+        operation!(cancel_job),
+        operation!(move_job),
+        operation!(move_long_step).rarity(4),
+        operation!(delete_during_job).rarity(4),
+        operation!(delete_in_update).rarity(6),
+        operation!(retry_dead_job).rarity(3),
+        operation!(discard_dead_job).rarity(4),
+        operation!(retry_and_discard_failing_job).rarity(4),
+        operation!(approve_idle_job).rarity(10),
+    ],
+    final_operations: &[],
+    rules: rules::RULES,
+    expected_counts: rules::EXPECTED_COUNTS,
+};
+
+/// Long enough for a few short steps.
+const SHORT_JOB: Duration = Duration::from_millis(150);
+
+/// In a turn of its own grain, as a durable call, or as a scheduled call.
+async fn start_job(mut caller: Caller) {
+    let mut job = any_job(&mut caller);
+    job.delay = caller.random.one_in(4).then(|| caller.random.milliseconds(1..1_000));
+    let sender = caller.any_ledger();
+    let change = caller.unreliable_change();
+    apply(&caller, sender, change, JobEffect::Start(job)).await;
+}
+
+async fn cancel_job(mut caller: Caller) {
+    let job = any_job(&mut caller);
+    start(&mut caller, &job).await;
+    if caller.random.one_in(3) {
+        deactivate(&caller, job.target).await;
+    }
+    // The results of steps queue up behind a slow turn.
+    let change = Change { duration: caller.random.milliseconds(0..100), ..caller.change() };
+    apply(&caller, job.target, change, JobEffect::Cancel(job.program.number)).await;
+}
+
+/// The second move finds a job that was released and claimed again.
+async fn move_job(mut caller: Caller) {
+    let steps = [work(&mut caller, 50..300), work(&mut caller, 200..600), update(&mut caller)];
+    let job = job_with(&mut caller, steps);
+    start(&mut caller, &job).await;
+    for _ in 0..2 {
+        deactivate(&caller, job.target).await;
+        sleep(caller.random.milliseconds(100..500)).await;
+    }
+}
+
+/// The step outlasts both the grace period of a shutdown and a claim without heartbeats.
+async fn move_long_step(mut caller: Caller) {
+    let steps = [work(&mut caller, 11_500..14_000)];
+    let job = job_with(&mut caller, steps);
+    start(&mut caller, &job).await;
+    deactivate(&caller, job.target).await;
+    let change = caller.change();
+    caller.submit(job.target, &change).await;
+}
+
+async fn delete_during_job(mut caller: Caller) {
+    let job = PlannedJob { target: announce_deletion(&caller), ..any_job(&mut caller) };
+    start(&mut caller, &job).await;
+    sleep(caller.random.milliseconds(0..100)).await;
+    let deletion = caller.change().with(Effect::Delete);
+    caller.call(job.target, &deletion, Mode::Plain, TIMEOUT).await;
+}
+
+async fn delete_in_update(mut caller: Caller) {
+    let deletion = Instruction::Update(caller.change().with(Effect::Delete));
+    let steps = [work(&mut caller, 0..100), deletion];
+    let job = PlannedJob { target: announce_deletion(&caller), ..job_with(&mut caller, steps) };
+    start(&mut caller, &job).await;
+}
+
+/// One operator stalls during a retry. Meanwhile another retries the job, which becomes a dead letter again.
+async fn retry_dead_job(mut caller: Caller) {
+    let steps = [update(&mut caller).then(Refusal), work(&mut caller, 0..20).then(Refusal), update(&mut caller).into()];
+    let job = PlannedJob { fallback: None, ..job_with(&mut caller, steps) };
+    start(&mut caller, &job).await;
+    sleep(SHORT_JOB).await;
+
+    let before_stall = caller.random.milliseconds(0..8);
+    let mut stalling = pin!(operator::retry(&caller, job.target, Status::Refused));
+    let has_stalled = timeout(before_stall, &mut stalling).await.is_err();
+    operator::retry(&caller, job.target, Status::Refused).await;
+    sleep(SHORT_JOB).await;
+    if has_stalled {
+        stalling.await;
+    }
+    operator::retry(&caller, job.target, Status::Refused).await;
+}
+
+async fn discard_dead_job(mut caller: Caller) {
+    let steps = [work(&mut caller, 0..20).then(Refusal)];
+    let job = job_with(&mut caller, steps);
+    start(&mut caller, &job).await;
+    sleep(SHORT_JOB).await;
+    operator::discard(&caller, job.target, Status::Refused).await;
+}
+
+async fn retry_and_discard_failing_job(mut caller: Caller) {
+    let failing = Instruction::Work(Work { duration: Duration::ZERO, failures: 2 });
+    let steps = [update(&mut caller).then(Failure), failing.into()];
+    let job = job_with(&mut caller, steps);
+    start(&mut caller, &job).await;
+    sleep(SHORT_JOB).await;
+    operator::retry(&caller, job.target, Status::Failing).await;
+    sleep(SHORT_JOB).await;
+    let status = caller.random.pick(&[Status::Failing, Status::Running]);
+    operator::discard(&caller, job.target, status).await;
+}
+
+/// The approval comes after all other operations, so only the wake-up can resume the job after its crash.
+async fn approve_idle_job(mut caller: Caller) {
+    const OTHER_OPERATIONS: Duration = Duration::from_secs(10);
+    const RESUMES_WITHIN: Duration = Duration::from_secs(20);
+
+    let steps = [Instruction::AwaitApproval, update(&mut caller)];
+    let job = job_with(&mut caller, steps);
+    start(&mut caller, &job).await;
+    if polling::ends_within(&caller.recorder, &job, OTHER_OPERATIONS + IDLE_WITHIN).await {
+        return;
+    }
+
+    caller.recorder.record(Approving(job.program.number));
+    let change = caller.change();
+    apply(&caller, job.target, change, JobEffect::Approve(job.program.number)).await;
+    polling::ends_within(&caller.recorder, &job, RESUMES_WITHIN).await;
+}
+
+async fn start(caller: &mut Caller, job: &PlannedJob) {
+    let change = caller.change();
+    apply(caller, job.target, change, JobEffect::Start(job.clone())).await;
+}
+
+/// Without an idempotency key: a retry after a deletion would start a second job with the same number.
+async fn apply(caller: &Caller, ledger: Grain, change: Change, effect: JobEffect) {
+    caller.call(ledger, &change.with(Effect::Job(effect)), Mode::Plain, TIMEOUT).await;
+}
+
+/// A deletion excuses a missing call, so the other ledgers are spared.
+fn announce_deletion(caller: &Caller) -> Grain {
+    let ledger = Grain::Ledger(2);
+    caller.recorder.record(Deleting(ledger));
+    ledger
+}
+
+async fn deactivate(caller: &Caller, ledger: Grain) {
+    drop(caller.context.grain(ledger.identity()).deactivate().await);
+}

@@ -1,0 +1,222 @@
+//! The rules for how a job begins, resumes and ends.
+
+use std::time::Duration;
+
+use gristmill::generated::simulation::ActivityKind;
+use gristmill::report::internal::Status as ListedStatus;
+use gristmill_testkit::internal::Event;
+
+use super::faults::{faults_during, may_lose_runner};
+use super::steps::commits_of;
+use crate::change::job::{Instruction, JobEffect, JobNumber};
+use crate::change::{Call, Effect, ErrorKind};
+use crate::feature::{Verdict, ensure};
+use crate::grains::Execution;
+use crate::grains::job::{AttemptBegan, AttemptEnded, WorkBegan, WorkEnded};
+use crate::history::jobs::{Status, StoredJob, Transition};
+use crate::history::{History, Settled};
+use crate::jobs::operator::DiscardingJobs;
+use crate::known_faults::KnownFault;
+use crate::operator::{Command, is_commanded};
+use crate::recorder::Moment;
+
+pub(crate) const EXPECTED_COUNTS: &[&str] = &[
+    "job: Returned",
+    "job: Cancelled",
+    "job: FellBack",
+    "job: Deleted",
+    "job: DeletedByUpdate",
+    "job: Discarded",
+    "job: DeadLetter to Queued",
+    "job: DeadLetter to Ended",
+    IDLE,
+];
+
+const IDLE: &str = "job: waits without an activation";
+
+/// A wake-up after ten seconds releases a waiting job, and three sweeps of five seconds find the ledger idle.
+pub(crate) const IDLE_WITHIN: Duration = Duration::from_secs(27);
+
+/// A cancelled job is dropped "within about a second".
+const DROPPED_WITHIN: Duration = Duration::from_millis(2_500);
+
+/// A job is about to be approved.
+pub(crate) struct Approving(pub(crate) JobNumber);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Returned,
+    Cancelled,
+    FellBack,
+    Deleted,
+    DeletedByUpdate,
+    Discarded,
+}
+
+/// J4.
+pub(super) fn job_begins_after_its_commit(history: &History, job: &StoredJob) -> Verdict {
+    for began in history.observed::<AttemptBegan>().filter(|began| began.job == job.number) {
+        ensure!(job.sent_at.is_some_and(|at| at < began.at), "it is sent at {:?}, and {began:?}", job.sent_at);
+    }
+    Ok(())
+}
+
+pub(super) fn job_inherits_metadata(history: &History, job: &StoredJob) -> Verdict {
+    for began in history.observed::<AttemptBegan>().filter(|began| began.job == job.number) {
+        ensure!(began.tag == job.tag, "it has the tag {:?}, and {began:?}", job.tag);
+    }
+    Ok(())
+}
+
+/// J5. The same holds for a job that has ended otherwise.
+pub(super) fn cancelled_job_records_nothing(history: &History, job: &StoredJob) -> Verdict {
+    if let Some(at) = commit_with(history, JobEffect::Cancel(job.number))
+        && job.status_before(at) == Status::Running
+    {
+        // An earlier turn of the same commit may have made it a dead letter.
+        let is_stopped = job.transitions.iter().any(|it| it.at == at && it.to != Status::Running);
+        ensure!(is_stopped, "it outlasts its cancellation at {at:?}");
+    }
+
+    let Some(&Transition { at: end, .. }) = job.end() else { return Ok(()) };
+    for record in &job.records {
+        ensure!(record.at < end, "it ends at {end:?}, and has {record:?}");
+    }
+    for began in history.observed::<WorkBegan>().filter(|began| began.step.job == job.number) {
+        ensure!(began.at < end, "it ends at {end:?}, and {began:?}");
+    }
+    for ended in history.observed::<WorkEnded>().filter(|ended| ended.0.job == job.number) {
+        let is_in_time = ended.at.time < end.time + DROPPED_WITHIN;
+        let mut faults = faults_during(history, end.time..end.time + DROPPED_WITHIN);
+        ensure!(is_in_time || faults.next().is_some(), "it ends at {end:?}, and {ended:?}");
+    }
+    Ok(())
+}
+
+/// J7.
+pub(super) fn job_ends_without_a_caller(history: &History, job: &StoredJob) -> Verdict {
+    let Some(sent_at) = job.sent_at else { return Ok(()) };
+    let settled_at = history.observed::<Settled>().next().unwrap().at;
+    let status = job.status_before(settled_at);
+    let holds = match status {
+        Status::Ended | Status::DeadLetter => true,
+        Status::Running => awaits_approval(job) && commit_with(history, JobEffect::Approve(job.number)).is_none(),
+        Status::Queued => {
+            history.is_deleted_after(job.plan.target, sent_at)
+                || job.plan.delay.is_some() && history.is_deleted_after(job.sender, sent_at)
+                || commit_with(history, JobEffect::Cancel(job.number)) == Some(sent_at)
+                || may_be_discarded(history, job, status, settled_at)
+        }
+    };
+    ensure!(holds, "it is still {status:?}");
+    Ok(())
+}
+
+/// J8.
+pub(super) fn ended_job_leaves_no_rows(_: &History, job: &StoredJob) -> Verdict {
+    for transition in job.transitions.iter().filter(|it| [it.from, it.to].contains(&Status::Ended)) {
+        ensure!(transition.rows == 0, "{transition:?}");
+    }
+    Ok(())
+}
+
+/// J9.
+pub(super) fn job_has_one_outcome(history: &History, job: &StoredJob) -> Verdict {
+    for transition in job.transitions.iter().filter(|it| it.from != it.to) {
+        history.count(format!("job: {:?} to {:?}", transition.from, transition.to));
+        let is_dead = job.plan.fallback.is_none() && has_ended(history, job, Some(ErrorKind::Refusal), transition.at);
+        ensure!(transition.to != Status::DeadLetter || is_dead, "{transition:?} has no cause");
+    }
+
+    let Some(end) = job.end() else { return Ok(()) };
+    let outcome = outcome(history, job, end).ok_or_else(|| format!("{end:?} has no cause"))?;
+    history.count(format!("job: {outcome:?}"));
+
+    let targets_other = job.plan.fallback.as_ref().is_some_and(|fallback| fallback.target != job.plan.target);
+    let needs_fallback = outcome == Outcome::FellBack || outcome == Outcome::Deleted && targets_other;
+    let fallbacks = &job.fallbacks;
+    ensure!(
+        fallbacks == needs_fallback.then_some(end.at).as_slice(),
+        "it is {outcome:?}, with fallbacks {fallbacks:?}"
+    );
+    Ok(())
+}
+
+/// It then takes effect once.
+pub(super) fn fallback_of_job_has_a_cause(history: &History, job: &StoredJob) -> Verdict {
+    let Some(Call { target, change }) = &job.plan.fallback else { return Ok(()) };
+    let commits = commits_of(history, change);
+    let Some(&sent_at) = job.fallbacks.first() else {
+        ensure!(commits.is_empty(), "its fallback was not sent, and is committed at {commits:?}");
+        return Ok(());
+    };
+    let may_be_lost = history.is_deleted_after(*target, sent_at) || is_commanded(history, Command::Discard, change.id);
+    ensure!(commits.len() == 1 || commits.is_empty() && may_be_lost, "its fallback is committed at {commits:?}");
+
+    if has_ended(history, job, Some(ErrorKind::Refusal), sent_at) {
+        return Ok(());
+    }
+    ensure!(
+        history.commits.iter().any(|commit| commit.at == sent_at && commit.leaves_no_record(job.plan.target)),
+        "its fallback is sent at {sent_at:?}"
+    );
+    let is_complete = job.plan.program.steps().all(|(step, _)| job.record(step).is_some());
+    ensure!(!is_complete || history.tolerates(KnownFault::CompleteJobFallsBack, true), "it has recorded all steps");
+    Ok(())
+}
+
+/// J10.
+pub(super) fn waiting_job_lets_its_grain_deactivate(history: &History, job: &StoredJob) -> Verdict {
+    let Some(approving) = history.observed::<Approving>().find(|it| it.0 == job.number) else { return Ok(()) };
+    let now = approving.at;
+
+    let identity = job.plan.target.identity();
+    let mut events = history.events.iter().filter(|event| event.at < now);
+    let last = events.rfind(|event| matches!(&event.value, Event::Activity(it) if it.grain == identity)).unwrap();
+    if matches!(&last.value, Event::Activity(it) if matches!(it.kind, ActivityKind::Deactivated { .. })) {
+        history.count(IDLE);
+        return Ok(());
+    }
+
+    let is_recent = now.time < last.at.time + IDLE_WITHIN;
+    let is_disturbed = faults_during(history, last.at.time..now.time).any(may_lose_runner);
+    ensure!(is_recent || is_disturbed, "its grain is idle from {:?}, and still active at {now:?}", last.at);
+    Ok(())
+}
+
+fn outcome(history: &History, job: &StoredJob, end: &Transition) -> Option<Outcome> {
+    if history.deletions(job.plan.target).any(|at| at == end.at) {
+        let is_own = job.plan.program.steps().any(|(_, step)| {
+            matches!(&step.instruction, Instruction::Update(change) if commits_of(history, change) == [end.at])
+        });
+        Some(if is_own { Outcome::DeletedByUpdate } else { Outcome::Deleted })
+    } else if job.fallbacks.contains(&end.at) {
+        Some(Outcome::FellBack)
+    } else if commit_with(history, JobEffect::Cancel(job.number)) == Some(end.at) {
+        Some(Outcome::Cancelled)
+    } else if has_ended(history, job, None, end.at) {
+        Some(Outcome::Returned)
+    } else {
+        may_be_discarded(history, job, end.from, end.at).then_some(Outcome::Discarded)
+    }
+}
+
+/// Whether the function has ended in this way.
+fn has_ended(history: &History, job: &StoredJob, error: Option<ErrorKind>, before: Moment) -> bool {
+    history.observed::<AttemptEnded>().any(|ended| ended.job == job.number && ended.error == error && ended.at < before)
+}
+
+fn may_be_discarded(history: &History, job: &StoredJob, status: Status, before: Moment) -> bool {
+    let mut commands = history.observed::<DiscardingJobs>().filter(|it| it.ledger == job.plan.target && it.at < before);
+    commands.any(|command| (command.status == ListedStatus::Refused) == (status == Status::DeadLetter))
+}
+
+fn commit_with(history: &History, effect: JobEffect) -> Option<Moment> {
+    let effect = Effect::Job(effect);
+    let mut executions = history.observed::<Execution>().filter(|it| it.change.effects.contains(&effect));
+    executions.find_map(|execution| history.committed_at(execution.id))
+}
+
+fn awaits_approval(job: &StoredJob) -> bool {
+    job.plan.program.steps().any(|(_, step)| step.instruction == Instruction::AwaitApproval)
+}

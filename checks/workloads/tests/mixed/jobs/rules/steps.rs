@@ -1,0 +1,142 @@
+//! The rules for steps, updates, calls and waits.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gristmill::monitoring::ClusterEvent;
+use gristmill_testkit::FaultKind;
+use gristmill_testkit::internal::Event;
+
+use super::faults::{faults_during, may_lose_runner};
+use crate::change::job::Instruction;
+use crate::change::{Call, Change};
+use crate::feature::{Verdict, ensure};
+use crate::grains::job::{AttemptEnded, StepReached, StepResult, StepReturned, WorkBegan};
+use crate::history::History;
+use crate::history::jobs::{Record, StoredJob};
+use crate::recorder::{Moment, Observed};
+
+/// What the only host of a kind leaves to steps, of the simulation's grace period of eight seconds.
+const GRACE_PERIOD: Duration = Duration::from_millis(5_500);
+
+/// J1.
+pub(super) fn recorded_step_never_begins_again(history: &History, job: &StoredJob) -> Verdict {
+    for began in work_of(history, job) {
+        let record = job.record(began.step);
+        ensure!(record.is_none_or(|record| began.at < record.at), "{began:?} follows {record:?}");
+    }
+    Ok(())
+}
+
+/// J2. Each attempt continues with that result, after its commit.
+pub(super) fn step_has_one_result(history: &History, job: &StoredJob) -> Verdict {
+    let mut recorded = BTreeSet::new();
+    for Record { at, step } in &job.records {
+        ensure!(recorded.insert((&step.name, step.number, step.is_deadline)), "{step:?} is recorded again at {at:?}");
+    }
+
+    for returned in results_of(history, job) {
+        let first = results_of(history, job).find(|first| first.step == returned.step).unwrap();
+        ensure!(returned.result == first.result, "{returned:?} differs from {first:?}");
+
+        // The commit that ends a job may also be the one that has accepted the result.
+        let record = job.record(returned.step);
+        let stored_at = record.map(|record| record.at).or(job.end().map(|end| end.at));
+        ensure!(stored_at.is_some_and(|at| at < returned.at), "{returned:?} precedes its commit");
+
+        let is_stored = match returned.result {
+            StepResult::Worked(value) => record.is_none_or(|record| record.step.value == value.to_string()),
+            StepResult::Committed(execution) => history.committed_at(execution).is_some_and(|at| at < returned.at),
+            StepResult::Refused(_) | StepResult::TimedOut(_) | StepResult::Approved => true,
+        };
+        ensure!(is_stored, "{returned:?} is not what was stored: {record:?}");
+    }
+    Ok(())
+}
+
+pub(super) fn step_has_its_own_key(history: &History, job: &StoredJob) -> Verdict {
+    for one in work_of(history, job) {
+        for other in history.observed::<WorkBegan>() {
+            ensure!((one.step == other.step) == (one.key == other.key), "{one:?} and {other:?}");
+        }
+    }
+    Ok(())
+}
+
+/// J3. Its record is in the same commit.
+pub(super) fn update_is_committed_once(history: &History, job: &StoredJob) -> Verdict {
+    for (step, planned) in job.plan.program.steps() {
+        let Instruction::Update(change) = &planned.instruction else { continue };
+        let commits = commits_of(history, change);
+        let record = job.record(step);
+        let holds = match record {
+            Some(record) => commits == [record.at],
+            None => commits.is_empty() || job.end().is_some_and(|end| commits == [end.at]),
+        };
+        ensure!(holds, "{step:?} has the commits {commits:?}, and {record:?}");
+    }
+    Ok(())
+}
+
+pub(super) fn call_of_job_is_committed_once(history: &History, job: &StoredJob) -> Verdict {
+    for (step, planned) in job.plan.program.steps() {
+        let Instruction::Call(Call { target, change }) = &planned.instruction else { continue };
+        for pair in commits_of(history, change).windows(2) {
+            // A deletion removes the stored replies.
+            let is_deleted = history.deletions(*target).any(|at| (pair[0]..pair[1]).contains(&at));
+            ensure!(is_deleted, "{step:?} has the commits {pair:?}");
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn wait_does_not_end_early(history: &History, job: &StoredJob) -> Verdict {
+    for returned in results_of(history, job) {
+        let StepResult::TimedOut(duration) = returned.result else { continue };
+        let reached = history.observed::<StepReached>().find(|reached| reached.step == returned.step).unwrap();
+        let mut faults = faults_during(history, reached.at.time..returned.at.time);
+        let is_over = returned.clock >= reached.clock + duration;
+        ensure!(is_over || faults.any(|it| it.kind() == Some(FaultKind::ClockSkew)), "{reached:?}, {returned:?}");
+    }
+    Ok(())
+}
+
+/// J6.
+pub(super) fn planned_move_repeats_no_step(history: &History, job: &StoredJob) -> Verdict {
+    for first in work_of(history, job).filter(|first| !first.fails) {
+        if let Some(second) = work_of(history, job).find(|other| other.step == first.step && other.at > first.at) {
+            ensure!(may_be_repeated(history, first, second), "{first:?} is repeated at {:?}", second.at);
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn commits_of(history: &History, change: &Change) -> Vec<Moment> {
+    let mut commits: Vec<_> = history.commits_of(change.id).map(|commit| commit.at).collect();
+    commits.sort();
+    commits
+}
+
+fn may_be_repeated(history: &History, first: &Observed<WorkBegan>, second: &Observed<WorkBegan>) -> bool {
+    let mut ends = history.observed::<AttemptEnded>().filter(|ended| ended.job == first.step.job);
+    let has_returned = ends.any(|ended| (first.at..second.at).contains(&ended.at));
+
+    let mut later = history.events.iter().filter(|event| event.at > first.at && event.process == first.process);
+    let has_left = later.any(|it| matches!(it.value, Event::Ended | Event::Cluster(ClusterEvent::Rejoined { .. })));
+
+    let is_lost = faults_during(history, first.at.time..second.at.time).any(may_lose_runner);
+    let has_jumped = second.clock > first.clock + (second.at.time - first.at.time);
+
+    history.permits("Concurrent steps finish first, unless the function has returned or panicked", has_returned)
+        || history.permits("the steps have its grace period", has_left && first.duration > GRACE_PERIOD)
+        || history.permits("A step that is aborted is repeated", is_lost)
+        || history.permits("for 10 s by the new member's clock", has_jumped)
+}
+
+fn work_of<'a>(history: &'a History, job: &StoredJob) -> impl Iterator<Item = &'a Observed<WorkBegan>> {
+    history.observed::<WorkBegan>().filter(|began| began.step.job == job.number)
+}
+
+fn results_of<'a>(history: &'a History, job: &StoredJob) -> impl Iterator<Item = &'a Observed<StepReturned>> {
+    history.observed::<StepReturned>().filter(|returned| returned.step.job == job.number)
+}
