@@ -353,7 +353,7 @@ pub(crate) struct Shelf {
 
 #[gristmill::grain]
 impl Shelf {
-    pub fn add(&mut self) {
+    pub(crate) fn add(&mut self) {
         self.books += 1;
     }
 }
@@ -367,7 +367,7 @@ pub(crate) struct IndexedShelf {
 impl IndexedShelf {
     const BOOKS: Index<IndexedShelfClient, Self, u32> = Index::new("books", |shelf| Some(shelf.books));
 
-    pub fn add(&mut self) {
+    pub(crate) fn add(&mut self) {
         self.books += 1;
     }
 }
