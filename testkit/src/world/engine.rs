@@ -4,6 +4,7 @@ mod clock;
 mod faults;
 mod member;
 mod supervisor;
+mod watchdog;
 
 use std::any::Any;
 use std::hash::{Hash as _, Hasher as _};
@@ -20,12 +21,13 @@ use gristmill::generated::simulation::observe;
 use tokio::time::Instant;
 
 use self::supervisor::Supervisor;
+use self::watchdog::Heartbeat;
 use super::handle::World;
 use super::history::{Entry, Event};
 use super::host::ProcessId;
 use super::injector::Injector;
 use super::panics;
-use super::plan::{Plan, Point};
+use super::plan::{Plan, ReachedPoint};
 use super::process::{self, Input, LocalTime, Process, TICK};
 use super::settings::Settings;
 use super::state::{Command, Shared, Violation};
@@ -40,7 +42,7 @@ const SUPERVISION_INTERVAL: Duration = Duration::from_millis(50);
 /// Clusters that have formed independently merge within about two minutes.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(4 * 60);
 
-/// How long a test may run on a stable cluster without calling the world.
+/// How long a test may run on a stable cluster.
 const HANG_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// The unoptimized futures of a test and of a node's startup are large.
@@ -62,7 +64,7 @@ pub struct Run {
     /// The simulated time, without jumps of the wall clock.
     pub duration: Duration,
     network_trace: u64,
-    pub(super) points: Vec<Point>,
+    pub(super) points: Vec<ReachedPoint>,
     pub(super) members: usize,
     pub(super) has_next_version: bool,
 }
@@ -99,14 +101,16 @@ impl Run {
 
 /// Runs the body on a new thread, which has no thread-local values of an earlier run and no runtime of the caller.
 pub(super) fn run(settings: &Arc<Settings>, injector: Injector, body: &Body<'_>) -> Run {
+    let (heartbeat, watchdog) = watchdog::new();
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("gristmill-simulation".into()).stack_size(STACK_SIZE);
         let thread = builder.spawn_scoped(scope, || {
             // For the backend. Each process has an environment of its own.
             let mut environment = Environment::new(injector.injected.seed, Duration::ZERO, Instant::now());
-            environment.scope(|| Engine::new(settings, injector, body).run())
+            environment.scope(|| Engine::new(settings, injector, body).run(heartbeat))
         });
         let thread = thread.unwrap_or_else(|error| panic!("cannot start a thread: {error}"));
+        watchdog.watch();
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
@@ -132,7 +136,7 @@ impl<'a> Engine<'a> {
         }
     }
 
-    fn run(mut self) -> Run {
+    fn run(mut self, heartbeat: Heartbeat) -> Run {
         while self.body.is_some() && self.shared.lock().violation.is_none() {
             self.route_input();
             self.run_processes();
@@ -141,6 +145,7 @@ impl<'a> Engine<'a> {
                 self.next_supervision += SUPERVISION_INTERVAL;
                 self.supervisor.supervise(self.now);
                 self.check_liveness();
+                heartbeat.beat();
             }
             self.advance();
         }
@@ -225,9 +230,9 @@ impl<'a> Engine<'a> {
             return;
         }
         let stable_since = *state.stable_since.get_or_insert(self.now);
-        if self.now > stable_since.max(state.last_progress) + HANG_TIMEOUT {
+        if self.now > stable_since + HANG_TIMEOUT {
             let advice = "To skip a long time, use `world.jump` instead of `sleep`";
-            state.fail("the test hangs", format!("it still waits after {HANG_TIMEOUT:?} without a fault. {advice}"));
+            state.fail("the test hangs", format!("it still runs after {HANG_TIMEOUT:?} without a fault. {advice}"));
         }
     }
 
@@ -239,9 +244,9 @@ impl<'a> Engine<'a> {
         state.now = self.now;
     }
 
-    fn finish(mut self) -> Run {
+    fn finish(self) -> Run {
         let mut state = self.shared.lock();
-        let run = Run {
+        let mut run = Run {
             plan: state.injector.injected.clone(),
             violation: state.violation.take(),
             history: std::mem::take(&mut state.history),
@@ -255,11 +260,19 @@ impl<'a> Engine<'a> {
         state.backend = None;
         drop(state);
 
+        // A mock checks its expectations when the last kind that has it is dropped.
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.end_processes())) {
+            let message = panic_message(&*panic).into();
+            run.violation.get_or_insert(Violation { rule: "a destructor panicked".into(), message });
+        }
+        run
+    }
+
+    fn end_processes(mut self) {
         self.client.end((self.body, self.client_context));
         for member in &mut self.supervisor.members {
             member.end_process();
         }
-        run
     }
 }
 

@@ -16,7 +16,7 @@ use super::host::ProcessId;
 use super::node::Node;
 use super::plan::PointKind;
 use super::settings::Settings;
-use super::settle::{WORK_TIMEOUT, settle};
+use super::settle::{WORK_TIMEOUT, settle, stale_grains};
 use super::state::{Command, Shared};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -99,16 +99,16 @@ impl World {
     }
 
     /// Waits until the faults have ended, the cluster has recovered, and all durable calls, jobs and messages of topics
-    /// are done. No fault begins afterwards, until the next [`retry`](Self::retry) or [`jump`](Self::jump).
+    /// are done. No fault begins afterwards, until the next [`retry`](Self::retry), [`jump`](Self::jump) or `settle`.
     ///
     /// It waits for retries, and for scheduled calls and waiting jobs that are due within ten seconds. The run fails
     /// if work keeps failing for a simulated hour, or keeps running for five minutes. A dead letter counts as done.
     pub async fn settle(&self) {
         self.shared.lock().note("settle begins");
-        match settle(&self.shared, WORK_TIMEOUT).await {
-            Ok(()) => self.shared.lock().note("settle returns"),
-            Err(unfinished) => self.fail("work does not finish", unfinished.describe()).await,
-        }
+        self.resume_faults();
+        self.await_work().await;
+        self.deactivate_stale_grains().await;
+        self.shared.lock().note("settle returns");
     }
 
     /// Advances all wall clocks at once, so that scheduled calls and the waits of jobs become due. Timers and
@@ -208,11 +208,35 @@ impl World {
         }
     }
 
+    async fn await_work(&self) {
+        if let Err(unfinished) = settle(&self.shared, WORK_TIMEOUT).await {
+            self.fail("work does not finish", unfinished.describe()).await
+        }
+    }
+
+    /// Makes sure that the reads of the test's assertions see all commits.
+    async fn deactivate_stale_grains(&self) {
+        let stale = {
+            let state = &mut *self.shared.lock();
+            let start = std::mem::replace(&mut state.settled_entries, state.history.len());
+            stale_grains(state.history.get(start..).unwrap_or_default())
+        };
+        let config = self.shared.lock().client_config.upgrade();
+        let Some(context) = config.and_then(|config| config.health().context()) else { return };
+        for grain in &stale {
+            self.shared.lock().note(format!("settle deactivates {grain}, which may have missed a late commit"));
+            // On a stable cluster, this fails only if no member hosts the kind.
+            drop(context.grain(grain.clone()).deactivate().await);
+        }
+        if !stale.is_empty() {
+            self.await_work().await;
+        }
+    }
+
     /// Returns the current time.
     fn resume_faults(&self) -> Duration {
         let mut state = self.shared.lock();
         state.injects = true;
-        state.last_progress = state.now;
         state.now
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gristmill::ClusterIdentity;
 
 use super::fault::{Action, Fault, FaultKind};
-use super::plan::{Plan, PlannedFault, Point, PointKind};
+use super::plan::{Plan, PlannedFault, Point, PointKind, ReachedPoint};
 use super::random::{Random, hash};
 
 /// Fewer than the eight crashes after which a call counts as a poison message.
@@ -16,10 +16,12 @@ const MAX_RANDOM_FAULTS: usize = 6;
 pub(super) struct Injector {
     planned: Vec<PlannedFault>,
     drawn: Vec<DrawnFault>,
+    /// The number of points so far that random faults use.
+    position: usize,
     numbering: Numbering,
     counts: BTreeMap<(PointKind, Option<u16>), u32>,
     /// The points so far.
-    pub(super) points: Vec<Point>,
+    pub(super) points: Vec<ReachedPoint>,
     /// The faults so far. This plan repeats the run.
     pub(super) injected: Plan,
 }
@@ -37,7 +39,7 @@ pub(super) enum Numbering {
 pub(super) struct FaultSpace {
     pub(super) actions: Vec<Action>,
     pub(super) members: usize,
-    pub(super) points: Vec<Point>,
+    pub(super) points: Vec<ReachedPoint>,
     pub(super) numbering: Numbering,
 }
 
@@ -54,6 +56,7 @@ impl Injector {
         Self {
             planned: plan.faults.clone(),
             drawn: Vec::new(),
+            position: 0,
             numbering,
             counts: BTreeMap::new(),
             points: Vec::new(),
@@ -66,19 +69,27 @@ impl Injector {
     }
 
     /// Returns the faults that this event triggers.
-    pub(super) fn reach(&mut self, kind: PointKind, grain: Option<&ClusterIdentity>) -> Vec<PlannedFault> {
+    pub(super) fn reach(
+        &mut self,
+        at: Duration,
+        kind: PointKind,
+        grain: Option<&ClusterIdentity>,
+    ) -> Vec<PlannedFault> {
         let global = self.count(kind, None);
         let of_grain = grain.map_or(global, |grain| self.count(kind, Some(hash(grain) as u16)));
         let point = match self.numbering {
             Numbering::PerGrain => of_grain,
             Numbering::Global => global,
         };
-        let position = self.points.len();
-        self.points.push(point);
+        self.points.push(ReachedPoint { point, at });
+        let position = self.position;
+        self.position += usize::from(kind.is_random());
 
         let mut faults: Vec<_> = self.planned.extract_if(.., |it| [global, of_grain].contains(&it.point)).collect();
         let is_due = |drawn: &mut DrawnFault| {
-            drawn.position <= position && (kind == PointKind::Commit || !drawn.fault.action.needs_commit())
+            let is_suitable =
+                if drawn.fault.action.needs_commit() { kind == PointKind::Commit } else { kind.is_random() };
+            is_suitable && drawn.position <= position
         };
         for DrawnFault { delay, fault, .. } in self.drawn.extract_if(.., is_due) {
             faults.push(PlannedFault { point, delay, fault });
@@ -105,6 +116,7 @@ fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {
         kinds.remove(random.below(kinds.len()));
     }
 
+    let positions = space.points.iter().filter(|reached| reached.point.kind.is_random()).count();
     let mut faults: Vec<DrawnFault> = Vec::new();
     let count = 1 + random.below(MAX_RANDOM_FAULTS);
     while faults.len() < count
@@ -114,7 +126,7 @@ fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {
         // Half of the faults disturb the recovery from the previous one.
         let position = match faults.last() {
             Some(previous) if random.one_in(2) => previous.position + random.below(5),
-            _ => random.below(space.points.len()),
+            _ => random.below(positions),
         };
         if action.kind() == Some(FaultKind::Rollback) {
             let upgrade = if random.one_in(2) { Action::Canary } else { Action::RollingUpgrade };

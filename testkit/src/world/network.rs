@@ -129,7 +129,7 @@ impl Network {
 
     /// Returns `None` if the host does not respond.
     pub(super) fn connect(&mut self, now: Duration, from: ProcessId, to: Host) -> io::Result<Option<SocketId>> {
-        if self.is_cut(now, from.host, to) || self.is_cut(now, to, from.host) {
+        if now < self.end_of_cut(from.host, to) || now < self.end_of_cut(to, from.host) {
             return Ok(None);
         }
         let peer = self.listeners.get(&to).ok_or(ErrorKind::ConnectionRefused)?.process;
@@ -271,13 +271,15 @@ impl Network {
 
     fn deliver_segments(&mut self, now: Duration, socket: SocketId) {
         let Some(&(due, _)) = self.incoming(socket).in_flight.front() else { return };
-        if self.is_cut(now, self.peer_host(socket), self.owner(socket).host) {
+        let healed = self.end_of_cut(self.peer_host(socket), self.owner(socket).host);
+        if now < healed {
             if now < due + DEAD_PEER_TIMEOUT {
                 self.schedule(now + RETRANSMISSION_INTERVAL, socket, ArrivalKind::Segments);
             } else {
-                // The segments stay, so that no later one is delivered. The receiver finds out by keep-alive.
+                // The segments stay, so that no later one is delivered. The receiver finds out by keep-alive, at the
+                // latest when the fault ends.
                 self.schedule(now, socket.peer(), ArrivalKind::Timeout);
-                self.schedule(now + DEAD_PEER_TIMEOUT, socket, ArrivalKind::Timeout);
+                self.schedule(healed.min(now + DEAD_PEER_TIMEOUT), socket, ArrivalKind::Timeout);
             }
             return;
         }
@@ -320,8 +322,8 @@ impl Network {
         self.arrivals.push(due, Arrival { process: self.owner(socket), socket, kind });
     }
 
-    fn is_cut(&self, now: Duration, from: Host, to: Host) -> bool {
-        self.cut_until.get(&(from, to)).is_some_and(|until| now < *until)
+    fn end_of_cut(&self, from: Host, to: Host) -> Duration {
+        self.cut_until.get(&(from, to)).copied().unwrap_or_default()
     }
 
     fn listener(&mut self, process: ProcessId) -> Option<&mut Listener> {

@@ -33,10 +33,18 @@ pub(super) struct Point {
     pub(super) number: u32,
 }
 
+/// A point, and the time at which a run has reached it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReachedPoint {
+    pub(super) point: Point,
+    pub(super) at: Duration,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PointKind {
     /// The cluster has formed, and `World::start` is about to return.
     Start,
+    TurnBegin,
     TurnEnd,
     StepBegin,
     StepEnd,
@@ -63,11 +71,17 @@ impl Point {
 }
 
 impl PointKind {
-    const ALL: [Self; 5] = [Self::Start, Self::TurnEnd, Self::StepBegin, Self::StepEnd, Self::Commit];
+    const ALL: [Self; 6] = [Self::Start, Self::TurnBegin, Self::TurnEnd, Self::StepBegin, Self::StepEnd, Self::Commit];
+
+    /// Whether random faults use it. Most turns end at the time at which they begin.
+    pub(super) const fn is_random(self) -> bool {
+        !matches!(self, Self::TurnBegin)
+    }
 
     const fn name(self) -> &'static str {
         match self {
             Self::Start => "start",
+            Self::TurnBegin => "turn-begin",
             Self::TurnEnd => "turn-end",
             Self::StepBegin => "step-begin",
             Self::StepEnd => "step-end",

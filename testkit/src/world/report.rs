@@ -78,7 +78,7 @@ impl fmt::Display for Divergence {
         writeln!(f, "  first: {}", self.first)?;
         writeln!(f, "  second:{}", self.second)?;
         writeln!(f, "Common causes: SystemTime::now, Instant::now, random numbers and UUIDs, the order of a HashMap,")?;
-        writeln!(f, "select! without `biased`, threads, and state that is created outside the test's closure.")
+        writeln!(f, "select! without `biased`, spawn_blocking, destructors, and state from outside the test's closure.")
     }
 }
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::engine::{self, Body, Run};
-use super::fault::Action;
+use super::fault::{Action, FaultKind};
 use super::handle::World;
 use super::injector::{FaultSpace, Injector, Numbering};
-use super::plan::Plan;
+use super::plan::{Plan, ReachedPoint};
 use super::report::{Divergence, Failure};
 use super::settings::Settings;
-use super::systematic;
+use super::systematic::{self, PASSES, PASSES_AFTER_UPGRADE, Pass};
 
 /// The simulated time after which shrinking gives up. Only a test that hangs reaches it.
 const SHRINK_BUDGET: Duration = Duration::from_secs(60 * 60);
@@ -45,9 +45,10 @@ impl<'a> Search<'a> {
     /// Runs the test without faults, with a fault at each point, and with the random faults of these seeds.
     pub fn check_all(&mut self, seeds: Range<u64>) -> Result<(), Box<Failure>> {
         self.check_without_faults()?;
-        for plan in systematic::plans(&self.space) {
-            let run = self.run(&plan);
-            self.check(run)?;
+        self.check_passes(PASSES, &Plan::default(), &self.space.points.clone())?;
+        if self.space.actions.contains(&Action::RollingUpgrade) {
+            let upgraded = self.check_plan(&systematic::upgrade())?;
+            self.check_passes(PASSES_AFTER_UPGRADE, &upgraded.plan, &upgraded.points)?;
         }
         for seed in seeds {
             let run = self.run_seed(seed);
@@ -58,8 +59,7 @@ impl<'a> Search<'a> {
 
     /// Finds the injection points of the test. A second run shows whether they are the same each time.
     pub fn check_without_faults(&mut self) -> Result<(), Box<Failure>> {
-        let first = self.run(&Plan::default());
-        let first = self.check(first)?;
+        let first = self.check_plan(&Plan::default())?;
         let mut second = self.run(&Plan::default());
         let divergence = Divergence::between(&first, &second);
         if second.violation.is_some() {
@@ -67,10 +67,9 @@ impl<'a> Search<'a> {
         }
         self.divergence = divergence;
 
-        if first.points != second.points {
+        if first.points.iter().map(|it| it.point).ne(second.points.iter().map(|it| it.point)) {
             self.space.numbering = Numbering::Global;
-            let run = self.run(&Plan::default());
-            second = self.check(run)?;
+            second = self.check_plan(&Plan::default())?;
         }
         self.space.actions = Action::ALL.iter().copied().filter(|action| self.allows(*action, &second)).collect();
         self.space.members = second.members;
@@ -102,6 +101,26 @@ impl<'a> Search<'a> {
         Err(Box::new(Failure { run, divergence }))
     }
 
+    /// Adds each fault of the passes to `base`, whose run has these points.
+    fn check_passes(&mut self, passes: &[Pass], base: &Plan, points: &[ReachedPoint]) -> Result<(), Box<Failure>> {
+        for pass in passes {
+            if !self.space.actions.contains(&pass.fault.action) {
+                continue;
+            }
+            for fault in pass.faults(points) {
+                let mut plan = base.clone();
+                plan.faults.push(fault);
+                self.check_plan(&plan)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_plan(&mut self, plan: &Plan) -> Result<Run, Box<Failure>> {
+        let run = self.run(plan);
+        self.check(run)
+    }
+
     fn run_with(&mut self, injector: Injector) -> Run {
         let run = engine::run(&self.settings, injector, &self.body);
         self.runs += 1;
@@ -110,7 +129,9 @@ impl<'a> Search<'a> {
     }
 
     fn allows(&self, action: Action, run: &Run) -> bool {
-        action.kind().is_none_or(|kind| !self.settings.excluded.contains(&kind))
+        let is_included = |kind| !self.settings.excluded.contains(&kind);
+        action.kind().is_none_or(is_included)
+            && (action != Action::Disconnect || is_included(FaultKind::Outage))
             && (self.settings.has_database || !action.needs_database())
             && (run.has_next_version || !action.needs_next_version())
     }

@@ -7,9 +7,12 @@ mod observed;
 use std::task::Poll;
 use std::time::Duration;
 
+use gristmill::ClusterIdentity;
 use tokio::time::sleep;
 
 use self::observed::Observed;
+use super::history::{CommitOutcome, Entry, Event};
+use super::process::TICK;
 use super::state::{Shared, State};
 use crate::stored::{PendingWork, WorkKind, pending_work};
 
@@ -39,7 +42,7 @@ pub struct Unfinished {
     /// The work in the database.
     pub work: Vec<PendingWork>,
     /// The grains whose turns are still running.
-    pub turns: Vec<gristmill::ClusterIdentity>,
+    pub turns: Vec<ClusterIdentity>,
 }
 
 /// Faults continue meanwhile, because most of a test's durable calls and steps run during this wait.
@@ -52,12 +55,29 @@ pub(super) async fn settle(shared: &Shared, timeout: Duration) -> Result<(), Unf
         }
         let work = read_work(shared).await;
         let mut state = shared.lock();
-        state.last_progress = state.now;
         if let Poll::Ready(result) = settling.poll(work, &mut state) {
             state.injects = false;
             return result;
         }
     }
+}
+
+/// The grains whose last commit was applied late. An activation that has loaded the state before that notices it only
+/// seconds later, or when it commits ("Late commits" in `docs/semantics.md`).
+pub(super) fn stale_grains(history: &[Entry]) -> Vec<ClusterIdentity> {
+    let mut stale = Vec::new();
+    for Entry { at, event, .. } in history {
+        let Event::Commit(sent, outcome) = event else { continue };
+        let Some(state) = &sent.commit.state else { continue };
+        match outcome {
+            CommitOutcome::Unacknowledged if sent.summary.is_some() && *at > sent.sent_at + TICK => {
+                stale.push(state.grain.clone());
+            }
+            CommitOutcome::Applied => stale.retain(|grain| *grain != state.grain),
+            _ => {}
+        }
+    }
+    stale
 }
 
 /// The progress of one call of [`settle`].

@@ -1,11 +1,12 @@
 //! What the engine shares with the processes of a run. No code of a node or of the user runs under its lock.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
-use gristmill::generated::simulation::{Activity, ActivityKind};
+use gristmill::generated::simulation::{Activity, ActivityKind, Source};
 use gristmill::network::BoxFuture;
 use gristmill::storage::GrainStorage;
 use gristmill::{ClusterConfig, ClusterContext, ClusterIdentity, Kind};
@@ -22,6 +23,9 @@ use super::random::Random;
 
 /// The wall clock at the start of each run: 2030-01-01 00:00 UTC.
 const START_TIME: Duration = Duration::from_secs(1_893_456_000);
+
+/// Further turns of timers in a row are no injection points, or a short period would multiply the runs.
+const MAX_TIMER_TURNS: u32 = 3;
 
 #[derive(Clone)]
 pub(super) struct Shared(Arc<Mutex<State>>);
@@ -50,10 +54,12 @@ pub(super) struct State {
     pub(super) stable_since: Option<Duration>,
 
     pub(super) history: Vec<Entry>,
+    /// The length of the history at the end of the last `settle`.
+    pub(super) settled_entries: usize,
     pub(super) turns: Vec<RunningTurn>,
     pub(super) last_activity: Duration,
-    /// The last time at which the test has called the world.
-    pub(super) last_progress: Duration,
+    /// For each grain whose last turns were those of timers, their number.
+    timer_turns: HashMap<ClusterIdentity, u32>,
     pub(super) violation: Option<Violation>,
     pub(super) random_of_test: Random,
     pub(super) random_of_members: Random,
@@ -117,9 +123,10 @@ impl Shared {
             faults: Queue::new(),
             stable_since: None,
             history: Vec::new(),
+            settled_entries: 0,
             turns: Vec::new(),
             last_activity: Duration::ZERO,
-            last_progress: Duration::ZERO,
+            timer_turns: HashMap::new(),
             violation: None,
             random_of_test: Random::new(seed, "test"),
             random_of_members: Random::new(seed, "members"),
@@ -171,7 +178,13 @@ impl State {
         let grain = &activity.grain;
         let is_other = |turn: &RunningTurn| turn.process != process || turn.grain != *grain;
         match activity.kind {
-            ActivityKind::TurnBegan { .. } => {
+            ActivityKind::TurnBegan { source, .. } => {
+                if source == Source::Timer {
+                    *self.timer_turns.entry(grain.clone()).or_default() += 1;
+                } else {
+                    self.timer_turns.remove(grain);
+                }
+                self.reach(PointKind::TurnBegin, Some(grain));
                 self.turns.push(RunningTurn { process, grain: grain.clone(), began: self.wall_clock() });
             }
             ActivityKind::TurnEnded { .. } => {
@@ -179,8 +192,14 @@ impl State {
                 self.reach(PointKind::TurnEnd, Some(grain));
             }
             ActivityKind::Deactivated { .. } => self.turns.retain(is_other),
-            ActivityKind::StepBegan { .. } => self.reach(PointKind::StepBegin, Some(grain)),
-            ActivityKind::StepEnded { .. } => self.reach(PointKind::StepEnd, Some(grain)),
+            ActivityKind::StepBegan { .. } => {
+                self.timer_turns.remove(grain);
+                self.reach(PointKind::StepBegin, Some(grain));
+            }
+            ActivityKind::StepEnded { .. } => {
+                self.timer_turns.remove(grain);
+                self.reach(PointKind::StepEnd, Some(grain));
+            }
             _ => {}
         }
         self.last_activity = self.now;
@@ -197,14 +216,15 @@ impl State {
 
     /// Triggers the faults of an injection point.
     pub(super) fn reach(&mut self, kind: PointKind, grain: Option<&ClusterIdentity>) {
-        if !self.injects || self.members == 0 {
+        let timer_turns = grain.and_then(|grain| self.timer_turns.get(grain));
+        if !self.injects || self.members == 0 || timer_turns.is_some_and(|turns| *turns > MAX_TIMER_TURNS) {
             return;
         }
         let here = match self.process() {
             Some(ProcessId { host: Host::Member(member), .. }) => member,
             _ => 0,
         };
-        for PlannedFault { delay, mut fault, .. } in self.injector.reach(kind, grain) {
+        for PlannedFault { delay, mut fault, .. } in self.injector.reach(self.now, kind, grain) {
             fault.member = (here + fault.member) % self.members;
             fault.peer = (here + fault.peer) % self.members;
             self.inject(delay, fault);

@@ -2,85 +2,102 @@
 
 use std::time::Duration;
 
-use super::fault::{Action, Fault, FaultKind};
-use super::injector::FaultSpace;
-use super::plan::{Plan, PlannedFault, Point, PointKind};
+use super::fault::{Action, Fault};
+use super::plan::{Plan, PlannedFault, Point, PointKind, ReachedPoint};
 
 const BRIEF: Duration = Duration::from_millis(200);
 
 /// Long enough for the eviction of a member with a witness and the default timing.
 const UNTIL_EVICTED: Duration = Duration::from_secs(6);
 
-/// Where a fault is injected.
+/// A turn or step that takes less has only read from the database, or has made one call.
+const MIN_INTERRUPTED_WORK: Duration = Duration::from_millis(10);
+
+/// The passes that find the most mistakes come first.
+pub(super) const PASSES: &[Pass] = &[
+    Pass::new(Action::Crash, Places::EachEffect, BRIEF),
+    Pass::new(Action::CrashAfterCommit, Places::Each(PointKind::Commit), BRIEF),
+    Pass::new(Action::Crash, Places::DuringWork, BRIEF),
+    Pass::new(Action::CrashInRealTime, Places::FirstSteps, BRIEF),
+    Pass::new(Action::UpgradeAll, Places::EachEffect, Duration::ZERO),
+    Pass::new(Action::RollingUpgrade, Places::EachEffect, Duration::ZERO),
+    Pass::new(Action::ResetConnections, Places::Each(PointKind::TurnEnd), Duration::ZERO),
+    Pass::new(Action::LateCommit, Places::Each(PointKind::Commit), BRIEF),
+    Pass::new(Action::Stall, Places::Each(PointKind::StepBegin), UNTIL_EVICTED),
+    Pass::new(Action::Restart, Places::Each(PointKind::StepBegin), Duration::ZERO),
+];
+
+/// The next version may have other commits and steps.
+pub(super) const PASSES_AFTER_UPGRADE: &[Pass] = &[
+    Pass::new(Action::RollbackAll, Places::EachEffect, Duration::ZERO),
+    Pass::new(Action::Crash, Places::EachEffect, BRIEF),
+    Pass::new(Action::CrashAfterCommit, Places::Each(PointKind::Commit), BRIEF),
+];
+
+/// One run for each place, with the same fault.
+#[derive(Debug)]
+pub(super) struct Pass {
+    pub(super) fault: Fault,
+    places: Places,
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Places {
     Each(PointKind),
     /// Each commit and end of a step, and the end of each turn that has no commit.
     EachEffect,
+    /// After one and two thirds of each turn and step that waits, which may be between two of its requests.
+    DuringWork,
     /// The ends of the first three steps, for a fault that is expensive.
     FirstSteps,
 }
 
-/// Each pass injects one action. Those that find the most mistakes come first.
-const PASSES: &[(Action, Places, Duration)] = &[
-    (Action::Crash, Places::EachEffect, BRIEF),
-    (Action::CrashAfterCommit, Places::Each(PointKind::Commit), BRIEF),
-    (Action::CrashInRealTime, Places::FirstSteps, BRIEF),
-    (Action::UpgradeAll, Places::EachEffect, Duration::ZERO),
-    (Action::RollbackAll, Places::EachEffect, Duration::ZERO),
-    (Action::RollingUpgrade, Places::EachEffect, Duration::ZERO),
-    (Action::ResetConnections, Places::Each(PointKind::TurnEnd), Duration::ZERO),
-    (Action::LateCommit, Places::Each(PointKind::Commit), BRIEF),
-    (Action::Stall, Places::Each(PointKind::StepBegin), UNTIL_EVICTED),
-    (Action::Restart, Places::Each(PointKind::StepBegin), Duration::ZERO),
-];
-
-pub(super) fn plans(space: &FaultSpace) -> Vec<Plan> {
-    let mut plans = Vec::new();
-    for &(action, places, duration) in PASSES {
-        if space.actions.contains(&action) {
-            plans.extend(places.select(&space.points).into_iter().map(|point| plan(action, point, duration)));
-        }
-    }
-    plans
+/// The plan in which the next version handles all calls of the test.
+pub(super) fn upgrade() -> Plan {
+    let fault = Fault::new(Action::RollingUpgrade, 0, Duration::ZERO);
+    Plan { seed: 0, faults: vec![PlannedFault { point: Point::START, delay: Duration::ZERO, fault }] }
 }
 
-fn plan(action: Action, point: Point, duration: Duration) -> Plan {
-    let at = |point, action| PlannedFault { point, delay: Duration::ZERO, fault: Fault::new(action, 0, duration) };
-    let mut plan = Plan::default();
-    if action.kind() == Some(FaultKind::Rollback) {
-        plan.faults.push(at(Point::START, Action::RollingUpgrade));
+impl Pass {
+    const fn new(action: Action, places: Places, duration: Duration) -> Self {
+        Self { fault: Fault::new(action, 0, duration), places }
     }
-    plan.faults.push(at(point, action));
-    plan
+
+    /// The fault of each run, given the points of a run without it.
+    pub(super) fn faults(&self, mut points: &[ReachedPoint]) -> Vec<PlannedFault> {
+        let mut faults = Vec::new();
+        while let [reached, later @ ..] = points {
+            for delay in self.places.delays(reached, later) {
+                faults.push(PlannedFault { point: reached.point, delay, fault: self.fault });
+            }
+            points = later;
+        }
+        if matches!(self.places, Places::FirstSteps) {
+            faults.truncate(3);
+        }
+        faults
+    }
 }
 
 impl Places {
-    fn select(self, points: &[Point]) -> Vec<Point> {
-        let of_kind = |kind| points.iter().copied().filter(move |point| point.kind == kind);
-        match self {
-            Self::Each(kind) => of_kind(kind).collect(),
-            Self::FirstSteps => of_kind(PointKind::StepEnd).take(3).collect(),
-            Self::EachEffect => effects(points),
-        }
-    }
-}
-
-fn effects(mut points: &[Point]) -> Vec<Point> {
-    let mut effects = Vec::new();
-    while let [point, later @ ..] = points {
-        let is_effect = match point.kind {
-            PointKind::Commit | PointKind::StepEnd => true,
-            PointKind::Start | PointKind::StepBegin => false,
-            PointKind::TurnEnd => {
-                let next = later.iter().find(|next| next.grain == point.grain);
-                next.is_none_or(|next| next.kind != PointKind::Commit)
-            }
+    /// The times after a point at which a fault is injected.
+    fn delays(self, reached: &ReachedPoint, later: &[ReachedPoint]) -> Vec<Duration> {
+        let Point { kind, grain, .. } = reached.point;
+        let mut later = later.iter().filter(|next| next.point.grain == grain);
+        let mut thirds_until = |end| {
+            let duration = later.find(|next| next.point.kind == end).map_or(Duration::ZERO, |end| end.at - reached.at);
+            let third = Duration::from_millis(duration.as_millis() as u64 / 3);
+            if duration < MIN_INTERRUPTED_WORK { Vec::new() } else { vec![third, 2 * third] }
         };
-        if is_effect {
-            effects.push(*point);
-        }
-        points = later;
+        let is_included = match (self, kind) {
+            (Self::DuringWork, PointKind::TurnBegin) => return thirds_until(PointKind::TurnEnd),
+            (Self::DuringWork, PointKind::StepBegin) => return thirds_until(PointKind::StepEnd),
+            (Self::DuringWork, _) => false,
+            (Self::Each(wanted), _) => kind == wanted,
+            (Self::FirstSteps, _) => kind == PointKind::StepEnd,
+            (Self::EachEffect, PointKind::TurnEnd) => later.next().is_none_or(|it| it.point.kind != PointKind::Commit),
+            (Self::EachEffect, _) => matches!(kind, PointKind::Commit | PointKind::StepEnd),
+        };
+        if is_included { vec![Duration::ZERO] } else { Vec::new() }
     }
-    effects
 }

@@ -4,7 +4,7 @@ use gristmill::Kind;
 use gristmill::calls::Request;
 use gristmill_testkit::{FaultKind, World, simulate};
 
-use crate::shop::{OrderClient, Shop, Wallet, WalletClient, assert_in_order, failure};
+use crate::shop::{Bank, OrderClient, Shop, Wallet, WalletClient, assert_in_order, failure};
 
 fn charges_once(place: fn(&OrderClient) -> Request<()>) -> impl AsyncFn(&World) + Sync {
     async move |world| {
@@ -111,6 +111,50 @@ fn finds_a_rename_that_only_a_rollback_breaks() {
     let report = failure(World::builder(), test());
     assert_in_order(&report, &["after 2 faults:", "upgrade", "rolled back", "left: 0"]);
     World::builder().without(FaultKind::Rollback).seeds(0).simulate(test());
+}
+
+#[test]
+fn finds_a_step_that_cannot_be_interrupted() {
+    let report = failure(World::builder().seeds(0), charges_once(|order| order.place_in_parts(500).once("17")));
+    assert_in_order(&report, &["after 1 fault:", "left: 250"]);
+}
+
+#[test]
+fn finds_a_mistake_of_a_plain_call_after_settle() {
+    let report = failure(World::builder().seeds(0), async |world| {
+        let shop = Shop::start(world, 1).await;
+        world.settle().await;
+        shop.order.place_without_key(500).await.unwrap();
+        world.settle().await;
+        assert_eq!(shop.bank.total(), 500);
+    });
+    assert_in_order(&report, &["after 1 fault:", "left: 1000"]);
+}
+
+#[test]
+fn finds_a_mistake_that_only_the_next_version_has() {
+    #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+    struct WithFee {
+        cents: u64,
+    }
+
+    #[gristmill::grain(kind = "wallet")]
+    impl WithFee {
+        pub(crate) async fn deposit(&mut self, bank: &Bank, cents: u64) -> u64 {
+            bank.charge(None, 1).await;
+            self.cents += cents;
+            self.cents
+        }
+    }
+
+    let report = failure(World::builder().seeds(0), async |world| {
+        let bank = Bank::default();
+        world.next_version([Kind::with::<WithFee>(bank.clone())]);
+        let wallet = WalletClient::new(&world.start(1, [Kind::of::<Wallet>()]).await, "alice");
+        world.retry(|| wallet.deposit(500).once("salary")).await;
+        assert!(bank.total() <= 1);
+    });
+    assert_in_order(&report, &["after 2 faults:", "upgrade", "crashes"]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use gristmill::Kind;
 use gristmill_testkit::internal::{Action, Event, Internals as _, Plan, run_once, search};
 use gristmill_testkit::{FaultKind, World, simulate};
 
-use crate::shop::{Shop, TooLittle, Wallet, assert_in_order, failure};
+use crate::shop::{Shop, TooLittle, Wallet, WalletClient, assert_in_order, failure};
 
 async fn deposits_without_a_key(world: &World) {
     let shop = Shop::start(world, 2).await;
@@ -120,13 +120,67 @@ fn misuse_says_what_to_change() {
     assert_in_order(&failure(World::builder().without_database(), start), &["invalid", "#[grain(memory)]"]);
     assert_in_order(&failure(World::builder().tables("CREATE"), start), &["cannot create the tables"]);
     assert_in_order(&failure(World::builder(), async |_| {}), &["call `world.start"]);
-    assert_in_order(&failure(World::builder(), async |_| std::future::pending().await), &["the test hangs"]);
 
     let report = failure(World::builder(), async |world| {
         start(world).await;
         world.next_version(wallets());
     });
     assert_in_order(&report, &["search.rs", "call `next_version` before `start`"]);
+}
+
+#[test]
+fn test_that_polls_for_ever_is_reported() {
+    let report = failure(World::builder(), async |world| {
+        loop {
+            world.retry(async || Ok::<_, gristmill::CallError>(())).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    });
+    assert_in_order(&report, &["the test hangs"]);
+}
+
+#[test]
+fn mock_that_panics_in_its_destructor_is_reported() {
+    struct Mock;
+
+    impl Drop for Mock {
+        fn drop(&mut self) {
+            panic!("expected one call");
+        }
+    }
+
+    let report = failure(World::builder(), async |world| {
+        let mock = Mock;
+        let kind = Kind::of::<Wallet>().intercept(move |_| {
+            let _owned = &mock;
+            Ok(())
+        });
+        world.start(1, [kind]).await;
+    });
+    assert_in_order(&report, &["a destructor panicked", "expected one call", "GRISTMILL_REPLAY"]);
+}
+
+#[test]
+fn plain_calls_after_settle_succeed_and_are_current() {
+    let test = async |world: &World| {
+        let context = world.start(2, [Kind::of::<Wallet>()]).await;
+        let alice = WalletClient::new(&context, "alice");
+        drop(alice.deposit_for_both(1).await);
+        drop(alice.balance().await);
+        world.settle().await;
+        assert_eq!(alice.balance().await.unwrap(), WalletClient::new(&context, "bob").balance().await.unwrap());
+    };
+    let run = search(World::builder(), &test).run(&"0/late-commit.0.0.200@commit.any.0.0".parse().unwrap());
+    assert_eq!(run.violation, None);
+
+    let test = async |world: &World| {
+        let shop = Shop::start(world, 2).await;
+        drop(shop.wallet.deposit(1).await);
+        world.settle().await;
+        shop.wallet.deposit(1).await.unwrap();
+    };
+    let run = search(World::builder(), &test).run(&"0/cut-link.0.0.5300@commit.any.0.0".parse().unwrap());
+    assert_eq!(run.violation, None);
 }
 
 #[test]

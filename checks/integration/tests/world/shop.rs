@@ -15,7 +15,7 @@ pub(crate) struct Bank(Arc<Mutex<BTreeMap<String, u64>>>);
 
 impl Bank {
     /// Returns the id of the charge. Without a key, each request is a new charge.
-    async fn charge(&self, key: Option<String>, cents: u64) -> String {
+    pub(crate) async fn charge(&self, key: Option<String>, cents: u64) -> String {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let mut charges = self.0.lock().unwrap();
         let key = key.unwrap_or_else(|| charges.len().to_string());
@@ -52,6 +52,11 @@ impl Wallet {
 
     pub(crate) fn balance(&self) -> u64 {
         self.cents
+    }
+
+    pub(crate) fn deposit_for_both(&mut self, turn: &Turn<Self>, cents: u64) {
+        self.cents += cents;
+        turn.send(WalletClient::new(turn, "bob").deposit(cents));
     }
 
     pub(crate) fn time(&mut self, turn: &Turn<Self>) -> SystemTime {
@@ -94,6 +99,22 @@ impl Order {
         job.update("begin", |order, _| order.is_placed = true).await;
         let invoice = format!("invoice-{}", SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());
         job.step("charge", async |_| Ok(bank.charge(Some(invoice), cents).await)).await;
+    }
+
+    pub(crate) fn place_in_parts(&mut self, turn: &Turn<Self>, cents: u64) {
+        turn.send(turn.me().pay_in_parts(cents));
+    }
+
+    /// Takes the first part as a sign that the step has finished.
+    async fn pay_in_parts(job: &Job<Self>, bank: &Bank, cents: u64) {
+        let charge = async |_| {
+            if bank.total() == 0 {
+                bank.charge(None, cents / 2).await;
+                bank.charge(None, cents / 2).await;
+            }
+            Ok(())
+        };
+        job.step("charge", charge).await;
     }
 
     pub(crate) fn place_in_task(&mut self, turn: &Turn<Self>, bank: &Bank, cents: u64) {
