@@ -51,7 +51,7 @@ impl WorldBuilder {
     }
 
     /// Injects no faults of this kind. Members may still be evicted and restart because of other kinds.
-    pub fn without(mut self, kind: FaultKind) -> Self {
+    pub fn without_fault(mut self, kind: FaultKind) -> Self {
         self.0.excluded.push(kind);
         self
     }

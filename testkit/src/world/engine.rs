@@ -199,7 +199,7 @@ impl<'a> Engine<'a> {
         for command in commands {
             match command {
                 Command::StartMembers(kinds) => self.supervisor.start(kinds),
-                Command::SetNextVersion(kinds) => self.supervisor.next_kinds = Some(kinds),
+                Command::SetNextVersion(kinds) => self.supervisor.next_kinds.get_or_insert_default().extend(kinds),
                 Command::ClientStarted(context) => self.client_context = Some(context),
                 Command::Spawn(member, task) => self.supervisor.member(member).spawn(task),
                 Command::StartNow(member) => self.supervisor.member(member).down_until = self.now,

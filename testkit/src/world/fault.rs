@@ -9,7 +9,7 @@ use super::host::Host;
 pub(super) const SKEW_DURATION: Duration = Duration::from_secs(5);
 
 /// A group of faults that a simulation injects, unless it is excluded with
-/// [`WorldBuilder::without`](crate::WorldBuilder::without).
+/// [`WorldBuilder::without_fault`](crate::WorldBuilder::without_fault).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FaultKind {

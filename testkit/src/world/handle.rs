@@ -1,5 +1,6 @@
 //! What the body of a test calls.
 
+use std::fmt::Display;
 use std::future::pending;
 use std::ops::Range;
 use std::panic::Location;
@@ -17,7 +18,7 @@ use super::node::Node;
 use super::plan::PointKind;
 use super::settings::Settings;
 use super::settle::{WORK_TIMEOUT, settle, stale_grains};
-use super::state::{Command, Shared};
+use super::state::{Command, Injection, Shared};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
@@ -61,8 +62,8 @@ impl World {
         Box::pin(self.join())
     }
 
-    /// Names all kinds of your program's next version. Some runs then deploy it while the test runs, to one member or
-    /// to all, and some roll it back. The test must pass with either version and any mix of them.
+    /// Names the kinds that your program's next version changes or adds. Some runs then deploy it while the test runs,
+    /// to one member or to all, and some roll it back. The test must pass with either version and any mix of them.
     ///
     /// # Panics
     /// If it is called after [`start`](Self::start).
@@ -99,16 +100,18 @@ impl World {
     }
 
     /// Waits until the faults have ended, the cluster has recovered, and all durable calls, jobs and messages of topics
-    /// are done. No fault begins afterwards, until the next [`retry`](Self::retry), [`jump`](Self::jump) or `settle`.
+    /// are done. Plain reads then succeed: faults resume only with the next [`retry`](Self::retry),
+    /// [`jump`](Self::jump) or `settle`, or a call that commits a change.
     ///
     /// It waits for retries, and for scheduled calls and waiting jobs that are due within ten seconds. The run fails
-    /// if work keeps failing for a simulated hour, or keeps running for five minutes. A dead letter counts as done.
+    /// if work keeps failing, or keeps running for five simulated minutes. A dead letter counts as done.
     pub async fn settle(&self) {
-        self.shared.lock().note("settle begins");
+        self.note("settle begins");
         self.resume_faults();
         self.await_work().await;
         self.deactivate_stale_grains().await;
-        self.shared.lock().note("settle returns");
+        self.shared.lock().injection = Injection::AfterChange { called: Vec::new() };
+        self.note("settle returns");
     }
 
     /// Advances all wall clocks at once, so that scheduled calls and the waits of jobs become due. Timers and
@@ -148,6 +151,12 @@ impl World {
         let value = random.between(start, end);
         drop(state);
         T::try_from(value).unwrap_or_else(|_| panic!("{value} is not a value of the range's type"))
+    }
+
+    /// Adds a line to the history that a failure prints, such as a request to a fake service.
+    pub fn note(&self, text: impl Display) {
+        let text = text.to_string();
+        self.shared.lock().note(text);
     }
 
     /// Runs a read-only query on the [tables](crate::WorldBuilder::tables). No fault affects it. The run fails if the
@@ -224,7 +233,7 @@ impl World {
         let config = self.shared.lock().client_config.upgrade();
         let Some(context) = config.and_then(|config| config.health().context()) else { return };
         for grain in &stale {
-            self.shared.lock().note(format!("settle deactivates {grain}, which may have missed a late commit"));
+            self.note(format!("settle deactivates {grain}, which may have missed a late commit"));
             // On a stable cluster, this fails only if no member hosts the kind.
             drop(context.grain(grain.clone()).deactivate().await);
         }
@@ -236,7 +245,7 @@ impl World {
     /// Returns the current time.
     fn resume_faults(&self) -> Duration {
         let mut state = self.shared.lock();
-        state.injects = true;
+        state.injection = Injection::On;
         state.now
     }
 

@@ -55,9 +55,6 @@ pub trait Internals {
     /// The entries from a position on.
     fn history_from(&self, position: usize) -> Vec<Entry>;
 
-    /// Adds a line to the history.
-    fn note(&self, text: impl Into<String>);
-
     /// Fails the run.
     fn violate(&self, rule: &str, message: impl Into<String>);
 
@@ -104,10 +101,6 @@ impl Internals for World {
 
     fn history_from(&self, position: usize) -> Vec<Entry> {
         self.shared.lock().history.get(position..).unwrap_or_default().to_vec()
-    }
-
-    fn note(&self, text: impl Into<String>) {
-        self.shared.lock().note(text);
     }
 
     fn violate(&self, rule: &str, message: impl Into<String>) {

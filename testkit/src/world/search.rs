@@ -50,6 +50,7 @@ impl<'a> Search<'a> {
             let upgraded = self.check_plan(&systematic::upgrade())?;
             self.check_passes(PASSES_AFTER_UPGRADE, &upgraded.plan, &upgraded.points)?;
         }
+        eprintln!("runs with random faults: the seeds {seeds:?}");
         for seed in seeds {
             let run = self.run_seed(seed);
             self.check(run)?;
@@ -107,7 +108,11 @@ impl<'a> Search<'a> {
             if !self.space.actions.contains(&pass.fault.action) {
                 continue;
             }
-            for fault in pass.faults(points) {
+            let faults = pass.faults(points);
+            if !faults.is_empty() {
+                eprintln!("runs with the fault `{}`: {}", pass.fault.action.name(), faults.len());
+            }
+            for fault in faults {
                 let mut plan = base.clone();
                 plan.faults.push(fault);
                 self.check_plan(&plan)?;

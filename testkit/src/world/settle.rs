@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use self::observed::Observed;
 use super::history::{CommitOutcome, Entry, Event};
 use super::process::TICK;
-use super::state::{Shared, State};
+use super::state::{Injection, Shared, State};
 use crate::stored::{PendingWork, WorkKind, pending_work};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,6 +29,10 @@ const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long work may run on a stable cluster.
 pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// How long work may keep failing on a stable cluster, without the backoffs that are skipped. Simulating the whole
+/// [`WORK_TIMEOUT`] would make a simple mistake look like a hang.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The sum of the backoffs after which work counts as failing for good. It allows about 15 attempts.
 const MAX_SKIPPED: Duration = Duration::from_secs(60 * 60);
@@ -56,7 +60,7 @@ pub(super) async fn settle(shared: &Shared, timeout: Duration) -> Result<(), Unf
         let work = read_work(shared).await;
         let mut state = shared.lock();
         if let Poll::Ready(result) = settling.poll(work, &mut state) {
-            state.injects = false;
+            state.injection = Injection::Off;
             return result;
         }
     }
@@ -92,6 +96,8 @@ struct Settling {
     /// When nothing was left for the first time after the horizon.
     done_at: Option<Duration>,
     skipped: Duration,
+    /// Since when some work has had an error in each poll.
+    failing_since: Option<Duration>,
     observed: Observed,
 }
 
@@ -104,6 +110,7 @@ impl Settling {
             horizon: Duration::ZERO,
             done_at: None,
             skipped: Duration::ZERO,
+            failing_since: None,
             observed: Observed::default(),
         }
     }
@@ -119,13 +126,14 @@ impl Settling {
         self.move_horizon(&work, state);
         let mut unfinished = self.unfinished(work, state);
         let is_quiet = state.now >= state.last_activity.max(self.calm_since) + QUIET_PERIOD;
+        for work in &mut unfinished.work {
+            self.observed.add_activation_error(work);
+        }
+        let keeps_failing = self.keeps_failing(&unfinished, state.now);
         if unfinished.is_empty() {
             return if is_quiet || self.is_never_quiet(state) { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
-        if state.now > self.calm_since + self.timeout || self.skipped > MAX_SKIPPED {
-            for work in &mut unfinished.work {
-                self.observed.add_activation_error(work);
-            }
+        if state.now > self.calm_since + self.timeout || keeps_failing {
             return Poll::Ready(Err(unfinished));
         }
 
@@ -175,6 +183,17 @@ impl Settling {
         work.retain(|work| work.error.is_some() || is_due(work, self.horizon));
         let turns = state.turns.iter().filter(|turn| turn.began <= self.horizon || !self.is_recurring(state));
         Unfinished { work, turns: turns.map(|turn| turn.grain.clone()).collect() }
+    }
+
+    fn keeps_failing(&mut self, unfinished: &Unfinished, now: Duration) -> bool {
+        if unfinished.work.iter().all(|work| work.error.is_none()) {
+            self.failing_since = None;
+            return false;
+        }
+        let since = self.calm_since.max(*self.failing_since.get_or_insert(now));
+        // The error of an earlier attempt stays while a long step succeeds.
+        let is_retrying = unfinished.work.iter().any(|work| self.observed.runs_step(&work.grain));
+        !is_retrying && (now > since + FAILURE_TIMEOUT || self.skipped > MAX_SKIPPED)
     }
 
     fn is_recurring(&self, state: &State) -> bool {

@@ -46,8 +46,7 @@ pub(super) struct State {
     pub(super) commands: Vec<Command>,
 
     pub(super) injector: Injector,
-    /// While this is false, events are not injection points.
-    pub(super) injects: bool,
+    pub(super) injection: Injection,
     /// The faults that were triggered, and have not begun.
     pub(super) faults: Queue<Fault>,
     /// Since when no fault is in effect, and all nodes agree on the members.
@@ -63,6 +62,17 @@ pub(super) struct State {
     pub(super) violation: Option<Violation>,
     pub(super) random_of_test: Random,
     pub(super) random_of_members: Random,
+}
+
+/// Whether events are injection points.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Injection {
+    On,
+    Off,
+    /// Off, until a grain whose last turn was a direct call commits.
+    AfterChange {
+        called: Vec<ClusterIdentity>,
+    },
 }
 
 /// The process that the engine is running.
@@ -119,7 +129,7 @@ impl Shared {
             client_config: Weak::new(),
             commands: Vec::new(),
             injector,
-            injects: false,
+            injection: Injection::Off,
             faults: Queue::new(),
             stable_since: None,
             history: Vec::new(),
@@ -178,15 +188,7 @@ impl State {
         let grain = &activity.grain;
         let is_other = |turn: &RunningTurn| turn.process != process || turn.grain != *grain;
         match activity.kind {
-            ActivityKind::TurnBegan { source, .. } => {
-                if source == Source::Timer {
-                    *self.timer_turns.entry(grain.clone()).or_default() += 1;
-                } else {
-                    self.timer_turns.remove(grain);
-                }
-                self.reach(PointKind::TurnBegin, Some(grain));
-                self.turns.push(RunningTurn { process, grain: grain.clone(), began: self.wall_clock() });
-            }
+            ActivityKind::TurnBegan { source, .. } => self.begin_turn(process, grain, source),
             ActivityKind::TurnEnded { .. } => {
                 self.turns.retain(is_other);
                 self.reach(PointKind::TurnEnd, Some(grain));
@@ -209,6 +211,9 @@ impl State {
     pub(super) fn submit(&mut self, request: Request) {
         if let Some(summary) = request.commit.as_ref().and_then(|commit| commit.summary.as_ref()) {
             self.last_activity = self.now;
+            if matches!(&self.injection, Injection::AfterChange { called } if called.contains(&summary.grain)) {
+                self.injection = Injection::On;
+            }
             self.reach(PointKind::Commit, Some(&summary.grain));
         }
         self.database.submit(self.now, request, &mut self.history);
@@ -217,7 +222,10 @@ impl State {
     /// Triggers the faults of an injection point.
     pub(super) fn reach(&mut self, kind: PointKind, grain: Option<&ClusterIdentity>) {
         let timer_turns = grain.and_then(|grain| self.timer_turns.get(grain));
-        if !self.injects || self.members == 0 || timer_turns.is_some_and(|turns| *turns > MAX_TIMER_TURNS) {
+        if self.injection != Injection::On
+            || self.members == 0
+            || timer_turns.is_some_and(|turns| *turns > MAX_TIMER_TURNS)
+        {
             return;
         }
         let here = match self.process() {
@@ -237,6 +245,22 @@ impl State {
         if delay.is_zero() {
             self.interrupt();
         }
+    }
+
+    fn begin_turn(&mut self, process: ProcessId, grain: &ClusterIdentity, source: Source) {
+        if source == Source::Timer {
+            *self.timer_turns.entry(grain.clone()).or_default() += 1;
+        } else {
+            self.timer_turns.remove(grain);
+        }
+        if let Injection::AfterChange { called } = &mut self.injection {
+            called.retain(|other| other != grain);
+            if source == Source::Direct {
+                called.push(grain.clone());
+            }
+        }
+        self.reach(PointKind::TurnBegin, Some(grain));
+        self.turns.push(RunningTurn { process, grain: grain.clone(), began: self.wall_clock() });
     }
 
     fn interrupt(&self) {

@@ -110,7 +110,7 @@ fn finds_a_rename_that_only_a_rollback_breaks() {
     let test = || keeps_balance(Kind::of::<with_alias::Wallet>);
     let report = failure(World::builder(), test());
     assert_in_order(&report, &["after 2 faults:", "upgrade", "rolled back", "left: 0"]);
-    World::builder().without(FaultKind::Rollback).seeds(0).simulate(test());
+    World::builder().without_fault(FaultKind::Rollback).seeds(0).simulate(test());
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn finds_a_mistake_of_a_plain_call_after_settle() {
     let report = failure(World::builder().seeds(0), async |world| {
         let shop = Shop::start(world, 1).await;
         world.settle().await;
-        shop.order.place_without_key(500).await.unwrap();
+        while shop.order.place(500).await.is_err() {}
         world.settle().await;
         assert_eq!(shop.bank.total(), 500);
     });

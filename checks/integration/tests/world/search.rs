@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use gristmill::Kind;
-use gristmill_testkit::internal::{Action, Event, Internals as _, Plan, run_once, search};
+use gristmill_testkit::internal::{Action, Event, Fault, Internals as _, Plan, run_once, search};
 use gristmill_testkit::{FaultKind, World, simulate};
 
 use crate::shop::{Shop, TooLittle, Wallet, WalletClient, assert_in_order, failure};
@@ -33,7 +33,7 @@ fn shrinking_leaves_the_fault_that_matters() {
 
 #[test]
 fn plan_of_a_random_run_repeats_it() {
-    let mut search = search(World::builder().without(FaultKind::Crash), &deposits_without_a_key);
+    let mut search = search(World::builder().without_fault(FaultKind::Crash), &deposits_without_a_key);
     search.check_without_faults().unwrap();
     let mut traces = BTreeSet::new();
     for seed in 0..4 {
@@ -67,13 +67,14 @@ fn variable_replays_a_failure_in_another_process() {
 }
 
 #[test]
-fn each_commit_gets_a_crash_except_after_settle() {
+fn each_commit_gets_a_crash_also_after_settle() {
     let crashes = Mutex::new(Vec::new());
     World::builder().seeds(0).simulate(async |world| {
         let shop = Shop::start(world, 1).await;
         world.retry(|| shop.wallet.deposit(1).once("first")).await;
         world.settle().await;
-        assert_eq!(shop.wallet.deposit(1).await, Ok(2));
+        assert_eq!(shop.wallet.deposit(0).await, Ok(1));
+        drop(shop.wallet.deposit(1).await);
         world.retry(|| shop.wallet.deposit(1).once("third")).await;
 
         let history = world.history_from(0);
@@ -81,8 +82,8 @@ fn each_commit_gets_a_crash_except_after_settle() {
         crashes.lock().unwrap().extend(lost.filter(|line| line.contains("wallet/alice: LOST")));
     });
     let crashes = crashes.into_inner().unwrap();
-    assert_eq!(crashes.len(), 2);
-    assert_in_order(&crashes.concat(), &[r#"{"cents":1}"#, r#"{"cents":3}"#]);
+    assert_eq!(crashes.len(), 3);
+    assert_in_order(&crashes.concat(), &[r#"{"cents":1}"#, r#"{"cents":2}"#, r#"{"cents":3}"#]);
 }
 
 #[test]
@@ -181,6 +182,20 @@ fn plain_calls_after_settle_succeed_and_are_current() {
     };
     let run = search(World::builder(), &test).run(&"0/cut-link.0.0.5300@commit.any.0.0".parse().unwrap());
     assert_eq!(run.violation, None);
+}
+
+#[test]
+fn next_version_keeps_the_other_kinds() {
+    let run = run_once(World::builder(), 0, async |world| {
+        world.next_version([Kind::of::<Wallet>()]);
+        let shop = Shop::start(world, 1).await;
+        world.inject(Fault::new(Action::UpgradeAll, 0, Duration::ZERO));
+        world.settle().await;
+        world.note("an order arrives");
+        shop.order.place(500).await.unwrap();
+    });
+    let history: String = run.history.iter().map(ToString::to_string).collect();
+    assert_in_order(&history, &["starts the next version", "an order arrives", "turn place"]);
 }
 
 #[test]

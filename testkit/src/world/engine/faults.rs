@@ -12,7 +12,7 @@ use crate::world::state::Shared;
 
 const APPLIED_AT_ONCE: Interruption = Interruption::AppliedAfter(Duration::ZERO);
 
-struct Injection<'a> {
+struct BeginningFault<'a> {
     shared: &'a Shared,
     supervisor: &'a mut Supervisor,
     fault: Fault,
@@ -22,7 +22,7 @@ struct Injection<'a> {
 pub(super) fn begin(fault: Fault, shared: &Shared, supervisor: &mut Supervisor) {
     let now = shared.lock().now;
     shared.lock().record(Event::Fault(fault));
-    Injection { shared, supervisor, fault, now }.perform();
+    BeginningFault { shared, supervisor, fault, now }.perform();
 }
 
 /// Ends stalls and the faults of the network and the database. Members that are down stay down.
@@ -36,7 +36,7 @@ pub(super) fn heal(shared: &Shared, supervisor: &mut Supervisor) {
     }
 }
 
-impl Injection<'_> {
+impl BeginningFault<'_> {
     fn perform(mut self) {
         let Fault { action, member, duration, .. } = self.fault;
         let host = Host::Member(member);

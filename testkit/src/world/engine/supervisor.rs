@@ -59,6 +59,13 @@ impl Supervisor {
     pub(super) fn start(&mut self, kinds: Vec<Kind>) {
         let count = self.shared.lock().members;
         self.members = (0..count).map(|number| Member::new(number, self.shared.clone())).collect();
+        if let Some(next_kinds) = &mut self.next_kinds {
+            for kind in &kinds {
+                if next_kinds.iter().all(|next| next.name() != kind.name()) {
+                    next_kinds.push(kind.clone());
+                }
+            }
+        }
         self.first_kinds = kinds;
     }
 

@@ -77,6 +77,10 @@ impl Observed {
         self.grain(grain).is_some_and(|grain| grain.attempts.len() >= jobs && grain.steps.is_empty())
     }
 
+    pub(super) fn runs_step(&self, grain: &ClusterIdentity) -> bool {
+        self.grain(grain).is_some_and(|grain| !grain.steps.is_empty())
+    }
+
     /// Adds the error and the backoff of a subscriber or a reminder whose last turn has failed.
     pub(super) fn add_turn_failure(&self, work: &mut PendingWork) {
         let min_backoff = match work.kind {
