@@ -16,7 +16,7 @@ use self::rules::{Approving, IDLE_WITHIN};
 use crate::caller::{Caller, Deleting, Mode, TIMEOUT};
 use crate::change::ErrorKind::{Failure, Refusal};
 use crate::change::job::{Instruction, JobEffect, PlannedJob, Work};
-use crate::change::{Change, Effect, Grain};
+use crate::change::{Call, Change, DurableCall, Effect, Grain};
 use crate::feature::{Feature, operation};
 
 pub(crate) const FEATURE: Feature = Feature {
@@ -26,7 +26,7 @@ pub(crate) const FEATURE: Feature = Feature {
         operation!(move_job),
         operation!(move_long_step).rarity(4),
         operation!(delete_during_job).rarity(4),
-        operation!(delete_in_update).rarity(6),
+        operation!(delete_in_update).rarity(4),
         operation!(retry_dead_job).rarity(3),
         operation!(discard_dead_job).rarity(4),
         operation!(retry_and_discard_failing_job).rarity(4),
@@ -89,10 +89,16 @@ async fn delete_during_job(mut caller: Caller) {
     caller.call(job.target, &deletion, Mode::Plain, TIMEOUT).await;
 }
 
+/// The update deletes the grain itself, or sends a call that does.
 async fn delete_in_update(mut caller: Caller) {
-    let deletion = Instruction::Update(caller.change().with(Effect::Delete));
-    let steps = [work(&mut caller, 0..100), deletion];
-    let job = PlannedJob { target: announce_deletion(&caller), ..job_with(&mut caller, steps) };
+    let target = announce_deletion(&caller);
+    let mut deletion = caller.change().with(Effect::Delete);
+    if caller.random.one_in(2) {
+        let call = Call { target, change: deletion };
+        deletion = caller.change().with(Effect::Send(DurableCall { call, fallback: None, schedule: None }));
+    }
+    let steps = [work(&mut caller, 0..100), Instruction::Update(deletion)];
+    let job = PlannedJob { target, ..job_with(&mut caller, steps) };
     start(&mut caller, &job).await;
 }
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use gristmill_testkit::internal::{Action, Event};
+use gristmill_testkit::internal::{Action, Event, Fault};
 
 use crate::history::History;
 
@@ -11,18 +11,18 @@ use crate::history::History;
 const RECOVERY: Duration = Duration::from_secs(15);
 
 /// The faults that were active during a time, or from which the cluster was recovering.
-pub(super) fn faults_during(history: &History, time: Range<Duration>) -> impl Iterator<Item = Action> {
+pub(super) fn faults_during(history: &History, time: Range<Duration>) -> impl Iterator<Item = Fault> {
     history.events.iter().filter_map(move |event| {
         let Event::Fault(fault) = &event.value else { return None };
         let began = event.at.time;
-        (began <= time.end && time.start < began + fault.duration + RECOVERY).then_some(fault.action)
+        (began <= time.end && time.start < began + fault.duration + RECOVERY).then_some(*fault)
     })
 }
 
 /// Whether a fault can stop a member without a handover, or make it seem silent for ten seconds.
-pub(super) const fn may_lose_runner(action: Action) -> bool {
+pub(super) const fn may_lose_runner(fault: Fault) -> bool {
     !matches!(
-        action,
+        fault.action,
         Action::Restart
             | Action::RollingRestart
             | Action::Canary

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use gristmill::generated::simulation::ActivityKind;
+use gristmill::generated::simulation::{Activity, ActivityKind};
 use gristmill::report::internal::Status as ListedStatus;
 use gristmill_testkit::internal::Event;
 
 use super::faults::{faults_during, may_lose_runner};
 use super::steps::commits_of;
 use crate::change::job::{Instruction, JobEffect, JobNumber};
-use crate::change::{Call, Effect, ErrorKind};
+use crate::change::{Call, Effect, ErrorKind, Grain};
 use crate::feature::{Verdict, ensure};
 use crate::grains::Execution;
 use crate::grains::job::{AttemptBegan, AttemptEnded, WorkBegan, WorkEnded};
@@ -29,6 +29,7 @@ pub(crate) const EXPECTED_COUNTS: &[&str] = &[
     "job: Discarded",
     "job: DeadLetter to Queued",
     "job: DeadLetter to Ended",
+    "known fault: CompleteJobFallsBack",
     IDLE,
 ];
 
@@ -170,10 +171,8 @@ pub(super) fn waiting_job_lets_its_grain_deactivate(history: &History, job: &Sto
     let Some(approving) = history.observed::<Approving>().find(|it| it.0 == job.number) else { return Ok(()) };
     let now = approving.at;
 
-    let identity = job.plan.target.identity();
-    let mut events = history.events.iter().filter(|event| event.at < now);
-    let last = events.rfind(|event| matches!(&event.value, Event::Activity(it) if it.grain == identity)).unwrap();
-    if matches!(&last.value, Event::Activity(it) if matches!(it.kind, ActivityKind::Deactivated { .. })) {
+    let last = history.events.iter().rfind(|event| event.at < now && uses(event, job.plan.target)).unwrap();
+    if history.is_deactivated(job.plan.target, &(last.at..now)) {
         history.count(IDLE);
         return Ok(());
     }
@@ -215,6 +214,12 @@ fn commit_with(history: &History, effect: JobEffect) -> Option<Moment> {
     let effect = Effect::Job(effect);
     let mut executions = history.observed::<Execution>().filter(|it| it.change.effects.contains(&effect));
     executions.find_map(|execution| history.committed_at(execution.id))
+}
+
+fn uses(event: &Event, ledger: Grain) -> bool {
+    let Event::Activity(Activity { grain, kind }) = event else { return false };
+    let is_end = matches!(kind, ActivityKind::Deactivated { .. } | ActivityKind::JobEnded { .. });
+    !is_end && Grain::of(grain) == Some(ledger)
 }
 
 fn awaits_approval(job: &StoredJob) -> bool {

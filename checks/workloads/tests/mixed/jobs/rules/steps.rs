@@ -19,6 +19,9 @@ use crate::recorder::{Moment, Observed};
 /// What the only host of a kind leaves to steps, of the simulation's grace period of eight seconds.
 const GRACE_PERIOD: Duration = Duration::from_millis(5_500);
 
+/// Faults that are shorter in total, with a second for each to recover, cannot hide ten seconds of heartbeats.
+const SHORT_FAULTS: Duration = Duration::from_secs(6);
+
 /// J1.
 pub(super) fn recorded_step_never_begins_again(history: &History, job: &StoredJob) -> Verdict {
     for began in work_of(history, job) {
@@ -96,7 +99,10 @@ pub(super) fn wait_does_not_end_early(history: &History, job: &StoredJob) -> Ver
         let reached = history.observed::<StepReached>().find(|reached| reached.step == returned.step).unwrap();
         let mut faults = faults_during(history, reached.at.time..returned.at.time);
         let is_over = returned.clock >= reached.clock + duration;
-        ensure!(is_over || faults.any(|it| it.kind() == Some(FaultKind::ClockSkew)), "{reached:?}, {returned:?}");
+        ensure!(
+            is_over || faults.any(|it| it.action.kind() == Some(FaultKind::ClockSkew)),
+            "{reached:?}, {returned:?}"
+        );
     }
     Ok(())
 }
@@ -124,13 +130,14 @@ fn may_be_repeated(history: &History, first: &Observed<WorkBegan>, second: &Obse
     let mut later = history.events.iter().filter(|event| event.at > first.at && event.process == first.process);
     let has_left = later.any(|it| matches!(it.value, Event::Ended | Event::Cluster(ClusterEvent::Rejoined { .. })));
 
-    let is_lost = faults_during(history, first.at.time..second.at.time).any(may_lose_runner);
+    let faults = faults_during(history, first.at.time..second.at.time).filter(|fault| may_lose_runner(*fault));
+    let disturbed: Duration = faults.map(|fault| fault.duration + Duration::from_secs(1)).sum();
     let has_jumped = second.clock > first.clock + (second.at.time - first.at.time);
 
     history.permits("Concurrent steps finish first, unless the function has returned or panicked", has_returned)
         || history.permits("the steps have its grace period", has_left && first.duration > GRACE_PERIOD)
-        || history.permits("A step that is aborted is repeated", is_lost)
-        || history.permits("for 10 s by the new member's clock", has_jumped)
+        || history.permits("A step that is aborted is repeated", has_left && !disturbed.is_zero())
+        || history.permits("cannot reach the grain for 10 s", disturbed > SHORT_FAULTS || has_jumped)
 }
 
 fn work_of<'a>(history: &'a History, job: &StoredJob) -> impl Iterator<Item = &'a Observed<WorkBegan>> {
