@@ -127,7 +127,7 @@ impl Settling {
         let mut unfinished = self.unfinished(work, state);
         let is_quiet = state.now >= state.last_activity.max(self.calm_since) + QUIET_PERIOD;
         for work in &mut unfinished.work {
-            self.observed.add_activation_error(work);
+            self.observed.add_grain_error(work);
         }
         let keeps_failing = self.keeps_failing(&unfinished, state.now);
         if unfinished.is_empty() {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use gristmill::ClusterIdentity;
 use gristmill::generated::simulation::{Activity, ActivityKind};
+use gristmill::storage::StorageError;
 
 use crate::stored::{PendingWork, WorkKind};
-use crate::world::history::{Event, Version};
+use crate::world::history::{CommitOutcome, Event, Version};
 use crate::world::host::{Host, ProcessId};
 use crate::world::state::State;
 
@@ -34,6 +35,8 @@ struct ObservedGrain {
     /// The methods whose last turn has failed.
     failures: BTreeMap<String, TurnFailure>,
     activation_error: Option<String>,
+    /// Why the database has rejected its last SQL statements.
+    statement_error: Option<String>,
 }
 
 struct TurnFailure {
@@ -54,6 +57,13 @@ impl Observed {
                 }
                 (Event::Started(version), Some(process)) => {
                     self.versions.insert(process.host, *version);
+                }
+                (Event::Commit(sent, outcome), _) if !sent.commit.sql.is_empty() => {
+                    let Some(summary) = &sent.summary else { continue };
+                    self.grains.entry(summary.grain.to_string()).or_default().statement_error = match outcome {
+                        CommitOutcome::Rejected(error @ StorageError::Statement(_)) => Some(error.to_string()),
+                        _ => None,
+                    };
                 }
                 (Event::Ended, Some(process)) => {
                     for grain in self.grains.values_mut() {
@@ -94,10 +104,13 @@ impl Observed {
         }
     }
 
-    /// Adds the reason why the grain cannot be activated.
-    pub(super) fn add_activation_error(&self, work: &mut PendingWork) {
-        if let Some(error) = self.grain(&work.grain).and_then(|grain| grain.activation_error.as_ref()) {
+    /// Adds the reason why the grain cannot be activated, or cannot commit.
+    pub(super) fn add_grain_error(&self, work: &mut PendingWork) {
+        let Some(grain) = self.grain(&work.grain) else { return };
+        if let Some(error) = &grain.activation_error {
             work.error = Some(format!("the grain cannot be activated: {error}"));
+        } else if work.error.is_none() {
+            work.error.clone_from(&grain.statement_error);
         }
     }
 
