@@ -4,16 +4,20 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use gristmill_core::transaction::keys;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::version;
 use gristmill_storage::{Commit, GrainStorage, NewState, Order, Record, RowChange, StateChange, StorageError};
 use prost::Message;
 
 use crate::node::Node;
-use crate::node::index::IndexId;
+use crate::node::index::{IndexId, grain_of};
 use crate::node::store::Store;
 
 pub(crate) const KIND: &str = "gristmill";
+
+/// The number of entries that one read returns.
+const SCAN_BATCH: usize = 1_000;
 
 const COMPLETE: &[u8] = b"complete";
 
@@ -126,6 +130,25 @@ pub(crate) async fn stored_indexes(storage: &Store) -> Result<Vec<IndexId>, Stor
         Err(StorageError::NoList) => Ok(Vec::new()),
         names => Ok(names?.iter().filter_map(|name| IndexId::parse(name)).collect()),
     }
+}
+
+/// Finds the entries of a grain without the index functions, by reading all entries of the indexes of its kind.
+pub(crate) async fn scan_entries(storage: &Store, grain: &ClusterIdentity) -> Result<Vec<Bytes>, StorageError> {
+    let mut entries = Vec::new();
+    for index in stored_indexes(storage).await? {
+        if index.kind != grain.kind {
+            continue;
+        }
+        let all = index.keys();
+        let mut next = Some(all.start);
+        while let Some(start) = next {
+            let mut rows = storage.first_rows(start..all.end.clone(), SCAN_BATCH).await?;
+            next = rows.get(SCAN_BATCH - 1).map(|(last, _)| keys::after(last));
+            rows.retain(|(key, value)| grain_of(key, value).is_some_and(|name| name == grain.identity));
+            entries.extend(rows.into_iter().map(|(key, _)| key));
+        }
+    }
+    Ok(entries)
 }
 
 /// Marks as outdated the indexes of this member's kinds that its program does not declare, for example after a

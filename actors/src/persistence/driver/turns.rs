@@ -21,6 +21,7 @@ use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
 use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
 use crate::node::index;
+use crate::persistence::index_status::scan_entries;
 use crate::runtime::clock::wall_clock;
 
 /// A running transactional turn.
@@ -209,12 +210,23 @@ impl Driver {
 
         // A backend without transactions fails here, before any reminder is removed.
         self.record_failure(self.storage.first_rows(keys::collections(&self.grain), 1).await)?;
+        let entries = self.stored_index_entries().await?;
+        self.turn(|turn| turn.transaction.delete_grain(entries));
+        self.remove_reminders().await
+    }
+
+    /// The record is loaded first, so that its version rejects the commit if the entries change afterwards.
+    async fn stored_index_entries(self: &Arc<Self>) -> Result<Vec<Bytes>, StorageError> {
         let record = self.load().await?;
+        // Any node deletes a grain that cannot activate, but only a host of its kind has the index functions.
+        if record.is_some() && !self.cluster.instance().me.kinds.contains(&*self.grain.kind) {
+            return self.record_failure(Box::pin(scan_entries(&self.storage, &self.grain)).await);
+        }
+
         let indexes = self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
         let mut entries = index::entries(indexes.clone(), &self.grain.identity, record.as_ref());
         entries.extend(index::entries_of_versions(indexes, &self.grain.identity, record.as_ref()));
-        self.turn(|turn| turn.transaction.delete_grain(entries.into_iter().collect()));
-        self.remove_reminders().await
+        Ok(entries.into_iter().collect())
     }
 
     async fn remove_reminders(&self) -> Result<Vec<Reminder>, StorageError> {

@@ -3,7 +3,6 @@
 //! [`workload`] is one run, and lists the features. Each [`feature`] has a module with its operations, and a submodule
 //! with its rules. `docs/internals/simulation.md` has the commands.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
-#![allow(dead_code, unused_imports)]
 
 mod caller;
 mod change;
@@ -14,6 +13,7 @@ mod history;
 mod known_faults;
 mod random;
 mod recorder;
+mod regressions;
 mod runner;
 mod setup;
 mod workload;
