@@ -11,7 +11,6 @@ use std::ops::Deref;
 
 use gristmill::storage::Order;
 use gristmill_core::transaction::keys::Table;
-use gristmill_core::transaction::{Entry as CallEntry, Rows, StoredCall};
 use gristmill_testkit::internal::{Entry, Event, Internals as _, Unfinished};
 
 pub(crate) use self::calls::StoredChange;
@@ -23,18 +22,13 @@ use crate::counts::Counts;
 use crate::grains::Execution;
 use crate::known_faults::KnownFault;
 use crate::recorder::{Moment, Observations, Observed, Recorder};
-use crate::setup::Setup;
 
 pub(crate) struct History {
-    pub(crate) setup: Setup,
     /// What was left when the cluster had settled, before any further call.
     pub(crate) unfinished: Unfinished,
     /// The simulation's own history.
     pub(crate) events: Vec<Observed<Event>>,
     pub(crate) commits: Vec<AppliedCommit>,
-    /// All rows at the end.
-    pub(crate) rows: Rows,
-    pub(crate) dead_letters: Vec<StoredCall>,
     /// Each write of a change as a durable call.
     pub(crate) stored_calls: Vec<StoredChange>,
     /// Those that are still stored at the end.
@@ -61,11 +55,10 @@ pub(crate) struct Committed<'a> {
 }
 
 impl History {
-    pub(crate) async fn read(recorder: &Recorder, setup: Setup, unfinished: Unfinished) -> Self {
+    pub(crate) async fn read(recorder: &Recorder, unfinished: Unfinished) -> Self {
         let database = recorder.world.database().unwrap();
         let all_keys = [0].as_slice()..[u8::MAX].as_slice();
         let rows = database.scan(all_keys, Order::Ascending, i32::MAX as usize).await.unwrap();
-        let dead_letters = rows.iter().filter(|(key, _)| Table::DeadLetters.has(key)).cloned().collect();
 
         let events: Vec<_> = recorder.world.history_from(0).into_iter().enumerate().map(observed_event).collect();
         let commits: Vec<_> = events.iter().filter_map(AppliedCommit::of).collect();
@@ -79,17 +72,14 @@ impl History {
 
         let observations = recorder.observations();
         let history = Self {
-            setup,
             unfinished,
             committed,
             commit_order,
             remaining_calls: remaining_calls.cloned().collect(),
             stored_calls,
             executions: observations.of_type().cloned().collect(),
-            dead_letters: CallEntry::all(dead_letters).map(|entry| entry.call).collect(),
             events,
             commits,
-            rows,
             states,
             observations,
             jobs: Vec::new(),

@@ -69,7 +69,7 @@ pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
     }
     workload.run_final_operations().await;
 
-    let history = History::read(&workload.recorder, setup, unfinished).await;
+    let history = History::read(&workload.recorder, unfinished).await;
     let only = only_rule();
     let rules = FEATURES.iter().flat_map(|feature| feature.rules);
     for rule in rules.filter(|rule| only.as_ref().is_none_or(|only| only == rule.name)) {

@@ -55,7 +55,9 @@ fn activation_runs_one_turn_at_a_time(history: &History) -> Verdict {
 fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
     let evictions = evictions(history);
     for (first, second) in ordered_pairs(&activations(history)).filter(|(first, second)| first.overlaps(second)) {
-        let is_evicted = [first, second].iter().any(|it| it.member.is_some_and(|id| evictions.contains_key(&id)));
+        let mut members = [first.member, second.member].into_iter().flatten();
+        let is_evicted =
+            members.any(|id| evictions.get(&id).is_some_and(|at| *at < second.began) || is_fenced(history, id));
         ensure!(history.permits("A member stalls and is declared dead", is_evicted), "{first:?} overlaps {second:?}");
     }
     Ok(())
@@ -106,6 +108,13 @@ fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
         evictions.entry(member).or_insert(event.at);
     }
     evictions
+}
+
+/// A node that replaces all members has never known them, so only they report their eviction.
+fn is_fenced(history: &History, id: MemberId) -> bool {
+    history
+        .events_during(&(..))
+        .any(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { member, .. }) if *member == id))
 }
 
 fn activations(history: &History) -> Vec<Activation> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gristmill::storage::{NewState, RowChange};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::Table;
-use gristmill_testkit::internal::{CommitOutcome, Event, ProcessId, SentCommit};
+use gristmill_testkit::internal::{CommitOutcome, Event, SentCommit};
 use prost::Message as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -18,10 +18,7 @@ use crate::recorder::{Moment, Observed};
 
 pub(crate) struct AppliedCommit {
     pub(crate) at: Moment,
-    pub(crate) process: Option<ProcessId>,
     pub(crate) sent: Arc<SentCommit>,
-    /// If not, its process has crashed, has given up, or has received an error.
-    pub(crate) is_acknowledged: bool,
 }
 
 /// What a commit has made of a grain's record.
@@ -42,12 +39,8 @@ struct CommonState {
 impl AppliedCommit {
     pub(super) fn of(event: &Observed<Event>) -> Option<Self> {
         let Event::Commit(sent, outcome) = &event.value else { return None };
-        let is_acknowledged = match outcome {
-            CommitOutcome::Applied => true,
-            CommitOutcome::Unacknowledged => false,
-            CommitOutcome::Rejected(_) | CommitOutcome::Lost => return None,
-        };
-        Some(Self { at: event.at, process: event.process, sent: Arc::clone(sent), is_acknowledged })
+        let is_applied = matches!(outcome, CommitOutcome::Applied | CommitOutcome::Unacknowledged);
+        is_applied.then(|| Self { at: event.at, sent: Arc::clone(sent) })
     }
 
     /// The calls that it writes to a table.

@@ -39,10 +39,18 @@ struct Sequence {
 
 fn subscriber_commits_a_message_at_most_once(history: &History) -> Verdict {
     for delivery in TOPICS {
-        let mut seen = BTreeSet::new();
         for commit in handled(history, delivery) {
             history.count(format!("topic: {delivery:?}"));
-            ensure!(seen.insert((commit.grain, commit.change.id)), "{:?} is a duplicate", commit.execution);
+            for earlier in
+                history.commits_of(commit.change.id).filter(|it| it.grain == commit.grain && it.is_before(&commit))
+            {
+                let is_new_grain = history.deletions(commit.grain).any(|at| earlier.at <= at && at < commit.at);
+                ensure!(
+                    history.permits("may receive messages of its old subscription", is_new_grain),
+                    "{:?} is a duplicate",
+                    commit.execution
+                );
+            }
         }
     }
     Ok(())
@@ -127,12 +135,17 @@ fn sequences(history: &History, delivery: Delivery) -> Vec<Sequence> {
         let published = publications.iter().filter(|it| it.publisher == Some(grain)).map(|it| it.message);
         sequences.push(Sequence { party: format!("the publisher {grain:?}"), messages: published.collect() });
 
-        let mut messages: Vec<_> = handled.iter().filter(|it| it.grain == grain).map(|it| it.change.id).collect();
-        messages.retain(|message| {
-            !history
-                .permits("A dead letter that is sent again is out of order", was_dead_letter(history, grain, *message))
-        });
-        sequences.push(Sequence { party: format!("the subscriber {grain:?}"), messages });
+        // After a deletion, the grain is another subscriber.
+        let commits: Vec<_> = handled.iter().filter(|it| it.grain == grain).collect();
+        let deletions_before = |commit: &Committed<'_>| history.deletions(grain).filter(|at| *at < commit.at).count();
+        for commits in commits.chunk_by(|one, next| deletions_before(one) == deletions_before(next)) {
+            let mut messages: Vec<_> = commits.iter().map(|it| it.change.id).collect();
+            messages.retain(|message| {
+                let is_resent = was_dead_letter(history, grain, *message);
+                !history.permits("A dead letter that is sent again is out of order", is_resent)
+            });
+            sequences.push(Sequence { party: format!("the subscriber {grain:?}"), messages });
+        }
     }
     for published in history.observed::<Published>().filter(|it| it.delivery == delivery) {
         sequences.push(Sequence { party: "a caller".into(), messages: published.messages.clone() });
