@@ -1,0 +1,277 @@
+//! The defects that the mixed workload must find.
+
+pub(crate) struct Defect {
+    pub(crate) name: &'static str,
+    /// The rule of the workload that it violates.
+    pub(crate) rule: &'static str,
+    pub(crate) file: &'static str,
+    /// It must occur once in the file.
+    pub(crate) text: &'static str,
+    /// `$0` stands for the text, and `$ON` for whether this defect is switched on. If it is off, nothing may change.
+    pub(crate) replacement: &'static str,
+}
+
+pub(crate) const DEFECTS: &[Defect] = &[
+    // An attempt does not load the recorded steps.
+    Defect {
+        name: "NoReplay",
+        rule: "recorded_step_never_begins_again",
+        file: "actors/src/grain/struct_grain/job/runner.rs",
+        text: "if steps == 0",
+        replacement: "$0 || $ON",
+    },
+    // An operator's command applies to a dead letter that has recorded more steps since it was read.
+    Defect {
+        name: "StaleCommand",
+        rule: "recorded_step_never_begins_again",
+        file: "core/src/transaction/job/table.rs",
+        text: "&steps.to_be_bytes()",
+        replacement: "&(if $ON { 0 } else { steps }).to_be_bytes()",
+    },
+    // The result of a step is recorded again when its message is repeated.
+    Defect {
+        name: "RepeatedRecord",
+        rule: "step_has_one_result",
+        file: "actors/src/grain/struct_grain/job/turns.rs",
+        text: "Some(_) if admission == Admission::Duplicate",
+        replacement: "Some(Request::Record(_)) if $ON && admission == Admission::Duplicate => {} $0",
+    },
+    // A later attempt runs a recorded update again.
+    Defect {
+        name: "RepeatedUpdate",
+        rule: "update_is_committed_once",
+        file: "actors/src/grain/struct_grain/job/steps.rs",
+        text: "-> T + Send + 'static) -> T {\n        let (step, _named) = self.next(name).await;",
+        replacement: "$0 if $ON { self.run.lock().journal.take(&step); }",
+    },
+    // A supervisor plans for the latest snapshot without waiting for its commit.
+    Defect {
+        name: "EarlyJob",
+        rule: "job_begins_after_its_commit",
+        file: "actors/src/grain/struct_grain/job/supervisor.rs",
+        text: "= driver.readable_snapshot().await {",
+        replacement: "= if $ON && !driver.is_closed() { driver.latest_snapshot() } \
+                      else { driver.readable_snapshot().await } {",
+    },
+    // The result of a step is recorded although its job is gone.
+    Defect {
+        name: "LateRecord",
+        rule: "cancelled_job_records_nothing",
+        file: "actors/src/grain/struct_grain/job/turns.rs",
+        text: "Some(_) if admission == Admission::Stale",
+        replacement: "Some(Request::Record(_)) if $ON && jobs.get(&message.job).is_none() => {} $0",
+    },
+    // Running steps end with their activation.
+    Defect {
+        name: "AbortOnMove",
+        rule: "planned_move_repeats_no_step",
+        file: "actors/src/grain/struct_grain/job/supervisor.rs",
+        text: "self.finish_steps(needs_heartbeats).await;",
+        replacement: "if $ON { self.abort_all().await; } $0",
+    },
+    // A runner that has lost its activation sends no heartbeats while its steps run.
+    Defect {
+        name: "NoHeartbeat",
+        rule: "planned_move_repeats_no_step",
+        file: "actors/src/grain/struct_grain/job/supervisor.rs",
+        text: "sleep_until(next), if needs_heartbeats",
+        replacement: "$0 && (!$ON || self.handles.is_empty())",
+    },
+    // A step begins although its job is free.
+    Defect {
+        name: "NoClaim",
+        rule: "planned_move_repeats_no_step",
+        file: "actors/src/grain/struct_grain/job/steps.rs",
+        text: "jobs.is_claimed(&run.id, run.me)",
+        replacement: "$0 || $ON",
+    },
+    // The wake-up does not activate its grain.
+    Defect {
+        name: "NoWakeUp",
+        rule: "job_ends_without_a_caller",
+        file: "actors/src/system/storage/sweeper.rs",
+        text: "let target = WakeTarget {",
+        replacement: "let wake_up = gristmill_core::transaction::job::wake_up_id(); \
+                      if $ON && matches!(&*due.calls, [call] if call.id.ends_with(&wake_up)) { return; } $0",
+    },
+    // A turn that saves the state does not bring the wake-up forward.
+    Defect {
+        name: "UnseenState",
+        rule: "job_ends_without_a_caller",
+        file: "actors/src/grain/struct_grain/job/turns.rs",
+        text: "jobs.end_turn(save.is_some()",
+        replacement: "$0 && !$ON",
+    },
+    // Discarding the dead letter of a job does not remove its steps.
+    Defect {
+        name: "LeftSteps",
+        rule: "ended_job_leaves_no_rows",
+        file: "core/src/transaction/changes.rs",
+        text: "steps.min(MAX_STEPS)",
+        replacement: "(if $ON { 0 } else { $0 })",
+    },
+    // A deletion does not send the fallbacks of jobs.
+    Defect {
+        name: "LostFallback",
+        rule: "job_has_one_outcome",
+        file: "core/src/transaction/batch/deletion.rs",
+        text: "key.starts_with(&jobs)",
+        replacement: "$0 && !$ON",
+    },
+    // A job that only waits counts as running.
+    Defect {
+        name: "BusyWait",
+        rule: "waiting_job_lets_its_grain_deactivate",
+        file: "actors/src/grain/struct_grain/job/turns.rs",
+        text: ".waits_until(revision)",
+        replacement: "$0.filter(|_| !$ON)",
+    },
+    // A caller is answered when its method returns.
+    Defect {
+        name: "EarlyReply",
+        rule: "reply_follows_its_commit",
+        file: "actors/src/grain/cell/task.rs",
+        text: "let local = deadline.filter(|_| caller.is_local());",
+        replacement: "let mut caller = caller; \
+                      if $ON && deadline.is_some() { caller.take().answer(answer.clone()); } $0",
+    },
+    // A cell starts turns after the lease of its member has expired.
+    Defect {
+        name: "NoLeaseCheck",
+        rule: "evicted_member_starts_no_turn",
+        file: "actors/src/grain/cell/task.rs",
+        text: "!self.context.cluster.lease().holds(now, &mut turn.lease)",
+        replacement: "$0 && !$ON",
+    },
+    // A trait grain keeps the changes of a failed turn in memory.
+    Defect {
+        name: "NoReload",
+        rule: "error_undoes_its_turn",
+        file: "actors/src/grain/cell/transactions.rs",
+        text: "!driver.take_reload()",
+        replacement: "$0 || $ON",
+    },
+    // A commit with an unknown outcome is reported as not stored.
+    Defect {
+        name: "UnknownAsAborted",
+        rule: "error_says_what_may_have_happened",
+        file: "actors/src/persistence/driver/io.rs",
+        text: "_ => CommitError::Unknown(error),",
+        replacement: "_ if $ON => CommitError::NotStored(StorageError::NotSaved(error.to_string())), $0",
+    },
+    // A commit that conflicts with another counts as stored.
+    Defect {
+        name: "IgnoredConflict",
+        rule: "reply_follows_its_commit",
+        file: "actors/src/persistence/driver/io.rs",
+        text: "stored.map_err(",
+        replacement: "if $ON && matches!(stored, Err(StorageError::StaleWriter)) { return Ok(Vec::new()); } $0",
+    },
+    // A commit replaces any version of the record.
+    Defect {
+        name: "AnyVersion",
+        rule: "commit_is_never_overwritten",
+        file: "actors/src/persistence/driver/io.rs",
+        text: "commit.sql = sql;",
+        replacement: "$0 if $ON && let Some(state) = &mut commit.state \
+                      && let Ok(record) = self.storage.load(&self.grain).await \
+                      { state.old = record.map(|record| record.version); }",
+    },
+    // The reply to a call with an idempotency key is not stored.
+    Defect {
+        name: "LostAnswer",
+        rule: "keyed_call_has_one_outcome",
+        file: "actors/src/persistence/driver/io.rs",
+        text: "let mut commit = Commit::new(state, rows);",
+        replacement: "$0 commit.rows.retain(|(key, _)| \
+                      !$ON || !gristmill_core::transaction::keys::Table::Answers.has(key));",
+    },
+    // A commit appends its durable calls in reverse.
+    Defect {
+        name: "ReversedCalls",
+        rule: "durable_calls_stay_in_order",
+        file: "actors/src/persistence/driver/io.rs",
+        text: "let is_save =",
+        replacement: "if $ON { commit.rows.reverse(); } $0",
+    },
+    // A read takes the latest snapshot without waiting for its commit.
+    Defect {
+        name: "EarlyRead",
+        rule: "read_sees_only_stored_state",
+        file: "actors/src/persistence/driver/snapshots.rs",
+        text: "self.lock().machine.stored_snapshot(wall_clock).cloned()",
+        replacement: "if $ON { return self.latest_snapshot(); } $0",
+    },
+    // A turn does not see the rows of pending commits.
+    Defect {
+        name: "UnseenRows",
+        rule: "turn_sees_the_rows_of_earlier_turns",
+        file: "actors/src/persistence/driver/read.rs",
+        text: "for (key, change) in changed {",
+        replacement: "$0 if $ON { break; }",
+    },
+    // A durable call loses its metadata.
+    Defect {
+        name: "LostMetadata",
+        rule: "turn_has_the_metadata_of_its_sender",
+        file: "actors/src/persistence/driver/turns.rs",
+        text: "origin.metadata = Values::stored(call.metadata);",
+        replacement: "if !$ON { $0 }",
+    },
+    // A deletion leaves the grain's index entries.
+    Defect {
+        name: "LeftIndexEntry",
+        rule: "index_changes_with_the_state",
+        file: "actors/src/persistence/driver/turns.rs",
+        text: "entries_of_versions(indexes, &self.grain.identity, record.as_ref()));",
+        replacement: "$0 if $ON { entries.clear(); }",
+    },
+    // No sweeper recovers the lost wake of an inbox.
+    Defect {
+        name: "NoSweeper",
+        rule: "work_finishes_unless_it_always_fails",
+        file: "actors/src/system/storage/sweeper.rs",
+        text: "if !self.woken.insert(target.clone())",
+        replacement: "$0 || $ON && target.is_inbox",
+    },
+    // A call is retried after an unknown outcome although it is not idempotent.
+    Defect {
+        name: "UnsafeRetry",
+        rule: "call_without_a_key_runs_at_most_once",
+        file: "actors/src/request/retry.rs",
+        text: "node.config.timing.retry, self.idempotent",
+        replacement: "$0 || $ON",
+    },
+    // A message counts as handled if its delivery has an unknown outcome or has not reached the subscriber.
+    Defect {
+        name: "DroppedMessage",
+        rule: "subscriber_misses_no_durable_message",
+        file: "actors/src/system/topic/typed/dispatcher.rs",
+        text: "Err(error) if is_reached &&",
+        replacement: "Err(_) if $ON => Outcome::Passed(published.entry.number), $0",
+    },
+    // A subscriber does not recognize a message that it has handled.
+    Defect {
+        name: "RepeatedMessage",
+        rule: "subscriber_commits_a_message_at_most_once",
+        file: "actors/src/grain/cell/published.rs",
+        text: "Ok(match driver.begin_published(",
+        replacement: "let position = position.map(|at| if $ON { at.min(published.entry.number - 1) } else { at }); $0",
+    },
+    // A grain handles messages after it has unsubscribed.
+    Defect {
+        name: "IgnoredUnsubscribe",
+        rule: "only_a_subscriber_handles_messages",
+        file: "actors/src/grain/cell/published.rs",
+        text: "if !self.may_resume(message).await",
+        replacement: "let position = position.or($ON.then_some(published.after)); $0",
+    },
+    // An interrupted stream ends like a complete one.
+    Defect {
+        name: "SilentInterruption",
+        rule: "stream_is_complete_or_interrupted",
+        file: "actors/src/request/stream.rs",
+        text: "Err(error) => (Err(interrupted(error)), false),",
+        replacement: "Err(_) if $ON => (Ok(Batch { end: Some(End::default()), ..Batch::default() }), false), $0",
+    },
+];
