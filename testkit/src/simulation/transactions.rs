@@ -10,11 +10,6 @@
 //! One or two of the grains are struct grains: the machine keeps their state as a snapshot, their reads bypass the
 //! mailbox, and some of their turns change only memory. The rules R1 to R7 apply only to them.
 //!
-//! In one history of five, a struct grain also runs jobs, to which J1 to J10 apply. A job joins up to two sequences of
-//! steps, updates and waits. Turns send and cancel jobs, and an operator retries and discards their dead letters. The
-//! messages of runners are lost, repeated and delayed, and their tasks stall. Some of these histories have only planned
-//! moves, and no faults.
-//!
 //! | rule | invariant |
 //! | --- | --- |
 //! | T1 | a durable call takes effect once: it is applied, or its fallback is sent, or it becomes a dead letter |
@@ -39,21 +34,9 @@
 //! | R5 | a read waits only while a commit is pending, so never for a running turn |
 //! | R6 | a turn starts from the state of the last turn that has succeeded and whose SQL was not rejected |
 //! | R7 | a struct grain is never reloaded |
-//! | J1 | a recorded step never begins again, except on an activation that overlaps with the one that recorded it, and has made no commit since |
-//! | J2 | a step is recorded once, and each attempt that may begin further steps continues with that result |
-//! | J3 | an update is stored at most once, and is recorded only with its turn |
-//! | J4 | a job begins only after the commit of the turn that sent it |
-//! | J5 | the commit that cancels a job removes it, and none of its steps or updates is stored afterwards |
-//! | J6 | without faults, no step begins twice, however often its grain moves |
-//! | J7 | without any caller, each job eventually ends, also one that waits for a time or for a state that is stored |
-//! | J8 | the commit that ends a job, or discards its dead letter, leaves none of its rows |
-//! | J9 | a job that has not returned and is not cancelled ends as a dead letter, with one fallback, or with its grain; a deletion sends the fallback to another grain, unless it is the job's own update |
-//! | J10 | a grain whose jobs only wait is eventually deactivated |
 
 mod cell;
 mod defect;
-mod host;
-mod jobs;
 mod oracle;
 mod reads;
 mod storage;

@@ -26,8 +26,6 @@ fn recorded_seed(defect: Defect, rule: &str) -> Option<u64> {
         (Defect::NoRelease, "D1") => Some(579),
         (Defect::EarlyHorizon, "T2") => Some(152),
         (Defect::NoRestore, "R1") => Some(78),
-        (Defect::StaleCommand, "J1") => Some(209),
-        (Defect::LeftSteps, "J8") => Some(65),
         _ => None,
     }
 }

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use gristmill_core::transaction::{self, Due, Machine};
 
-use super::host::Future;
 use super::reads::{Arrival, History, State};
 use super::storage::Statement;
 
@@ -57,7 +56,7 @@ pub(super) enum Mail {
     Ticket,
 }
 
-/// The request of a client or a job.
+/// The request of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GrainRequest {
     /// Carries the latest state that had been acknowledged when it was sent.
@@ -67,10 +66,6 @@ pub(super) enum GrainRequest {
     ChangeInMemory,
     Turn,
     Keyed(usize),
-    /// The message of a runner, by its index among those of the world.
-    Job(usize),
-    /// A task of a job reads a snapshot. It has no place in the mailbox.
-    Snapshot(Future),
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

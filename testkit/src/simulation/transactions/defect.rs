@@ -62,34 +62,6 @@ pub enum Defect {
     NoRestore,
     /// The machine gets the loaded snapshot only when a read needs it.
     LateSnapshot,
-    /// An attempt does not load the recorded steps.
-    NoReplay,
-    /// An operator's command applies to a dead job that has recorded more steps since it was listed.
-    StaleCommand,
-    /// The result of a step is recorded again when its message is repeated.
-    RepeatedRecord,
-    /// An update runs again when its message is repeated.
-    RepeatedUpdate,
-    /// A supervisor plans for the latest snapshot without waiting for its commit.
-    EarlyJob,
-    /// The result of a step is recorded although its job is gone.
-    LateRecord,
-    /// Running steps end with their activation.
-    AbortOnMove,
-    /// A runner that has lost its activation sends no heartbeats.
-    NoHeartbeat,
-    /// A step begins although its job is free.
-    NoClaim,
-    /// The wake-up does not activate its grain.
-    NoWakeUp,
-    /// A turn that saves the state does not bring the wake-up forward.
-    UnseenState,
-    /// Discarding a dead job does not remove its steps.
-    LeftSteps,
-    /// A deletion does not send the fallbacks of jobs.
-    LostFallback,
-    /// A job that only waits counts as running.
-    BusyWait,
 }
 
 impl Defect {
@@ -126,24 +98,5 @@ impl Defect {
         (Self::QueuedRead, "R5"),
         (Self::NoRestore, "R6"),
         (Self::LateSnapshot, "R7"),
-        (Self::NoReplay, "J1"),
-        (Self::StaleCommand, "J1"),
-        (Self::RepeatedRecord, "J2"),
-        (Self::RepeatedUpdate, "J3"),
-        (Self::EarlyJob, "J4"),
-        (Self::LateRecord, "J5"),
-        (Self::AbortOnMove, "J6"),
-        (Self::NoHeartbeat, "J6"),
-        (Self::NoClaim, "J6"),
-        (Self::NoWakeUp, "J7"),
-        (Self::UnseenState, "J7"),
-        (Self::LeftSteps, "J8"),
-        (Self::LostFallback, "J9"),
-        (Self::BusyWait, "J10"),
     ];
-
-    /// Whether it has an effect only in a history with jobs.
-    pub(super) fn needs_jobs(self) -> bool {
-        Self::PLANTED.iter().any(|(defect, rule)| *defect == self && rule.starts_with('J'))
-    }
 }

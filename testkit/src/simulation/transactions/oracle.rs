@@ -122,7 +122,7 @@ pub(super) fn number_of(call: &StoredCall) -> Option<usize> {
 }
 
 /// The turns that a commit stores, in order.
-pub(super) fn turns_in(write: &Write<Statement>) -> Vec<usize> {
+fn turns_in(write: &Write<Statement>) -> Vec<usize> {
     let journal = write.rows.iter().filter_map(|(key, _)| key.strip_prefix(&[JOURNAL])?.try_into().ok());
     let mut turns: Vec<_> = journal.map(usize::from_be_bytes).collect();
     turns.extend(write.statements.iter().map(|statement| statement.turn));
@@ -221,8 +221,7 @@ impl Oracle {
     /// Checks the stored rows just after a grain with a record was deleted. New calls may have arrived.
     pub(super) fn deleted(&self, grain: usize, storage: &Storage) -> Checked {
         let grain = &self.grains[grain];
-        let jobs = keys::prefixed(keys::jobs(grain, &[]));
-        let ranges = [Table::Answers.of_grain(grain), Table::Schedule.of_grain(grain), keys::collections(grain), jobs];
+        let ranges = [Table::Answers.of_grain(grain), Table::Schedule.of_grain(grain), keys::collections(grain)];
         let is_own = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
         let left = storage
             .rows

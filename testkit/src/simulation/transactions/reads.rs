@@ -13,10 +13,6 @@ pub(super) struct State {
     /// The part that is not stored: the number of the activation's method run that left this state. Always 0 for a
     /// trait grain.
     pub(super) revision: usize,
-    /// The number of the activation's turns in which the user's code has run.
-    pub(super) changes: u64,
-    /// The index of its jobs among those of the world.
-    pub(super) jobs: usize,
 }
 
 /// What had happened in an activation when a read arrived.

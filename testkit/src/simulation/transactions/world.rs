@@ -2,13 +2,8 @@
 
 mod activation;
 mod io;
-mod job_io;
-mod job_load;
-mod job_turns;
 mod legacy;
-mod runner;
 mod struct_grain;
-mod supervisor;
 mod turn;
 
 use std::collections::BTreeMap;
@@ -23,10 +18,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::io::{Owner, Query};
-use self::job_io::JobEvent;
-use self::job_load::JobWorld;
 use super::cell::{Caller, Cell, GrainRequest, Input, Mail};
-use super::jobs::WORKER;
 use super::oracle::{BROKEN, Checked, DAY, Oracle, RELAY, number_of};
 use super::storage::{Statement, Storage};
 use super::{Defect, Report};
@@ -37,12 +29,6 @@ const START: u64 = 1_800_000_000_000;
 
 /// How long clients send requests and faults happen.
 const FAULT_PHASE: u64 = 15_000;
-
-/// The same in a history with jobs, whose wake-ups and takeovers take ten seconds each.
-const FAULT_PHASE_WITH_JOBS: u64 = 40_000;
-
-/// One in this many histories has jobs.
-const JOB_SHARE: u64 = 5;
 
 /// The time limit for draining. A poison message and a skewed clock take a few minutes each.
 const DRAIN_TIMEOUT: u64 = 20 * 60 * 1_000;
@@ -69,7 +55,6 @@ pub(super) struct World {
     unanswered: BTreeMap<usize, usize>,
     last_read: [Option<u64>; 4],
     oracle: Oracle,
-    jobs: JobWorld,
     violation: Option<Violation>,
     storage: Storage,
     sweeps: Vec<Sweep>,
@@ -87,7 +72,7 @@ pub(super) struct World {
 }
 
 /// The fault probabilities of a history. Each is zero in some histories, so that one fault does not mask another.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Faults {
     /// Before each effect.
     crash: f64,
@@ -102,12 +87,6 @@ struct Faults {
     storage: f64,
     lost_wake: f64,
     late_wake: f64,
-    /// The work of a step fails.
-    step: f64,
-    /// The message of a runner or its reply is lost, repeated or delayed.
-    message: f64,
-    /// A task of a job stalls after it has read a snapshot.
-    stall: f64,
     /// Ten times a second.
     restart: f64,
     deactivation: f64,
@@ -157,7 +136,6 @@ enum Event {
     Answer(Owner, io::Answer),
     LateCommit(Write<Statement>),
     Operator(Write<Statement>),
-    Job(JobEvent),
 }
 
 impl Faults {
@@ -178,7 +156,6 @@ impl Faults {
             full_disk: draw(0.3, 0.03),
             late_wake: draw(0.4, 0.5),
             snapshot: draw(0.3, 0.05),
-            ..Self::default()
         }
     }
 }
@@ -212,7 +189,6 @@ impl World {
             unanswered: BTreeMap::new(),
             last_read: [None; 4],
             oracle: Oracle::new(skew.cast_unsigned()),
-            jobs: JobWorld::default(),
             violation: None,
             storage: Storage::default(),
             sweeps: Vec::new(),
@@ -224,9 +200,6 @@ impl World {
             logs,
         };
 
-        if defect.map_or(seed.is_multiple_of(JOB_SHARE), Defect::needs_jobs) {
-            world.enable_jobs();
-        }
         let mut slots: Vec<_> = world.oracle.grains.iter().map(keys::slot).collect();
         if world.random.random_bool(0.3) {
             slots.push(world.plant_legacy_rows());
@@ -251,11 +224,9 @@ impl World {
     pub(super) fn run(mut self) -> Report {
         self.schedule(0, Event::Disturb);
         self.schedule(0, Event::Tick);
-        let fault_phase = if self.jobs.is_enabled { FAULT_PHASE_WITH_JOBS } else { FAULT_PHASE };
-        self.run_until(START + fault_phase, |_| false);
+        self.run_until(START + FAULT_PHASE, |_| false);
 
         self.is_faulty = false;
-        self.jobs.is_unattended = self.jobs.is_enabled;
         // Late commits are applied.
         self.run_until(self.now + io::MAX_LATENESS, |_| false);
         self.drain_inboxes();
@@ -263,7 +234,6 @@ impl World {
         self.has_snapshot = false;
         self.drain(|world| world.oracle.pending(|call| call.target != BROKEN).map(|call| format!("call {call}")));
         self.drain(|world| world.unanswered.first_key_value().map(|(key, _)| format!("the call with key {key}")));
-        self.drain_jobs();
         self.drain_reads();
 
         self.now += DAY + 10 * 60 * 1_000;
@@ -339,9 +309,6 @@ impl World {
     }
 
     fn send_read(&mut self, latency: u64, grain: usize) {
-        if grain == WORKER && self.jobs.is_unattended {
-            return;
-        }
         self.schedule(latency, Event::Deliver(grain, Mail::Request(GrainRequest::Read(self.oracle.answered[grain]))));
     }
 
@@ -355,7 +322,6 @@ impl World {
             }
             cell.machine = None;
         }
-        self.jobs.hosts.retain(|cell, _| self.cells[*cell].process != process);
         self.restart(process);
     }
 
@@ -380,13 +346,9 @@ impl World {
 
     /// Runs until `left` reports no remaining work.
     fn drain(&mut self, left: impl Fn(&Self) -> Option<String>) {
-        self.drain_by("T7", left);
-    }
-
-    fn drain_by(&mut self, rule: &'static str, left: impl Fn(&Self) -> Option<String>) {
         self.run_until(self.now + DRAIN_TIMEOUT, |world| left(world).is_none());
         if let Some(left) = left(self) {
-            self.check(Err((rule, format!("{left} is stuck"))));
+            self.check(Err(("T7", format!("{left} is stuck"))));
         }
     }
 
@@ -402,7 +364,6 @@ impl World {
             has_ticked = matches!(event, Event::Tick);
             if let Some(cell) = self.dispatch(event) {
                 self.step(cell);
-                self.run_jobs(cell);
             }
         }
     }
@@ -413,8 +374,6 @@ impl World {
             Event::Disturb if self.is_faulty => self.disturb(),
             Event::Disturb => {}
             Event::Tick => self.tick(),
-            Event::Deliver(WORKER, Mail::Wake(due))
-                if self.has(Defect::NoWakeUp) && self.is_activating_wake_up(&due) => {}
             Event::Deliver(grain, mail) => {
                 let cell = self.route(grain)?;
                 self.deliver(cell, mail);
@@ -441,11 +400,9 @@ impl World {
                 self.cells[cell].is_draining = true;
                 return Some(cell);
             }
-            Event::Operator(mut write) => {
-                self.inject_job_defect(&mut write);
+            Event::Operator(write) => {
                 self.commit_at_once(&write);
             }
-            Event::Job(event) => return self.dispatch_job(event),
             Event::Query(owner, query) => self.execute(owner, query),
             Event::Answer(owner, answer) => return self.answer(owner, answer),
             Event::LateCommit(write) => self.report.late_commits += usize::from(self.commit_at_once(&write)),
@@ -475,15 +432,11 @@ impl World {
         }
 
         self.disturb_activation(grain);
-        // A job is handed over to a process that stays.
-        let is_last = self.jobs.is_enabled && self.processes.iter().filter(|process| !process.is_leaving).count() == 1;
-        if self.happens(self.faults.restart) && !is_last {
+        if self.happens(self.faults.restart) {
             self.begin_leaving(process);
         }
         if self.happens(self.faults.operator) {
             self.retry_failing_call();
-            self.command_dead_job();
-            self.discard_running_job();
         }
         self.has_snapshot ^= self.happens(self.faults.snapshot);
         if self.happens(self.faults.full_disk) {
@@ -517,7 +470,7 @@ impl World {
         if self.happens(self.faults.deactivation) {
             self.schedule(0, Event::Drain(cell));
         } else if self.happens(self.faults.overlap) {
-            let lasts = self.random.random_range(0..if self.jobs.is_enabled { 20_000 } else { 3_000 });
+            let lasts = self.random.random_range(0..3_000);
             self.current[grain] = None;
             self.schedule(lasts, Event::Drain(cell));
         }
@@ -551,13 +504,9 @@ impl World {
         self.schedule(pause, Event::Tick);
         for process in 0..self.processes.len() {
             let has_cells = self.cells.iter().any(|cell| cell.process == process && cell.machine.is_some());
-            let has_jobs = self.jobs.hosts.keys().any(|cell| self.cells[*cell].process == process);
-            if self.processes[process].is_leaving && !has_cells && !has_jobs {
+            if self.processes[process].is_leaving && !has_cells {
                 self.restart(process);
             }
-        }
-        if self.jobs.is_enabled {
-            self.tick_jobs();
         }
         for (key, grain) in self.unanswered.clone() {
             self.schedule(0, Event::Deliver(grain, Mail::Request(GrainRequest::Keyed(key))));

@@ -13,13 +13,10 @@ use prost::Message as _;
 use rand::RngExt as _;
 
 use super::io::{Owner, Query};
-use super::job_io::JobEvent;
-use super::job_turns::{Rest, Update};
-use super::turn::{MethodResult, journal, state};
+use super::turn::{MethodResult, count_in, journal, state};
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Caller, Cell, GrainRequest, Input, Mail, Phase, StorageFault};
-use crate::simulation::transactions::jobs::{WORKER, decode};
 use crate::simulation::transactions::oracle::{BROKEN, Checked, RELAY, Turn, number_of};
 use crate::simulation::transactions::reads::State;
 use crate::simulation::transactions::storage::Statement;
@@ -128,7 +125,7 @@ impl World {
             (Load::Grain(_), Ok(record)) => {
                 cell.version = record.as_ref().map(|record| record.version);
                 cell.phase = Phase::Idle;
-                cell.state = State { count: record.map_or(0, |record| decode(&record.data)), ..State::default() };
+                cell.state = State { count: record.map_or(0, |record| count_in(&record.data)), ..State::default() };
             }
             (Load::Grain(_), Err(_)) => {
                 cell.phase = Phase::Idle;
@@ -139,58 +136,36 @@ impl World {
             (Load::Check(_) | Load::Resolve, _) => {}
         }
         self.handle(number, Input::Loaded(load, version));
-        match load {
-            Load::Grain(_) if self.jobs.is_enabled && self.cells[number].grain == WORKER => {
-                self.cells[number].phase = Phase::Busy;
-                let latency = self.latency();
-                self.schedule(latency, Event::Job(JobEvent::Load(number)));
-            }
-            Load::Grain(_) => self.start_struct(number),
-            Load::Check(_) | Load::Resolve => {}
+        if matches!(load, Load::Grain(_)) {
+            self.start_struct(number);
         }
     }
 
     /// Handles the completion of a turn's method.
     pub(super) fn end_turn(&mut self, number: usize, caller: Caller, call: Option<usize>) {
-        let update = match self.end_job_turn(number, caller) {
-            Rest::Nothing => return,
-            Rest::Method => None,
-            Rest::Update(update) => Some(update),
-        };
         if self.violation.is_some() {
             return;
         }
         if caller.request == Some(GrainRequest::ChangeInMemory) {
             self.end_turn_in_memory(number, caller);
         } else {
-            self.end_transactional_turn(number, caller, call, update);
+            self.end_transactional_turn(number, caller, call);
         }
     }
 
     fn end_turn_in_memory(&mut self, number: usize, caller: Caller) {
         let outcome = self.draw_outcome(0);
-        let mut transaction = Box::default();
         self.cells[number].phase = Phase::Idle;
-        self.end_method(number, &outcome, &mut transaction);
-        self.end_change(number, caller, outcome, transaction);
+        self.end_change(number, caller, outcome, Box::default());
     }
 
-    fn end_transactional_turn(
-        &mut self,
-        number: usize,
-        mut caller: Caller,
-        call: Option<usize>,
-        update: Option<Update>,
-    ) {
+    fn end_transactional_turn(&mut self, number: usize, mut caller: Caller, call: Option<usize>) {
         let Cell { grain, state, process, .. } = self.cells[number];
         let key = if let Some(GrainRequest::Keyed(key)) = caller.request { Some(key) } else { None };
         let turn = Turn { grain, count: state.count, call, key, ..Turn::default() };
-        if let Some(update) = update {
-            self.jobs.oracle.actions.insert(self.oracle.turns.len(), vec![update.action]);
-        }
 
         let known = self.oracle.calls.len();
-        let MethodResult { outcome, mut transaction, turn } = self.run_method(turn, self.clock(process));
+        let MethodResult { outcome, transaction, turn } = self.run_method(turn, self.clock(process));
         for call in &mut self.oracle.calls[known..] {
             call.cell = number;
         }
@@ -207,10 +182,6 @@ impl World {
             self.reply(number, caller, Verdict::Confirmed);
         }
         if self.cells[number].history.is_some() {
-            if let Some(update) = update {
-                self.end_update(number, update, turn, &outcome, &mut transaction);
-            }
-            self.end_method(number, &outcome, &mut transaction);
             self.end_change(number, caller, outcome, transaction);
             return;
         }
@@ -251,10 +222,7 @@ impl World {
                     Input::Save(Caller { turn: Some(turn), ..caller }, state(count + 1), vec![journal(turn)]),
                 );
             }
-            GrainRequest::Turn | GrainRequest::ChangeInMemory | GrainRequest::Job(_) => {
-                self.begin_turn(number, caller, None)
-            }
-            GrainRequest::Snapshot(_) => {}
+            GrainRequest::Turn | GrainRequest::ChangeInMemory => self.begin_turn(number, caller, None),
             GrainRequest::Keyed(key) => self.receive_keyed(number, key, caller),
         }
     }
@@ -277,7 +245,7 @@ impl World {
         self.handle(number, Input::LookUp(keys));
     }
 
-    pub(super) fn end_plain_turn(&mut self, number: usize, caller: Caller) {
+    fn end_plain_turn(&mut self, number: usize, caller: Caller) {
         let now = self.machine_clock(self.cells[number].process);
         if self.cells[number].machine.as_mut().is_some_and(|machine| machine.end_plain_turn(|| now)) {
             self.reply(number, caller, Verdict::Confirmed);
@@ -317,9 +285,6 @@ impl World {
             }
             Effect::RunTurn(call) => self.run_durable_call(number, &call),
             Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
-            Effect::Reply(Caller { request: Some(GrainRequest::Snapshot(future)), .. }, verdict) => {
-                self.answer_snapshot(number, future, &verdict);
-            }
             Effect::Reply(caller, verdict) if caller.arrival.is_some() => self.answer_read(number, caller, verdict),
             Effect::Reply(caller, verdict) => self.reply(number, caller, verdict),
             Effect::SetTimer(delay) => self.schedule(delay, Event::Input(number, Input::Timer)),
@@ -351,11 +316,7 @@ impl World {
     fn run_durable_call(&mut self, number: usize, call: &StoredCall) {
         self.cells[number].mailbox.push_front(Mail::Ticket);
         let process = self.cells[number].process;
-        let Some(call) = number_of(call) else {
-            // It starts a job, or is a wake-up.
-            self.begin_turn(number, Caller::default(), None);
-            return;
-        };
+        let Some(call) = number_of(call) else { return };
         let checked = self.oracle.begins(call, self.clock(process));
         self.check(checked);
         if self.oracle.calls[call].is_poison {
@@ -388,12 +349,7 @@ impl World {
                 }
                 self.schedule(0, Event::EndSave(number));
             }
-            GrainRequest::Job(call) => self.answer_message(number, call, &verdict),
-            GrainRequest::Keyed(_)
-            | GrainRequest::Read(_)
-            | GrainRequest::Turn
-            | GrainRequest::ChangeInMemory
-            | GrainRequest::Snapshot(_) => {}
+            GrainRequest::Keyed(_) | GrainRequest::Read(_) | GrainRequest::Turn | GrainRequest::ChangeInMemory => {}
         }
     }
 

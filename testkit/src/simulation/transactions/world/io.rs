@@ -229,9 +229,6 @@ impl World {
             Ok(_) => {}
             Err(violation) => self.check(Err(violation)),
         }
-        if self.jobs.is_enabled {
-            self.check_jobs(cell, write);
-        }
         Ok(())
     }
 
@@ -244,7 +241,6 @@ impl World {
     ) -> Result<(), CommitError<StorageFault>> {
         let cell = if let Owner::Cell(cell) = owner { Some(cell) } else { None };
         self.inject_defect(&mut write);
-        self.inject_job_defect(&mut write);
         // On a full disk, only commits without new state succeed.
         let has_data = write.state.as_ref().is_some_and(|state| matches!(state.new, NewState::Record(_)));
         if self.is_faulty && self.now < self.full_until && has_data {
@@ -292,7 +288,7 @@ impl World {
         }
     }
 
-    pub(super) fn latency(&mut self) -> u64 {
+    fn latency(&mut self) -> u64 {
         let longest = if self.happens(0.05) { MAX_LATENCY } else { 8 };
         self.random.random_range(0..longest)
     }

@@ -9,7 +9,6 @@ use rand::RngExt as _;
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Caller, Cell, GrainRequest, Input, Mail, StorageFault};
-use crate::simulation::transactions::jobs::WORKER;
 use crate::simulation::transactions::reads::{History, State};
 use crate::simulation::transactions::storage::Statement;
 
@@ -34,9 +33,6 @@ impl World {
 
     /// Puts mail into the mailbox. A read of a loaded struct grain bypasses it, also while the activation drains.
     pub(super) fn deliver(&mut self, number: usize, mail: Mail) {
-        if self.cells[number].grain == WORKER {
-            self.jobs.last_mail = self.now;
-        }
         let is_queued = self.has(Defect::QueuedRead);
         let cell = &mut self.cells[number];
         match (mail, &cell.history) {
@@ -160,7 +156,7 @@ impl World {
         }
     }
 
-    pub(super) fn snapshot(&self, number: usize) -> Option<State> {
+    fn snapshot(&self, number: usize) -> Option<State> {
         self.cells[number].machine.as_ref().and_then(Machine::snapshot)?.get().copied()
     }
 }

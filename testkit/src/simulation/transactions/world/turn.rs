@@ -21,6 +21,10 @@ pub(super) fn state(count: u64) -> NewData {
     NewData::Saved { schema: 1, data: Bytes::copy_from_slice(&count.to_be_bytes()) }
 }
 
+pub(super) fn count_in(state: &[u8]) -> u64 {
+    state.first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
 pub(super) fn journal(turn: usize) -> (Bytes, RowChange) {
     ([&[JOURNAL], &turn.to_be_bytes()[..]].concat().into(), RowChange::Clear)
 }
@@ -49,7 +53,6 @@ impl World {
             transaction.execute(Statement { turn: number, violates_constraint: violates }, 0).ok();
         }
         self.draw_actions(&mut turn, clock, &mut transaction);
-        self.draw_job_actions(&turn, clock, &mut transaction);
 
         let outcome = self.draw_outcome(number);
         if let Some(call) = turn.call.map(|call| &mut self.oracle.calls[call]) {
