@@ -13,7 +13,7 @@ pub(crate) const FEATURE: Feature = Feature {
     operations: &[operation!(read), operation!(read_around_a_change).weight(2)],
     final_operations: &[operation!(read_all)],
     rules: rules::RULES,
-    expected_counts: &["read: State", "read: Rows", "read: RowsInTurn"],
+    expected_counts: &["read: State", "read: StateAtOnce", "read: Rows", "read: RowsInTurn"],
 };
 
 /// A read has succeeded.
@@ -23,16 +23,19 @@ struct Read {
     source: Source,
     started: Moment,
     entries: Vec<ExecutionId>,
+    /// If it is a turn, the execution that precedes it.
+    previous: Option<ExecutionId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
     State,
+    StateAtOnce,
     Rows,
     RowsInTurn,
 }
 
-const SOURCES: [Source; 4] = [Source::State, Source::State, Source::Rows, Source::RowsInTurn];
+const SOURCES: [Source; 4] = [Source::State, Source::StateAtOnce, Source::Rows, Source::RowsInTurn];
 
 async fn read(mut caller: Caller) {
     let grain = caller.any_ledger();
@@ -65,13 +68,19 @@ async fn read_all(caller: Caller) {
 async fn read_from(caller: &Caller, grain: Grain, source: Source, duration: Duration) {
     let ledger = caller.ledger(grain);
     let started = caller.recorder.now();
+    let mut previous = None;
     let result = match source {
         Source::State => ledger.log(duration).await,
+        Source::StateAtOnce => ledger.log_at_once().await,
         Source::Rows => ledger.rows().await,
-        Source::RowsInTurn => ledger.rows_in_turn().await,
+        Source::RowsInTurn => {
+            let rows = ledger.rows_in_turn().await;
+            previous = rows.as_ref().ok().and_then(|rows| rows.previous);
+            rows.map(|rows| rows.entries)
+        }
     };
     if let Ok(entries) = result {
         caller.recorder.counts.add(format!("read: {source:?}"));
-        caller.recorder.record_and_note(Read { grain, source, started, entries });
+        caller.recorder.record_and_note(Read { grain, source, started, entries, previous });
     }
 }

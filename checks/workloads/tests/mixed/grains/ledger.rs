@@ -25,6 +25,13 @@ pub(crate) struct Ledger {
     approvals: Vec<JobNumber>,
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RowsOfTurn {
+    pub(crate) entries: Vec<ExecutionId>,
+    /// The last entry of the log that the turn has found.
+    pub(crate) previous: Option<ExecutionId>,
+}
+
 #[gristmill::grain]
 impl Ledger {
     /// The number of rows that a ledger keeps.
@@ -65,15 +72,21 @@ impl Ledger {
         self.log.clone()
     }
 
+    /// A read that is not `async` has a path of its own in the library.
+    pub fn log_at_once(&self) -> Vec<ExecutionId> {
+        self.log.clone()
+    }
+
     pub async fn rows(&self, view: &View<Self>) -> Result<Vec<ExecutionId>, CallError> {
         let rows = Self::ROWS.ascending(view, .., 100).await?;
         Ok(rows.into_iter().map(|(_, execution)| execution).collect())
     }
 
     /// A change, so that it sees rows that are not committed yet.
-    pub async fn rows_in_turn(&mut self, turn: &Turn<Self>) -> Result<Vec<ExecutionId>, CallError> {
+    pub async fn rows_in_turn(&mut self, turn: &Turn<Self>) -> Result<RowsOfTurn, CallError> {
         let rows = Self::ROWS.ascending(turn, .., 100).await?;
-        Ok(rows.into_iter().map(|(_, execution)| execution).collect())
+        let entries = rows.into_iter().map(|(_, execution)| execution).collect();
+        Ok(RowsOfTurn { entries, previous: self.log.last().copied() })
     }
 
     pub fn watch(&self, view: &View<Self>) -> impl Stream<Item = Vec<ExecutionId>> {
