@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::FaultKind;
-use gristmill_testkit::internal::Event;
+use gristmill_testkit::internal::{Event, Host};
 
 use super::faults::{faults_during, may_lose_runner};
 use crate::change::job::Instruction;
@@ -18,6 +18,9 @@ use crate::recorder::{Moment, Observed};
 
 /// What the only host of a kind leaves to steps, of the simulation's grace period of eight seconds.
 const GRACE_PERIOD: Duration = Duration::from_millis(5_500);
+
+/// What is left to steps of the two seconds that the workload gives a drain.
+const DRAIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Faults that are shorter in total, with a second for each to recover, cannot hide ten seconds of heartbeats.
 const SHORT_FAULTS: Duration = Duration::from_secs(6);
@@ -127,17 +130,28 @@ fn may_be_repeated(history: &History, first: &Observed<WorkBegan>, second: &Obse
     let mut ends = history.observed::<AttemptEnded>().filter(|ended| ended.job == first.step.job);
     let has_returned = ends.any(|ended| (first.at..second.at).contains(&ended.at));
 
-    let mut later = history.events.iter().filter(|event| event.at > first.at && event.process == first.process);
-    let has_left = later.any(|it| matches!(it.value, Event::Ended | Event::Cluster(ClusterEvent::Rejoined { .. })));
+    let later = || history.events.iter().filter(|event| event.at > first.at && event.process == first.process);
+    let has_rejoined = later().any(|event| matches!(event.value, Event::Cluster(ClusterEvent::Rejoined { .. })));
+    let has_left = has_rejoined || later().any(|event| matches!(event.value, Event::Ended));
+    let grace_period = if has_rejoined { DRAIN_GRACE_PERIOD } else { GRACE_PERIOD };
+
+    let has_peers = history.events.iter().filter_map(|event| event.process).any(|it| it.host == Host::Member(1));
+    let have_all_left = has_peers && history.events_during(&(first.at..second.at)).any(leaves_no_host);
 
     let faults = faults_during(history, first.at.time..second.at.time).filter(|fault| may_lose_runner(*fault));
     let disturbed: Duration = faults.map(|fault| fault.duration + Duration::from_secs(1)).sum();
     let has_jumped = second.clock > first.clock + (second.at.time - first.at.time);
 
     history.permits("Concurrent steps finish first, unless the function has returned or panicked", has_returned)
-        || history.permits("the steps have its grace period", has_left && first.duration > GRACE_PERIOD)
+        || history.permits("the steps have its grace period", has_left && first.duration > grace_period)
+        || history.permits("when all hosts stop at the same moment", has_left && have_all_left)
         || history.permits("A step that is aborted is repeated", has_left && !disturbed.is_zero())
         || history.permits("cannot reach the grain for 10 s", disturbed > SHORT_FAULTS || has_jumped)
+}
+
+fn leaves_no_host(event: &Event) -> bool {
+    let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
+    !update.topology.members().iter().any(|member| member.kinds.contains("ledger"))
 }
 
 fn work_of<'a>(history: &'a History, job: &StoredJob) -> impl Iterator<Item = &'a Observed<WorkBegan>> {
