@@ -154,7 +154,7 @@ impl Change {
         self.effects.contains(&Effect::Delete)
     }
 
-    pub(crate) fn fails_for_good(&self) -> bool {
+    pub(crate) fn always_fails(&self) -> bool {
         self.error.is_some_and(|error| error.kind != ErrorKind::Refusal && error.executions.is_none())
     }
 

@@ -20,7 +20,7 @@ use crate::caller::{Deleting, Returned};
 use crate::change::{ChangeId, ExecutionId, Grain};
 use crate::counts::Counts;
 use crate::grains::Execution;
-use crate::known_faults::KnownFault;
+use crate::known_bugs::KnownBug;
 use crate::recorder::{Moment, Observations, Observed, Recorder};
 
 pub(crate) struct History {
@@ -180,10 +180,10 @@ impl History {
         applies
     }
 
-    /// Like [`permits`](Self::permits), for a known fault.
-    pub(crate) fn tolerates(&self, fault: KnownFault, applies: bool) -> bool {
+    /// Like [`permits`](Self::permits), for a known bug.
+    pub(crate) fn tolerates(&self, bug: KnownBug, applies: bool) -> bool {
         if applies {
-            self.count(format!("known fault: {fault:?}"));
+            self.count(format!("known bug: {bug:?}"));
         }
         applies
     }

@@ -1,4 +1,4 @@
-//! Work that fails for good, and the problems that the admin API reports after the cluster has settled.
+//! Work that always fails, and the problems that the admin API reports after the cluster has settled.
 
 mod rules;
 
@@ -25,7 +25,7 @@ pub(crate) const FEATURE: Feature = Feature {
     ],
     final_operations: &[operation!(read_problems)],
     rules: rules::RULES,
-    expected_counts: &["problem: failing call", "problem: dead letter", "known fault: StuckSubscriberIsNotReported"],
+    expected_counts: &["problem: failing call", "problem: dead letter", "known bug: StuckSubscriberIsNotReported"],
 };
 
 const ALWAYS_FAILS: Option<PlannedError> = Some(PlannedError { kind: ErrorKind::Failure, executions: None });

@@ -10,7 +10,7 @@ mod counts;
 mod feature;
 mod grains;
 mod history;
-mod known_faults;
+mod known_bugs;
 mod random;
 mod recorder;
 mod regressions;

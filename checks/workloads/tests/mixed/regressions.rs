@@ -1,4 +1,4 @@
-//! Faults that the workload has found. They are scripted, because a seed changes its meaning with the code.
+//! Bugs that the workload has found. They are scripted, because a seed changes its meaning with the code.
 
 use std::time::Duration;
 

@@ -42,7 +42,7 @@ struct Published {
 
 /// What a stream has received.
 #[derive(Debug)]
-struct Heard {
+struct Received {
     delivery: Delivery,
     messages: Vec<ChangeId>,
 }
@@ -121,7 +121,7 @@ async fn listen(mut caller: Caller) {
         caller.recorder.counts.add("topic: item of a stream");
         messages.push(message.unwrap().id);
     }
-    caller.recorder.record_and_note(Heard { delivery, messages });
+    caller.recorder.record_and_note(Received { delivery, messages });
 }
 
 fn any_topic(caller: &mut Caller) -> Delivery {

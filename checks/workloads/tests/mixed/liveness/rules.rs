@@ -9,7 +9,7 @@ use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::History;
-use crate::known_faults::KnownFault;
+use crate::known_bugs::KnownBug;
 
 pub(super) const RULES: &[Rule] =
     rules![work_finishes_unless_it_always_fails, unfinished_work_is_reported, dead_letters_are_reported];
@@ -37,13 +37,13 @@ fn always_fails(history: &History, work: &PendingWork) -> bool {
 }
 
 fn has_failing_change(history: &History, grain: &ClusterIdentity) -> bool {
-    history.observed::<Execution>().any(|it| Some(it.grain) == Grain::of(grain) && it.change.fails_for_good())
+    history.observed::<Execution>().any(|it| Some(it.grain) == Grain::of(grain) && it.change.always_fails())
 }
 
 fn unfinished_work_is_reported(history: &History) -> Verdict {
     let report = history.observed::<Report>().next();
     for work in &history.unfinished.work {
-        if history.tolerates(KnownFault::StuckSubscriberIsNotReported, work.kind == WorkKind::TopicMessages) {
+        if history.tolerates(KnownBug::StuckSubscriberIsNotReported, work.kind == WorkKind::TopicMessages) {
             continue;
         }
         ensure!(report.is_some_and(|it| it.has("failing_calls", &work.grain)), "{work}, is not in {report:?}");

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::stored::WorkKind;
 
-use super::{Heard, Published, Publishing};
+use super::{Published, Publishing, Received};
 use crate::change::{ChangeId, Delivery, Effect, ErrorKind, Grain};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::history::{Committed, History, ordered_pairs};
@@ -67,10 +67,10 @@ fn at_most_once_handler_never_runs_again(history: &History) -> Verdict {
 }
 
 fn stream_receives_a_message_at_most_once(history: &History) -> Verdict {
-    for heard in history.observed::<Heard>() {
-        let mut unheard = messages(history, heard.delivery);
-        for message in &heard.messages {
-            ensure!(unheard.remove(message), "{message:?} is a duplicate or was not published: {heard:?}");
+    for received in history.observed::<Received>() {
+        let mut remaining = messages(history, received.delivery);
+        for message in &received.messages {
+            ensure!(remaining.remove(message), "{message:?} is a duplicate or was not published: {received:?}");
         }
     }
     Ok(())
@@ -150,8 +150,8 @@ fn sequences(history: &History, delivery: Delivery) -> Vec<Sequence> {
     for published in history.observed::<Published>().filter(|it| it.delivery == delivery) {
         sequences.push(Sequence { party: "a caller".into(), messages: published.messages.clone() });
     }
-    for heard in history.observed::<Heard>().filter(|it| it.delivery == delivery) {
-        sequences.push(Sequence { party: "a stream".into(), messages: heard.messages.clone() });
+    for received in history.observed::<Received>().filter(|it| it.delivery == delivery) {
+        sequences.push(Sequence { party: "a stream".into(), messages: received.messages.clone() });
     }
     sequences
 }

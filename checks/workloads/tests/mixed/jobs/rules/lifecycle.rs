@@ -16,7 +16,7 @@ use crate::grains::job::{AttemptBegan, AttemptEnded, WorkBegan, WorkEnded};
 use crate::history::jobs::{Status, StoredJob, Transition};
 use crate::history::{History, Settled};
 use crate::jobs::operator::DiscardingJobs;
-use crate::known_faults::KnownFault;
+use crate::known_bugs::KnownBug;
 use crate::operator::{Command, is_commanded};
 use crate::recorder::Moment;
 
@@ -29,7 +29,7 @@ pub(crate) const EXPECTED_COUNTS: &[&str] = &[
     "job: Discarded",
     "job: DeadLetter to Queued",
     "job: DeadLetter to Ended",
-    "known fault: CompleteJobFallsBack",
+    "known bug: CompleteJobFallsBack",
     IDLE,
 ];
 
@@ -162,7 +162,7 @@ pub(super) fn fallback_of_job_has_a_cause(history: &History, job: &StoredJob) ->
         "its fallback is sent at {sent_at:?}"
     );
     let is_complete = job.plan.program.steps().all(|(step, _)| job.record(step).is_some());
-    ensure!(!is_complete || history.tolerates(KnownFault::CompleteJobFallsBack, true), "it has recorded all steps");
+    ensure!(!is_complete || history.tolerates(KnownBug::CompleteJobFallsBack, true), "it has recorded all steps");
     Ok(())
 }
 

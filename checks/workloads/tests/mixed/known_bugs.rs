@@ -1,10 +1,10 @@
-//! Faults of Gristmill that are known and not fixed yet. The oracle tolerates exactly these.
+//! Bugs of Gristmill that are known and not fixed yet. The oracle tolerates exactly these.
 //!
 //! A fix removes its variant, and with it the tolerance. What `docs/semantics.md` permits is not listed here: a rule
 //! quotes that in [`History::permits`](crate::history::History::permits).
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum KnownFault {
+pub(crate) enum KnownBug {
     /// A deletion sends the fallback of a job that has recorded its last step, so both take effect.
     CompleteJobFallsBack,
     /// A subscriber whose handler keeps failing is not reported as a problem.
