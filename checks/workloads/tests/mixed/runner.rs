@@ -36,6 +36,7 @@ struct Summary {
 
 /// Continues after a failing seed, unless `GRISTMILL_FAIL_FAST` is set.
 pub(crate) fn run_seeds(seeds: Range<u64>, repetition: Repetition) {
+    let only_rule = workload::only_rule();
     let counts = &Counts::default();
     let bodies = SETUPS.map(|setup| async move |world: &World| workload::run(world, setup, counts.clone()).await);
     let mut searches: Vec<_> = SETUPS.iter().zip(&bodies).map(|(setup, body)| search(setup.builder(), body)).collect();
@@ -59,7 +60,7 @@ pub(crate) fn run_seeds(seeds: Range<u64>, repetition: Repetition) {
             summary.compare(seed, &run, &search.run_seed(seed));
         }
         summary.report_violation(seed, run, search);
-        let is_found = workload::only_rule().is_some_and(|rule| summary.failures.contains_key(&rule));
+        let is_found = only_rule.as_ref().is_some_and(|rule| summary.failures.contains_key(rule));
         if is_found || fails_fast && !summary.failures.is_empty() {
             break;
         }
@@ -129,7 +130,8 @@ impl Summary {
 
     fn assert_passed(&self) {
         assert!(self.failures.is_empty(), "these rules are violated by these seeds: {:?}", self.failures);
-        if self.seeds >= SEEDS_FOR_COVERAGE {
+        // The rules do much of the counting.
+        if self.seeds >= SEEDS_FOR_COVERAGE && workload::only_rule().is_none() {
             let faults = Action::ALL.iter().copied().filter(|action| action.is_random()).map(fault_name);
             let expected = workload::expected_counts().map(String::from).chain(faults);
             let missing: Vec<_> = expected.filter(|name| !self.counts.contains(name)).collect();

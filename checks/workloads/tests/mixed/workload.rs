@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::caller::Caller;
 use crate::counts::Counts;
-use crate::feature::{Feature, Operation};
+use crate::feature::{Feature, Operation, Rule};
 use crate::grains;
 use crate::history::{History, Settled};
 use crate::random::Random;
@@ -71,8 +71,7 @@ pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
 
     let history = History::read(&workload.recorder, unfinished).await;
     let only = only_rule();
-    let rules = FEATURES.iter().flat_map(|feature| feature.rules);
-    for rule in rules.filter(|rule| only.as_ref().is_none_or(|only| only == rule.name)) {
+    for rule in rules().filter(|rule| only.as_ref().is_none_or(|only| only == rule.name)) {
         if let Err(message) = (rule.check)(&history) {
             return world.violate(rule.name, message);
         }
@@ -81,12 +80,18 @@ pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
 
 /// The search for a planted defect checks one rule, so that no other hides its violation.
 pub(crate) fn only_rule() -> Option<String> {
-    env::var("GRISTMILL_RULE").ok()
+    let name = env::var("GRISTMILL_RULE").ok().filter(|name| !name.is_empty())?;
+    assert!(rules().any(|rule| rule.name == name), "GRISTMILL_RULE: no rule is named {name}");
+    Some(name)
 }
 
 pub(crate) fn expected_counts() -> impl Iterator<Item = &'static str> {
     let others = FEATURES.iter().flat_map(|feature| feature.expected_counts).copied();
     operations().map(|operation| operation.name).chain(others)
+}
+
+fn rules() -> impl Iterator<Item = &'static Rule> {
+    FEATURES.iter().flat_map(|feature| feature.rules)
 }
 
 fn operations() -> impl Iterator<Item = &'static Operation> {

@@ -29,7 +29,14 @@ impl<'a> Workload<'a> {
         let seeds = env::var("GRISTMILL_SEEDS").unwrap_or_else(|_| SEEDS.into());
         let output = self.with_seeds(&seeds).env(SWITCH, defect.name).env("GRISTMILL_RULE", defect.rule).output()?;
         let report = String::from_utf8_lossy(&output.stderr);
-        Ok(report.lines().find_map(|line| violating_seed(line, defect.rule)))
+        let seed = report.lines().find_map(|line| violating_seed(line, defect.rule));
+        if seed.is_none() && !output.status.success() {
+            let Defect { name, rule, .. } = defect;
+            return Err(io::Error::other(format!(
+                "with {name}, the workload fails without violating {rule}:\n{report}"
+            )));
+        }
+        Ok(seed)
     }
 
     /// A violation proves nothing if its seed also fails with the correct code.
