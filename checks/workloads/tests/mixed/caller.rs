@@ -100,6 +100,11 @@ impl Caller {
         }
     }
 
+    pub(crate) fn announce_deletion(&self, grain: Grain) -> Grain {
+        self.recorder.record_and_note(Deleting(grain));
+        grain
+    }
+
     /// A change that succeeds, and has no effect but its entry in the log.
     pub(crate) fn change(&mut self) -> Change {
         let id = ChangeId { number: self.next_id(), sender: None };

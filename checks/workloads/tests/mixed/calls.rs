@@ -1,5 +1,6 @@
 //! Direct calls: plain, with an idempotency key, and one-way.
 
+mod path;
 mod rules;
 
 use futures_util::future::join_all;

@@ -106,6 +106,8 @@ pub(crate) enum Delivery {
 }
 
 impl Grain {
+    /// The other ledgers are never deleted, so their logs and subscriptions last.
+    pub(crate) const DELETABLE_LEDGER: Self = Self::Ledger(2);
     pub(crate) const LEDGERS: [Self; 3] = [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2)];
     pub(crate) const STORED: [Self; 5] =
         [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2), Self::Profile, Self::Tally];

@@ -4,7 +4,7 @@ mod rules;
 
 use gristmill::report::internal::Inspector;
 
-use crate::caller::{Caller, Deleting};
+use crate::caller::Caller;
 use crate::change::{Effect, Grain};
 use crate::feature::{Feature, operation};
 use crate::recorder::Moment;
@@ -21,8 +21,7 @@ pub(crate) const FEATURE: Feature = Feature {
     expected_counts: &["deletion: committed"],
 };
 
-/// A deletion excuses a missing call, so the other grains are spared.
-const TARGETS: [Grain; 3] = [Grain::Ledger(2), Grain::Ledger(2), Grain::Tally];
+const TARGETS: [Grain; 3] = [Grain::DELETABLE_LEDGER, Grain::DELETABLE_LEDGER, Grain::Tally];
 
 /// A deletion from outside has returned `Ok`.
 #[derive(Debug)]
@@ -67,6 +66,5 @@ async fn erase(mut caller: Caller) {
 
 fn choose_target(caller: &mut Caller) -> Grain {
     let grain = caller.random.pick(&TARGETS);
-    caller.recorder.record_and_note(Deleting(grain));
-    grain
+    caller.announce_deletion(grain)
 }

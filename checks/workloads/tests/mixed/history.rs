@@ -3,11 +3,13 @@
 mod calls;
 mod commits;
 mod events;
+mod faults;
 pub(crate) mod jobs;
+mod rows;
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::ops::Deref;
+use std::ops::{Deref, RangeBounds};
 
 use gristmill::storage::Order;
 use gristmill_core::transaction::keys::Table;
@@ -16,6 +18,7 @@ use gristmill_testkit::internal::{Entry, Event, Internals as _, Unfinished};
 pub(crate) use self::calls::StoredChange;
 pub(crate) use self::commits::{AppliedCommit, StoredState};
 use self::jobs::StoredJob;
+pub(crate) use self::rows::RowVersion;
 use crate::caller::{Deleting, Returned};
 use crate::change::{ChangeId, ExecutionId, Grain};
 use crate::counts::Counts;
@@ -29,10 +32,9 @@ pub(crate) struct History {
     /// The simulation's own history.
     pub(crate) events: Vec<Observed<Event>>,
     pub(crate) commits: Vec<AppliedCommit>,
+    pub(crate) rows: Vec<RowVersion>,
     /// Each write of a change as a durable call.
     pub(crate) stored_calls: Vec<StoredChange>,
-    /// Those that are still stored at the end.
-    pub(crate) remaining_calls: Vec<StoredChange>,
     pub(crate) jobs: Vec<StoredJob>,
     states: Vec<StoredState>,
     /// By their id.
@@ -58,13 +60,13 @@ impl History {
     pub(crate) async fn read(recorder: &Recorder, unfinished: Unfinished) -> Self {
         let database = recorder.world.database().unwrap();
         let all_keys = [0].as_slice()..[u8::MAX].as_slice();
-        let rows = database.scan(all_keys, Order::Ascending, i32::MAX as usize).await.unwrap();
+        let remaining_rows = database.scan(all_keys, Order::Ascending, i32::MAX as usize).await.unwrap();
 
         let events: Vec<_> = recorder.world.history_from(0).into_iter().enumerate().map(observed_event).collect();
         let commits: Vec<_> = events.iter().filter_map(AppliedCommit::of).collect();
         let states: Vec<_> = commits.iter().filter_map(AppliedCommit::state).collect();
-        let stored_calls: Vec<_> = commits.iter().flat_map(StoredChange::all_of).collect();
-        let remaining_calls = rows.iter().filter_map(|(key, row)| StoredChange::find(&stored_calls, key, row));
+        let rows = rows::all_versions(&commits, &remaining_rows);
+        let stored_calls = rows.iter().filter_map(StoredChange::of).collect();
 
         let committed = commits::committed_executions(&commits, &states);
         let mut commit_order: Vec<_> = committed.iter().map(|(id, at)| (*at, *id)).collect();
@@ -75,11 +77,11 @@ impl History {
             unfinished,
             committed,
             commit_order,
-            remaining_calls: remaining_calls.cloned().collect(),
             stored_calls,
             executions: observations.of_type().cloned().collect(),
             events,
             commits,
+            rows,
             states,
             observations,
             jobs: Vec::new(),
@@ -115,10 +117,14 @@ impl History {
         let since = oldest.and_then(|oldest| self.committed_at(oldest));
         let mut snapshots: Vec<&[ExecutionId]> = vec![&[]];
         for state in self.states(grain).take_while(|state| state.at <= by) {
-            let previous = snapshots.last().unwrap().len();
-            for length in state.log.len().min(previous + 1)..=state.log.len() {
+            let previous_length = snapshots.last().unwrap().len();
+            // A deletion shortens the log, and a commit without an execution keeps it.
+            let first_length = state.log.len().min(previous_length + 1);
+            for length in first_length..=state.log.len() {
                 let snapshot = &state.log[..length];
-                if (Some(state.at), snapshot.last().copied()) <= (since, oldest) {
+                let is_earlier_commit = Some(state.at) < since;
+                let is_up_to_oldest = Some(state.at) == since && snapshot.last().copied() <= oldest;
+                if is_earlier_commit || is_up_to_oldest {
                     snapshots.clear();
                 }
                 snapshots.push(snapshot);
@@ -130,15 +136,28 @@ impl History {
     /// The newest execution of a grain whose reply a caller had received by then.
     pub(crate) fn last_answered(&self, grain: Grain, by: Moment) -> Option<ExecutionId> {
         let replies = self.observed::<Returned>().filter(|returned| returned.target == grain && returned.at < by);
-        replies.flat_map(|returned| &returned.result).copied().max_by_key(|id| (self.committed_at(*id), *id))
+        let answered = replies.flat_map(|returned| &returned.result).copied();
+        answered.max_by_key(|id| (self.committed_at(*id), *id))
     }
 
     /// The deletion of a grain that has calls but no record looks like a check of its version. Such a commit counts if
     /// an operation has asked for a deletion.
-    pub(crate) fn is_deleted_after(&self, grain: Grain, moment: Moment) -> bool {
-        let is_requested = |by| self.observed::<Deleting>().any(|deleting| deleting.0 == grain && deleting.at < by);
-        let mut commits = self.commits.iter().filter(|commit| commit.at >= moment && commit.leaves_no_record(grain));
-        commits.any(|commit| commit.deleted_grain().is_some() || is_requested(commit.at))
+    pub(crate) fn is_deleted_during(&self, grain: Grain, period: &impl RangeBounds<Moment>) -> bool {
+        let commits = self.commits.iter().filter(|commit| period.contains(&commit.at));
+        let mut candidates = commits.filter(|commit| commit.leaves_no_record(grain));
+        candidates.any(|commit| commit.deleted_grain().is_some() || self.is_deletion_requested(grain, commit.at))
+    }
+
+    pub(crate) fn is_deleted_at(&self, grain: Grain, commit: Moment) -> bool {
+        self.is_deleted_during(grain, &(commit..=commit))
+    }
+
+    pub(crate) fn is_deletion_requested(&self, grain: Grain, by: Moment) -> bool {
+        self.observed::<Deleting>().any(|deleting| deleting.0 == grain && deleting.at < by)
+    }
+
+    pub(crate) fn settled_at(&self) -> Moment {
+        self.observed::<Settled>().next().unwrap().at
     }
 
     pub(crate) fn execution(&self, id: ExecutionId) -> &Observed<Execution> {
@@ -165,6 +184,15 @@ impl History {
 
     pub(crate) fn first_stored(&self, change: ChangeId, table: Table) -> Option<Moment> {
         self.stored_calls.iter().find(|stored| stored.change.id == change && stored.table == table).map(|it| it.at)
+    }
+
+    pub(crate) fn last_stored(&self, change: ChangeId) -> Option<&StoredChange> {
+        self.stored_calls.iter().rfind(|stored| stored.change.id == change)
+    }
+
+    /// The calls that are still stored at the end.
+    pub(crate) fn remaining_calls(&self) -> impl Iterator<Item = &StoredChange> {
+        self.stored_calls.iter().filter(|stored| stored.removed.is_none())
     }
 
     pub(crate) fn count(&self, name: impl Into<String>) {

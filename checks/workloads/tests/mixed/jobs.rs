@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use self::programs::{any_job, job_with, update, work};
 use self::rules::{Approving, IDLE_WITHIN};
-use crate::caller::{Caller, Deleting, Mode, TIMEOUT};
+use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::ErrorKind::{Failure, Refusal};
 use crate::change::job::{Instruction, JobEffect, PlannedJob, Work};
 use crate::change::{Call, Change, DurableCall, Effect, Grain};
@@ -82,7 +82,7 @@ async fn move_long_step(mut caller: Caller) {
 }
 
 async fn delete_during_job(mut caller: Caller) {
-    let job = PlannedJob { target: announce_deletion(&caller), ..any_job(&mut caller) };
+    let job = PlannedJob { target: caller.announce_deletion(Grain::DELETABLE_LEDGER), ..any_job(&mut caller) };
     start(&mut caller, &job).await;
     sleep(caller.random.milliseconds(0..100)).await;
     let deletion = caller.change().with(Effect::Delete);
@@ -91,7 +91,7 @@ async fn delete_during_job(mut caller: Caller) {
 
 /// The update deletes the grain itself, or sends a call that does.
 async fn delete_in_update(mut caller: Caller) {
-    let target = announce_deletion(&caller);
+    let target = caller.announce_deletion(Grain::DELETABLE_LEDGER);
     let mut deletion = caller.change().with(Effect::Delete);
     if caller.random.one_in(2) {
         let call = Call { target, change: deletion };
@@ -166,13 +166,6 @@ async fn start(caller: &mut Caller, job: &PlannedJob) {
 /// Without an idempotency key: a retry after a deletion would start a second job with the same number.
 async fn apply(caller: &Caller, ledger: Grain, change: Change, effect: JobEffect) {
     caller.call(ledger, &change.with(Effect::Job(effect)), Mode::Plain, TIMEOUT).await;
-}
-
-/// A deletion excuses a missing call, so the other ledgers are spared.
-fn announce_deletion(caller: &Caller) -> Grain {
-    let ledger = Grain::Ledger(2);
-    caller.recorder.record(Deleting(ledger));
-    ledger
 }
 
 async fn deactivate(caller: &Caller, ledger: Grain) {

@@ -101,6 +101,11 @@ impl Moment {
     pub(crate) const fn of_entry(position: usize, entry: &Entry) -> Self {
         Self { position, sequence: usize::MAX, time: entry.at }
     }
+
+    /// A time between the entry at `position` and the previous one.
+    pub(crate) const fn before_entry(position: usize, time: Duration) -> Self {
+        Self { position, sequence: 0, time }
+    }
 }
 
 impl fmt::Debug for Moment {

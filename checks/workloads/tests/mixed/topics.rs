@@ -1,10 +1,13 @@
 //! A durable and an at-most-once topic. Ledgers and streams subscribe; turns, callers and producers publish.
 
+mod log;
 mod rules;
+mod subscriptions;
 
 use gristmill::pubsub::{Producer, ProducerConfig};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+pub(crate) use self::rules::blocking_message;
 use crate::caller::{Caller, TIMEOUT};
 use crate::change::{Change, ChangeId, Delivery, Effect};
 use crate::feature::{Feature, operation};
@@ -22,7 +25,13 @@ pub(crate) const FEATURE: Feature = Feature {
     ],
     final_operations: &[],
     rules: rules::RULES,
-    expected_counts: &["topic: Durable", "topic: AtMostOnce", "topic: dead letter", "topic: item of a stream"],
+    expected_counts: &[
+        "topic: Durable",
+        "topic: AtMostOnce",
+        "topic: dead letter",
+        "topic: item of a stream",
+        "topic: removed from the log",
+    ],
 };
 
 /// A caller is about to publish a message.

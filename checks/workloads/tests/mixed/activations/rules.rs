@@ -54,10 +54,13 @@ fn activation_runs_one_turn_at_a_time(history: &History) -> Verdict {
 /// A member that has paused keeps its activations until it learns of its eviction.
 fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
     let evictions = evictions(history);
+    let is_evicted_before = |old: &Activation, new: &Activation| {
+        let eviction = old.member.and_then(|member| evictions.get(&member));
+        eviction.is_some_and(|at| *at < new.began) || is_replaced(history, old, new)
+    };
     for (first, second) in ordered_pairs(&activations(history)).filter(|(first, second)| first.overlaps(second)) {
-        let mut members = [first.member, second.member].into_iter().flatten();
-        let is_evicted =
-            members.any(|id| evictions.get(&id).is_some_and(|at| *at < second.began) || is_fenced(history, id));
+        // An activation that was loading its state during the eviction begins after the one that replaces it.
+        let is_evicted = is_evicted_before(first, second) || is_evicted_before(second, first);
         ensure!(history.permits("A member stalls and is declared dead", is_evicted), "{first:?} overlaps {second:?}");
     }
     Ok(())
@@ -110,11 +113,19 @@ fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
     evictions
 }
 
-/// A node that replaces all members has never known them, so only they report their eviction.
-fn is_fenced(history: &History, id: MemberId) -> bool {
-    history
-        .events_during(&(..))
-        .any(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { member, .. }) if *member == id))
+/// A node that replaces all members has never known them, so only they report their eviction, unless they crash first.
+fn is_replaced(history: &History, old: &Activation, new: &Activation) -> bool {
+    let is_one_cluster = history.events_during(&(..new.began)).any(|event| {
+        let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
+        let is_listed = |id| update.topology.members().iter().any(|member| Some(member.id) == id);
+        is_listed(old.member) && is_listed(new.member)
+    });
+    let is_stopped = history.events.iter().any(|event| match event.value {
+        Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(member) == old.member,
+        Event::Ended => Some(event.at) == old.ended,
+        _ => false,
+    });
+    !is_one_cluster && is_stopped
 }
 
 fn activations(history: &History) -> Vec<Activation> {

@@ -1,15 +1,17 @@
 //! The sections "Calls" and "Ordering" of `docs/semantics.md`.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use gristmill::CallError;
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::Host;
 
+use super::path;
 use crate::caller::{Accepted, Mode, Returned, Sent, TIMEOUT};
 use crate::change::{ErrorKind, ExecutionId};
 use crate::feature::{Rule, Verdict, ensure, rules};
-use crate::grains::Refused;
+use crate::grains::{Execution, Refused};
 use crate::history::{History, ordered_pairs};
 use crate::recorder::{Moment, Observed};
 
@@ -88,18 +90,35 @@ fn call_without_a_key_runs_at_most_once(history: &History) -> Verdict {
     Ok(())
 }
 
-/// An outcome is an execution that is committed, or whose refusal a caller has received.
+/// An execution that is committed, or whose refusal a caller has received.
+struct Outcome {
+    execution: ExecutionId,
+    /// The earliest and the latest moment of its commit.
+    stored: Range<Moment>,
+}
+
+impl Outcome {
+    fn of(history: &History, execution: &Observed<Execution>) -> Option<Self> {
+        let stored = match history.committed_at(execution.id) {
+            Some(at) => at..at,
+            None => execution.at..history.observed::<Returned>().find(|it| answer(it) == Some(execution.id))?.at,
+        };
+        Some(Self { execution: execution.id, stored })
+    }
+}
+
 fn keyed_call_has_one_outcome(history: &History) -> Verdict {
     for sent in history.observed::<Sent>().filter(|sent| sent.mode == Mode::Keyed) {
-        let is_answer = |id| history.observed::<Returned>().any(|returned| answer(returned) == Some(id));
-        let executions = history.executions_of(sent.change);
-        let outcomes: Vec<_> =
-            executions.filter(|it| history.committed_at(it.id).is_some() || is_answer(it.id)).collect();
+        let outcomes: Vec<_> = history.executions_of(sent.change).filter_map(|it| Outcome::of(history, it)).collect();
         for (first, second) in ordered_pairs(&outcomes) {
-            let is_deleted = history.is_deleted_after(sent.target, first.at);
+            // A late commit may store the first execution after the second.
+            let is_deleted = history.is_deleted_during(sent.target, &(first.stored.start..second.stored.end))
+                || history.is_deleted_during(sent.target, &(second.stored.start..first.stored.end));
             ensure!(
                 history.permits("A duplicate runs again, on a new grain", is_deleted),
-                "one key has the outcomes {first:?} and {second:?}"
+                "one key has the outcomes {:?} and {:?}",
+                history.execution(first.execution),
+                history.execution(second.execution)
             );
         }
     }
@@ -111,11 +130,13 @@ fn one_way_message_is_not_lost_without_a_cause(history: &History) -> Verdict {
         if history.executions_of(accepted.change).next().is_some() {
             continue;
         }
-        let afterwards = accepted.at..;
-        let cannot_activate = history.fails_to_activate(accepted.target, &afterwards)
-            || history.faults().any(|fault| fault.action.kind() == Some(FaultKind::Outage) && fault.duration > TIMEOUT);
+        let sent = history.observed::<Sent>().find(|sent| sent.change == accepted.change).unwrap();
+        let in_flight = history.period_with_recovery(accepted.at, TIMEOUT);
+        let outages = history.faults_during(&in_flight).filter(|fault| fault.action.kind() == Some(FaultKind::Outage));
+        let downtime: Duration = outages.map(|fault| fault.duration).sum();
+        let cannot_activate = history.fails_to_activate(accepted.target, &in_flight) || downtime > TIMEOUT;
         ensure!(
-            history.permits("the connection breaks; the member dies", history.loses_a_peer(&afterwards))
+            history.permits("the connection breaks; the member dies", path::is_broken(history, sent, &in_flight))
                 || history.permits("the grain fails to activate twice in a row, or […] takes longer", cannot_activate),
             "{accepted:?} is lost"
         );
@@ -148,19 +169,28 @@ fn messages_of_a_task_stay_in_order(history: &History) -> Verdict {
 fn may_overtake(history: &History, first: &Handled<'_>, second: &Handled<'_>) -> bool {
     let grain = first.sent.target;
     let in_flight = first.sent.at..first.at;
+    let is_broken = path::is_broken(history, first.sent, &in_flight);
     if first.sent.mode == Mode::OneWay {
         let is_slow = second.at.time >= first.sent.at.time + TIMEOUT / 2;
-        return history
-            .permits("One-way messages in flight may be lost or overtaken", history.loses_a_peer(&in_flight))
+        return history.permits("One-way messages in flight may be lost or overtaken", is_broken)
             || history.permits("The previous owner does not confirm the forwarding", is_slow);
     }
 
-    let is_retried = history.is_deactivated(grain, &in_flight)
-        || history.fails_to_activate(grain, &in_flight)
-        || history.loses_a_peer(&in_flight);
-    let may_be_stale = second.sent.mode == Mode::OneWay && history.is_deactivated(grain, &(..first.sent.at));
+    let is_retried =
+        history.is_deactivated(grain, &in_flight) || history.fails_to_activate(grain, &in_flight) || is_broken;
+    let may_be_stale = second.sent.mode == Mode::OneWay && may_address_ended_activation(history, first.sent);
     history.permits("A call is sent and then retried", is_retried)
         || history.permits("One-way messages in the burst may overtake its calls", may_be_stale)
+}
+
+/// Whether an activation has ended since the last turn that has replied to the sender's node.
+fn may_address_ended_activation(history: &History, sent: &Observed<Sent>) -> bool {
+    let results = history.observed::<Returned>().filter(|it| it.process == sent.process && it.target == sent.target);
+    let replies = results.filter(|returned| returned.at < sent.at).flat_map(|returned| &returned.result);
+    match replies.map(|id| history.execution(*id).at).max() {
+        Some(last_turn) => history.is_deactivated(sent.target, &(last_turn..sent.at)),
+        None => history.is_deactivated(sent.target, &(..sent.at)),
+    }
 }
 
 /// The execution that has replied or refused.

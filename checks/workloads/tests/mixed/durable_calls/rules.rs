@@ -9,6 +9,7 @@ use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::{Committed, History, ordered_pairs};
 use crate::operator::{Command, is_commanded};
+use crate::recorder::Moment;
 
 pub(super) const RULES: &[Rule] = rules![
     durable_call_has_at_most_one_outcome,
@@ -48,19 +49,7 @@ fn durable_call_has_at_most_one_outcome(history: &History) -> Verdict {
 
 fn durable_call_is_not_lost(history: &History) -> Verdict {
     for outgoing in Outgoing::all(history).iter().filter(|outgoing| outgoing.outcomes(history).is_empty()) {
-        let DurableCall { call, fallback, schedule } = outgoing.durable;
-        let is_deleted = |grain| history.is_deleted_after(grain, outgoing.sender.at);
-        let is_discarded = |call: &Call| is_commanded(history, Command::Discard, call.change.id);
-        // The deletion of the target sends the fallback.
-        let last_target = fallback.as_ref().unwrap_or(call).target;
-        ensure!(
-            outgoing.cancellation(history).is_some()
-                || is_discarded(call)
-                || fallback.as_ref().is_some_and(is_discarded)
-                || is_deleted(last_target)
-                || schedule.is_some() && is_deleted(outgoing.sender.grain),
-            "{outgoing:?} is lost"
-        );
+        ensure!(outgoing.is_removed_with_a_cause(history), "{outgoing:?} is lost");
     }
     Ok(())
 }
@@ -69,17 +58,23 @@ fn durable_call_is_not_lost(history: &History) -> Verdict {
 fn only_a_rejected_call_is_given_up(history: &History) -> Verdict {
     for outgoing in Outgoing::all(history) {
         let DurableCall { call, fallback, .. } = outgoing.durable;
-        let mut executions = history.executions_of(call.change.id);
-        let is_rejected = executions.any(|it| it.error == Some(ErrorKind::Refusal) || it.change.seat().is_some());
-        if history.first_stored(call.change.id, Table::DeadLetters).is_some() {
-            ensure!(is_rejected && fallback.is_none(), "{outgoing:?} has become a dead letter");
+        if let Some(at) = history.first_stored(call.change.id, Table::DeadLetters) {
+            ensure!(is_rejected(history, call, at) && fallback.is_none(), "{outgoing:?} has become a dead letter");
         }
-        if outgoing.outcomes(history).contains(&Outcome::Fallback) {
-            let is_deleted = history.is_deleted_after(call.target, outgoing.sender.at);
-            ensure!(is_rejected || is_deleted, "the fallback of {outgoing:?} was sent");
+        if let Some(fallback) = fallback
+            && let Some(at) = history.first_stored(fallback.change.id, Table::Inbox)
+        {
+            let is_deleted = history.is_deleted_at(call.target, at);
+            ensure!(is_rejected(history, call, at) || is_deleted, "the fallback of {outgoing:?} was sent");
         }
     }
     Ok(())
+}
+
+fn is_rejected(history: &History, call: &Call, by: Moment) -> bool {
+    let is_taken = |seat| history.committed().any(|commit| commit.at <= by && commit.change.seat() == Some(seat));
+    let mut executions = history.executions_of(call.change.id).filter(|execution| execution.at < by);
+    executions.any(|it| it.error == Some(ErrorKind::Refusal) || it.change.seat().is_some_and(is_taken))
 }
 
 fn durable_calls_stay_in_order(history: &History) -> Verdict {
@@ -117,7 +112,6 @@ fn turn_id_identifies_its_message(history: &History) -> Verdict {
 }
 
 fn scheduled_call_is_not_early(history: &History) -> Verdict {
-    let has_skew = history.has_clock_skew();
     for outgoing in Outgoing::all(history) {
         let DurableCall { call, schedule: Some(schedule), .. } = outgoing.durable else { continue };
         if is_commanded(history, Command::Retry, call.change.id) {
@@ -126,8 +120,9 @@ fn scheduled_call_is_not_early(history: &History) -> Verdict {
         let due = outgoing.sender.clock + schedule.delay;
         for execution in history.executions_of(call.change.id) {
             ensure!(execution.due >= due, "{execution:?} is due at {:?} instead of {due:?}", execution.due);
+            let is_skewed = execution.clock + history.clock_offset(&(outgoing.sender.at..execution.at)) >= due;
             ensure!(
-                execution.clock >= due || history.permits("scheduled calls and retries depend on a clock", has_skew),
+                execution.clock >= due || history.permits("scheduled calls and retries depend on a clock", is_skewed),
                 "{execution:?} runs at {:?}, before {due:?}",
                 execution.clock
             );
@@ -138,7 +133,7 @@ fn scheduled_call_is_not_early(history: &History) -> Verdict {
 
 fn cancelled_call_has_no_effect(history: &History) -> Verdict {
     for outgoing in Outgoing::all(history) {
-        let Some(cancellation) = outgoing.cancellation(history) else { continue };
+        let Some(cancellation) = outgoing.cancellations(history).next() else { continue };
         let Some(commit) = outgoing.commit(history) else {
             history.count("durable call: cancelled in time");
             continue;
@@ -172,7 +167,7 @@ impl<'a> Outgoing<'a> {
     fn outcomes(&self, history: &History) -> Vec<Outcome> {
         let call = self.durable.call.change.id;
         let mut outcomes: Vec<_> = history.commits_of(call).map(|_| Outcome::Committed).collect();
-        for stored in history.remaining_calls.iter().filter(|stored| stored.change.id == call) {
+        for stored in history.remaining_calls().filter(|stored| stored.change.id == call) {
             outcomes.push(if stored.table == Table::DeadLetters { Outcome::DeadLetter } else { Outcome::Pending });
         }
         if let Some(fallback) = &self.durable.fallback {
@@ -189,16 +184,38 @@ impl<'a> Outgoing<'a> {
             && (self.durable.schedule.is_none() || self.sender.id == later.sender.id)
     }
 
-    /// The first later execution of its sender that cancels or replaces it.
-    fn cancellation(&self, history: &'a History) -> Option<Committed<'a>> {
-        let name = self.durable.schedule?.name?;
-        let cancels = |effect: &Effect| match effect {
+    /// Whether the commit that has removed its last row, or that of its fallback, had a reason to.
+    fn is_removed_with_a_cause(&self, history: &'a History) -> bool {
+        let DurableCall { call, fallback, schedule } = self.durable;
+        let sent_fallback = fallback.as_ref().filter(|fallback| history.last_stored(fallback.change.id).is_some());
+        let change = sent_fallback.unwrap_or(call).change.id;
+
+        // A commit that both sends and removes a call writes no row.
+        let row = history.last_stored(change);
+        let Some(removed_at) = row.map_or(Some(self.sender.at), |row| row.removed) else { return false };
+        let is_scheduled = schedule.is_some() && row.is_none_or(|row| row.table == Table::Schedule);
+        let is_cancelled = self.cancellations(history).any(|cancellation| cancellation.at == removed_at);
+
+        // The deletion of the target sends a fallback to another grain.
+        let last_target = fallback.as_ref().unwrap_or(call).target;
+        history.is_deleted_at(last_target, removed_at)
+            || is_scheduled && (is_cancelled || history.is_deleted_at(self.sender.grain, removed_at))
+            || is_commanded(history, Command::Discard, change)
+    }
+
+    /// The later executions of its sender that cancel or replace it.
+    fn cancellations(&self, history: &'a History) -> impl Iterator<Item = Committed<'a>> {
+        let later = history.committed().filter(|it| it.grain == self.sender.grain && self.sender.is_before(it));
+        later.filter(|it| it.change.effects.iter().any(|effect| self.is_cancelled_by(effect)))
+    }
+
+    fn is_cancelled_by(&self, effect: &Effect) -> bool {
+        let Some(name) = self.durable.schedule.and_then(|schedule| schedule.name) else { return false };
+        match effect {
             Effect::Cancel(cancelled) => *cancelled == name,
             Effect::Send(call) => call.schedule.is_some_and(|schedule| schedule.name == Some(name)),
             _ => false,
-        };
-        let mut later = history.committed().filter(|it| it.grain == self.sender.grain && self.sender.is_before(it));
-        later.find(|it| it.change.effects.iter().any(cancels))
+        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! Questions about the simulation's own history, on which the exceptions of several rules depend.
 
 use std::ops::RangeBounds;
+use std::time::Duration;
 
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::monitoring::ClusterEvent;
-use gristmill_testkit::internal::{Action, Event, Fault};
+use gristmill_testkit::internal::{Event, ProcessId};
 
 use super::History;
 use crate::change::Grain;
@@ -26,12 +27,18 @@ impl History {
         })
     }
 
-    pub(crate) fn faults(&self) -> impl Iterator<Item = Fault> {
-        self.events.iter().filter_map(|event| if let Event::Fault(fault) = event.value { Some(fault) } else { None })
+    /// The moment that follows all events up to a time.
+    pub(crate) fn moment_at(&self, time: Duration) -> Moment {
+        let position = self.events.partition_point(|event| event.at.time <= time);
+        Moment::before_entry(position, time)
     }
 
-    pub(crate) fn has_clock_skew(&self) -> bool {
-        self.faults().any(|fault| matches!(fault.action, Action::ClockAhead | Action::ClockBehind))
+    /// The processes in which a grain has done anything by then, with repetitions.
+    pub(crate) fn hosts(&self, grain: Grain, by: Moment) -> impl Iterator<Item = ProcessId> {
+        self.events.iter().take_while(move |event| event.at < by).filter_map(move |event| match &event.value {
+            Event::Activity(activity) if Grain::of(&activity.grain) == Some(grain) => event.process,
+            _ => None,
+        })
     }
 
     /// Whether a connection breaks, or a member dies, leaves or rejoins.

@@ -9,7 +9,7 @@ use gristmill_core::transaction::job::Step;
 use gristmill_core::transaction::keys::{self, Table};
 use prost::Message as _;
 
-use super::{AppliedCommit, History};
+use super::{AppliedCommit, History, RowVersion};
 use crate::change::job::{JobEffect, JobNumber, PlannedJob, StepId};
 use crate::change::{Effect, Grain};
 use crate::grains::Execution;
@@ -22,6 +22,10 @@ pub(crate) struct StoredJob {
     pub(crate) sender: Grain,
     pub(crate) tag: Option<u32>,
     pub(crate) sent_at: Option<Moment>,
+    /// The commit that has removed its call from the last table, or has sent it without storing it.
+    pub(crate) removed_at: Option<Moment>,
+    /// The first commit that has stored a failure.
+    pub(crate) failed_at: Option<Moment>,
     /// One for each commit that has changed its rows.
     pub(crate) transitions: Vec<Transition>,
     pub(crate) records: Vec<Record>,
@@ -53,28 +57,42 @@ pub(crate) struct Record {
     pub(crate) step: Step,
 }
 
+/// A row of any table that holds the call of a job.
+struct CallRow {
+    call: StoredCall,
+    removed: Option<Moment>,
+}
+
 /// The prefixes of the keys of one job.
 struct JobKeys {
     call: Bytes,
     steps: Bytes,
     dead_letter: Bytes,
-    others: [Bytes; 2],
+    failures: Bytes,
+    progress: Bytes,
 }
 
 pub(super) fn all_jobs(history: &History) -> Vec<StoredJob> {
-    let calls: Vec<_> = history.commits.iter().flat_map(|commit| &commit.sent.commit.rows).filter_map(job_in).collect();
+    let calls: Vec<_> = history.rows.iter().filter_map(CallRow::of).collect();
     let sent = sent_calls(history);
 
     let mut jobs = Vec::new();
     for execution in history.observed::<Execution>() {
-        let [Effect::Job(JobEffect::Start(plan))] = &*execution.change.effects else { continue };
-        let mut job = StoredJob::new(plan, execution, history.committed_at(execution.id));
-        if let Some(call) = calls.iter().find(|call| job.number.is_in(&call.message)) {
-            job.follow(&call.id, &history.commits);
-            let is_fallback = |id: &Bytes| call.or.as_ref().is_some_and(|fallback| fallback.id == id);
-            job.fallbacks = sent.iter().filter(|(id, _)| is_fallback(id)).map(|(_, at)| *at).collect();
+        for effect in &execution.change.effects {
+            if let Effect::Job(JobEffect::Start(plan)) = effect {
+                jobs.push(StoredJob::new(plan, execution, history.committed_at(execution.id)));
+            }
         }
-        jobs.push(job);
+    }
+
+    for job in &mut jobs {
+        let rows: Vec<_> = calls.iter().filter(|row| job.number.is_in(&row.call.message)).collect();
+        let Some(CallRow { call, .. }) = rows.first() else { continue };
+        job.removed_at = rows.last().and_then(|row| row.removed);
+        job.follow(&call.id, &history.commits);
+
+        let is_fallback = |id: &Bytes| call.or.as_ref().is_some_and(|fallback| fallback.id == id);
+        job.fallbacks = sent.iter().filter(|(id, _)| is_fallback(id)).map(|(_, at)| *at).collect();
     }
     jobs
 }
@@ -101,6 +119,8 @@ impl StoredJob {
             sender: sender.grain,
             tag: sender.change.tag,
             sent_at,
+            removed_at: sent_at,
+            failed_at: None,
             transitions: Vec::new(),
             records: Vec::new(),
             fallbacks: Vec::new(),
@@ -123,6 +143,8 @@ impl StoredJob {
                 rows.insert(key.clone());
                 if key.starts_with(&keys.steps) {
                     self.records.push(Record { at: commit.at, step: Step::decode(value.clone()).unwrap() });
+                } else if key == &keys.failures {
+                    self.failed_at.get_or_insert(commit.at);
                 }
             }
             let is_retried = commit.calls(Table::Inbox).any(|call| call.id == id);
@@ -133,15 +155,24 @@ impl StoredJob {
     }
 }
 
+impl CallRow {
+    fn of(row: &RowVersion) -> Option<Self> {
+        let call = StoredCall::decode(row.value.clone()).ok()?;
+        call.job.is_some().then_some(Self { call, removed: row.removed })
+    }
+}
+
 impl JobKeys {
     fn new(ledger: Grain, id: &[u8]) -> Self {
         let grain = ledger.identity();
-        let [call, steps, others @ ..] = [b"C", b"S", b"F", b"P"].map(|row| keys::jobs(&grain, &[row, id]));
-        Self { call, steps, dead_letter: Table::DeadLetters.key(&grain, &[id]), others }
+        let [call, steps, failures, progress] = [b"C", b"S", b"F", b"P"].map(|row| keys::jobs(&grain, &[row, id]));
+        Self { call, steps, dead_letter: Table::DeadLetters.key(&grain, &[id]), failures, progress }
     }
 
     fn contains(&self, key: &[u8]) -> bool {
-        [&self.call, &self.steps, &self.dead_letter].into_iter().chain(&self.others).any(|own| key.starts_with(own))
+        [&self.call, &self.steps, &self.dead_letter, &self.failures, &self.progress]
+            .into_iter()
+            .any(|own| key.starts_with(own))
     }
 
     fn status(&self, rows: &BTreeSet<Bytes>) -> Status {
@@ -166,9 +197,4 @@ fn sent_calls(history: &History) -> Vec<(Bytes, Moment)> {
         }
     }
     sent
-}
-
-fn job_in((_, change): &(Bytes, RowChange)) -> Option<StoredCall> {
-    let (RowChange::Set(row) | RowChange::Append(row)) = change else { return None };
-    StoredCall::decode(row.clone()).ok().filter(|call| call.job.is_some())
 }

@@ -4,12 +4,19 @@ use gristmill::report::internal::{CallCommand, Filter, Inspector, Status};
 
 use crate::caller::Caller;
 use crate::change::Grain;
+use crate::recorder::Moment;
 
-/// A command has started, and may take effect at any later time.
+/// A command has started. Unless it succeeds, it may take effect at any later time.
 #[derive(Debug)]
 pub(super) struct DiscardingJobs {
     pub(super) ledger: Grain,
     pub(super) status: Status,
+    pub(super) started: Moment,
+}
+
+/// The command has succeeded.
+pub(super) struct DiscardedJobs {
+    pub(super) started: Moment,
 }
 
 pub(super) async fn retry(caller: &Caller, ledger: Grain, status: Status) {
@@ -17,8 +24,11 @@ pub(super) async fn retry(caller: &Caller, ledger: Grain, status: Status) {
 }
 
 pub(super) async fn discard(caller: &Caller, ledger: Grain, status: Status) {
-    caller.recorder.record_and_note(DiscardingJobs { ledger, status });
-    send(caller, CallCommand { discards: true, ..command(ledger, status) }).await;
+    let started = caller.recorder.now();
+    caller.recorder.record_and_note(DiscardingJobs { ledger, status, started });
+    if send(caller, CallCommand { discards: true, ..command(ledger, status) }).await {
+        caller.recorder.record(DiscardedJobs { started });
+    }
 }
 
 fn command(ledger: Grain, status: Status) -> CallCommand {
@@ -27,7 +37,7 @@ fn command(ledger: Grain, status: Status) -> CallCommand {
     CallCommand { filter, ..CallCommand::default() }
 }
 
-/// The rules judge its commits, and not its reply.
-async fn send(caller: &Caller, command: CallCommand) {
-    drop(Inspector(caller.context.clone()).change_calls(command).await);
+/// Returns whether it has succeeded.
+async fn send(caller: &Caller, command: CallCommand) -> bool {
+    Inspector(caller.context.clone()).change_calls(command).await.is_ok()
 }

@@ -1,5 +1,7 @@
 //! After the faults have ended, and without a further call, all work finishes or is reported as a problem.
 
+use std::time::Duration;
+
 use gristmill::ClusterIdentity;
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::stored::{PendingWork, WorkKind};
@@ -10,16 +12,18 @@ use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::History;
 use crate::known_bugs::KnownBug;
+use crate::topics::blocking_message;
 
 pub(super) const RULES: &[Rule] =
     rules![work_finishes_unless_it_always_fails, unfinished_work_is_reported, dead_letters_are_reported];
 
+/// Longer than any change of the workload takes.
+const MAX_TURN: Duration = Duration::from_millis(500);
+
 fn work_finishes_unless_it_always_fails(history: &History) -> Verdict {
-    ensure!(
-        history.unfinished.turns.iter().all(|grain| has_failing_change(history, grain)),
-        "{:?}",
-        history.unfinished
-    );
+    for grain in &history.unfinished.turns {
+        ensure!(is_retrying(history, grain), "a turn of {grain} is still running");
+    }
     for work in &history.unfinished.work {
         ensure!(always_fails(history, work), "{work}");
     }
@@ -30,20 +34,39 @@ fn always_fails(history: &History, work: &PendingWork) -> bool {
     match work.kind {
         // The rules of jobs know which of them may be left.
         WorkKind::Job => true,
-        WorkKind::Call | WorkKind::ScheduledCall => work.error.is_some() && has_failing_change(history, &work.grain),
-        WorkKind::TopicMessages => has_failing_change(history, &work.grain),
+        WorkKind::Call | WorkKind::ScheduledCall => {
+            work.error.is_some() && has_only_failing_calls(history, &work.grain)
+        }
+        WorkKind::TopicMessages => is_blocked_subscription(history, work),
         WorkKind::Reminder | WorkKind::IndexBuild => false,
     }
 }
 
-fn has_failing_change(history: &History, grain: &ClusterIdentity) -> bool {
-    history.observed::<Execution>().any(|it| Some(it.grain) == Grain::of(grain) && it.change.always_fails())
+/// Whether the running turn of a grain is a recent attempt of a change that always fails.
+fn is_retrying(history: &History, grain: &ClusterIdentity) -> bool {
+    let now = history.settled_at();
+    let last = history.observed::<Execution>().rfind(|it| it.at < now && it.grain.identity() == *grain);
+    last.is_some_and(|last| last.change.always_fails() && now.time < last.at.time + MAX_TURN)
+}
+
+/// Pending work has no id, so this compares the numbers of calls.
+fn has_only_failing_calls(history: &History, grain: &ClusterIdentity) -> bool {
+    let work = history.unfinished.work.iter().filter(|work| work.grain == *grain);
+    let unfinished = work.filter(|work| matches!(work.kind, WorkKind::Call | WorkKind::ScheduledCall));
+    let pending = history.stored_calls.iter().filter(|call| call.is_pending_at(history.settled_at()));
+    let failing = pending.filter(|call| call.target.identity() == *grain && call.change.always_fails());
+    unfinished.count() <= failing.count()
+}
+
+fn is_blocked_subscription(history: &History, work: &PendingWork) -> bool {
+    let message = Grain::of(&work.grain).and_then(|grain| blocking_message(history, grain));
+    work.kind == WorkKind::TopicMessages && message.is_some()
 }
 
 fn unfinished_work_is_reported(history: &History) -> Verdict {
     let report = history.observed::<Report>().next();
     for work in &history.unfinished.work {
-        if history.tolerates(KnownBug::StuckSubscriberIsNotReported, work.kind == WorkKind::TopicMessages) {
+        if history.tolerates(KnownBug::StuckSubscriberIsNotReported, is_blocked_subscription(history, work)) {
             continue;
         }
         ensure!(report.is_some_and(|it| it.has("failing_calls", &work.grain)), "{work}, is not in {report:?}");
@@ -54,7 +77,7 @@ fn unfinished_work_is_reported(history: &History) -> Verdict {
 
 fn dead_letters_are_reported(history: &History) -> Verdict {
     let Some(report) = history.observed::<Report>().next() else { return Ok(()) };
-    for letter in history.remaining_calls.iter().filter(|stored| stored.table == Table::DeadLetters) {
+    for letter in history.remaining_calls().filter(|stored| stored.table == Table::DeadLetters) {
         if letter.at.time + COUNT_LAG < report.at.time {
             ensure!(
                 report.has("dead_letters", &letter.target.identity()),

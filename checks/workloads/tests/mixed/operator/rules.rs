@@ -29,7 +29,7 @@ fn discarded_call_has_no_effect(history: &History) -> Verdict {
     for commanded in history.observed::<Commanded>().filter(|it| it.command == Command::Discard) {
         let StoredChange { change, target, .. } = stored_call(history, commanded)?;
         let is_committed = history.commits_of(change.id).any(|commit| commit.grain == *target);
-        let is_stored = history.remaining_calls.iter().any(|it| it.change.id == change.id && it.target == *target);
+        let is_stored = history.remaining_calls().any(|it| it.change.id == change.id && it.target == *target);
         ensure!(!is_committed && !is_stored, "{:?} has survived {commanded:?}", change.id);
     }
     Ok(())
@@ -42,7 +42,7 @@ fn retried_dead_letter_runs_again(history: &History) -> Verdict {
         let StoredChange { change, target, .. } = stored_call(history, commanded)?;
         ensure!(
             history.executions_of(change.id).any(|it| it.grain == *target && it.at > commanded.started)
-                || history.is_deleted_after(*target, commanded.started)
+                || history.is_deleted_during(*target, &(commanded.started..))
                 || is_commanded(history, Command::Discard, change.id),
             "{:?} does not run after {commanded:?}",
             change.id

@@ -5,17 +5,23 @@ use std::collections::BTreeSet;
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::stored::WorkKind;
 
+use super::log::{StoredMessage, is_topic_deactivated, stored_messages};
+use super::subscriptions::{Subscription, subscribing_turn};
 use super::{Published, Publishing, Received};
+use crate::caller::TIMEOUT;
 use crate::change::{ChangeId, Delivery, Effect, ErrorKind, Grain};
 use crate::feature::{Rule, Verdict, ensure, rules};
+use crate::grains::Execution;
 use crate::history::{Committed, History, ordered_pairs};
-use crate::recorder::Moment;
+use crate::recorder::{Moment, Observed};
 
 pub(super) const RULES: &[Rule] = rules![
     subscriber_commits_a_message_at_most_once,
     at_most_once_handler_never_runs_again,
     stream_receives_a_message_at_most_once,
     subscriber_misses_no_durable_message,
+    at_most_once_message_is_not_lost_without_a_cause,
+    handled_message_leaves_the_log,
     only_a_subscriber_handles_messages,
     topic_has_one_order,
 ];
@@ -77,36 +83,102 @@ fn stream_receives_a_message_at_most_once(history: &History) -> Verdict {
 }
 
 fn subscriber_misses_no_durable_message(history: &History) -> Verdict {
-    let publications = publications(history, Delivery::Durable);
-    for grain in Grain::LEDGERS.into_iter().filter(|grain| !is_stuck(history, *grain)) {
-        let Some(since) = subscribed_since(history, grain, Delivery::Durable, None) else { continue };
-        for Publication { message, .. } in publications.iter().filter(|publication| publication.started > since) {
-            if was_dead_letter(history, grain, *message) {
+    for subscription in Subscription::all(history, Delivery::Durable) {
+        let Subscription { grain, began, .. } = subscription;
+        for message in required_messages(history, &subscription) {
+            if was_dead_letter(history, grain, message) {
                 history.count("topic: dead letter");
-                let is_refused = history.executions_of(*message).any(|it| it.error == Some(ErrorKind::Refusal));
+                let is_refused =
+                    history.executions_of(message).any(|it| it.grain == grain && it.error == Some(ErrorKind::Refusal));
                 ensure!(is_refused, "{message:?} is a dead letter of {grain:?}, but was not refused");
             } else {
-                let is_handled = history.commits_of(*message).any(|commit| commit.grain == grain);
-                ensure!(is_handled, "{grain:?} has subscribed at {since:?}, but misses {message:?}");
+                let is_handled = history.commits_of(message).any(|commit| commit.grain == grain);
+                ensure!(is_handled, "{grain:?} has subscribed at {began:?}, but misses {message:?}");
             }
         }
     }
     Ok(())
 }
 
-/// A dead letter that is sent again is a durable call.
-fn only_a_subscriber_handles_messages(history: &History) -> Verdict {
-    for delivery in TOPICS {
-        for commit in handled(history, delivery) {
+/// A subscription that has ended or is blocked needs only the messages before the last one that it has reached.
+fn required_messages(history: &History, subscription: &Subscription<'_>) -> Vec<ChangeId> {
+    let Subscription { grain, began, ended, commits } = subscription;
+    let log = stored_messages(history);
+    let position = |message| log.iter().position(|stored| stored.id == message);
+    let publications = publications(history, Delivery::Durable);
+    let mut required: Vec<_> = publications.iter().filter(|it| it.started > *began).map(|it| it.message).collect();
+
+    if ended.is_some() {
+        let handled = commits.iter().map(|commit| commit.change.id);
+        let last = handled.filter(|message| !was_dead_letter(history, *grain, *message)).filter_map(position).max();
+        required.retain(|message| position(*message).is_some() && position(*message) < last);
+    } else if let Some(blocking) = blocking_message(history, *grain)
+        && has_backlog(history, *grain)
+    {
+        required.retain(|message| position(*message) < position(blocking));
+    }
+    required
+}
+
+/// The end of a subscription drops the messages in flight, so this judges those that last.
+fn at_most_once_message_is_not_lost_without_a_cause(history: &History) -> Verdict {
+    let publications = publications(history, Delivery::AtMostOnce);
+    let subscriptions = Subscription::all(history, Delivery::AtMostOnce);
+    for Subscription { grain, began, .. } in subscriptions.iter().filter(|it| it.ended.is_none()) {
+        for Publication { message, started, .. } in publications.iter().filter(|it| it.started > *began) {
+            if history.executions_of(*message).any(|execution| execution.grain == *grain) {
+                continue;
+            }
+            let in_flight = history.period_with_recovery(*started, TIMEOUT);
+            let is_deactivated = is_topic_deactivated(history, &in_flight);
+            let is_disturbed = history.has_faults(&in_flight) || history.loses_a_peer(&in_flight);
             ensure!(
-                subscribed_since(history, commit.grain, delivery, Some(commit)).is_some()
-                    || was_dead_letter(history, commit.grain, commit.change.id),
-                "{:?} is committed without a subscription",
-                commit.execution
+                history.permits("also lost when the topic's activation ends", is_deactivated)
+                    || history.permits("A grain misses a message […] if there is no answer", is_disturbed),
+                "{grain:?} has subscribed at {began:?}, but misses {message:?}"
             );
         }
     }
     Ok(())
+}
+
+/// A run does not wait for the topic to end a backoff, or to resume after a move or a fault.
+fn handled_message_leaves_the_log(history: &History) -> Verdict {
+    let mut attempts = Grain::LEDGERS.into_iter().filter_map(|grain| last_attempt(history, grain));
+    let may_back_off = attempts.any(|attempt| attempt.error.is_some());
+    for StoredMessage { id, row } in stored_messages(history) {
+        if row.removed.is_some() {
+            history.count("topic: removed from the log");
+            continue;
+        }
+        let stored = row.written..history.settled_at();
+        let is_disturbed = history.has_faults(&stored) || history.loses_a_peer(&stored);
+        ensure!(may_back_off || is_disturbed, "{id:?} has been in the log since {:?}", row.written);
+    }
+    Ok(())
+}
+
+fn only_a_subscriber_handles_messages(history: &History) -> Verdict {
+    for delivery in TOPICS {
+        let subscriptions = Subscription::all(history, delivery);
+        for execution in attempts(history, delivery) {
+            let mut own = subscriptions.iter().filter(|it| it.grain == execution.grain);
+            let is_subscribed = if history.committed_at(execution.id).is_some() {
+                own.flat_map(|it| &it.commits).any(|commit| commit.id == execution.id)
+            } else {
+                own.any(|it| it.contains(execution.at)) || has_unstored_subscription(history, execution, delivery)
+            };
+            ensure!(is_subscribed, "{execution:?} runs without a subscription");
+        }
+    }
+    Ok(())
+}
+
+/// Whether the activation is about to commit its subscription, or has missed the late commit that ends it.
+fn has_unstored_subscription(history: &History, execution: &Observed<Execution>, delivery: Delivery) -> bool {
+    let Some(turn) = subscribing_turn(history, execution, delivery) else { return false };
+    let Some(stored_at) = history.committed_at(turn).filter(|at| *at < execution.at) else { return true };
+    history.permits("An abandoned commit may still be applied", history.has_faults(&(stored_at..execution.at)))
 }
 
 fn topic_has_one_order(history: &History) -> Verdict {
@@ -140,10 +212,8 @@ fn sequences(history: &History, delivery: Delivery) -> Vec<Sequence> {
         let deletions_before = |commit: &Committed<'_>| history.deletions(grain).filter(|at| *at < commit.at).count();
         for commits in commits.chunk_by(|one, next| deletions_before(one) == deletions_before(next)) {
             let mut messages: Vec<_> = commits.iter().map(|it| it.change.id).collect();
-            messages.retain(|message| {
-                let is_resent = was_dead_letter(history, grain, *message);
-                !history.permits("A dead letter that is sent again is out of order", is_resent)
-            });
+            // "A dead letter that is sent again is out of order."
+            messages.retain(|message| !was_dead_letter(history, grain, *message));
             sequences.push(Sequence { party: format!("the subscriber {grain:?}"), messages });
         }
     }
@@ -185,34 +255,32 @@ fn handled(history: &History, delivery: Delivery) -> Vec<Committed<'_>> {
     history.committed().filter(|commit| messages.contains(&commit.change.id)).collect()
 }
 
-/// The start of the subscription that a grain has before a commit, or else at the end.
-fn subscribed_since(
-    history: &History,
-    grain: Grain,
-    delivery: Delivery,
-    before: Option<Committed<'_>>,
-) -> Option<Moment> {
-    let deletion = history.deletions(grain).rfind(|at| before.is_none_or(|end| *at < end.at));
-    let commits = history.committed().take_while(|commit| before.is_none_or(|end| commit.is_before(&end)));
-    let mut since = None;
-    for commit in commits.filter(|commit| commit.grain == grain && Some(commit.at) > deletion) {
-        if commit.change.effects.contains(&Effect::Subscribe(delivery)) {
-            since.get_or_insert(commit.at);
-        } else if commit.change.effects.contains(&Effect::Unsubscribe(delivery)) {
-            since = None;
-        }
-    }
-    since
+/// The runs of handlers. A dead letter that is sent again is a durable call instead.
+fn attempts(history: &History, delivery: Delivery) -> impl DoubleEndedIterator<Item = &Observed<Execution>> {
+    let messages = messages(history, delivery);
+    let executions = history.observed::<Execution>().filter(move |it| messages.contains(&it.change.id));
+    executions.filter(|it| dead_since(history, it.grain, it.change.id).is_none_or(|since| it.at < since))
+}
+
+fn last_attempt(history: &History, grain: Grain) -> Option<&Observed<Execution>> {
+    attempts(history, Delivery::Durable).rfind(|attempt| attempt.grain == grain)
+}
+
+/// The last durable message that a grain has reached, if its handler always fails.
+pub(crate) fn blocking_message(history: &History, grain: Grain) -> Option<ChangeId> {
+    let change = &last_attempt(history, grain)?.change;
+    change.always_fails().then_some(change.id)
 }
 
 fn was_dead_letter(history: &History, grain: Grain, message: ChangeId) -> bool {
-    history
-        .stored_calls
-        .iter()
-        .any(|it| it.table == Table::DeadLetters && it.target == grain && it.change.id == message)
+    dead_since(history, grain, message).is_some()
 }
 
-/// The rules of liveness judge such a subscriber.
-fn is_stuck(history: &History, grain: Grain) -> bool {
+fn dead_since(history: &History, grain: Grain, message: ChangeId) -> Option<Moment> {
+    let mut letters = history.stored_calls.iter().filter(|stored| stored.table == Table::DeadLetters);
+    letters.find(|letter| letter.target == grain && letter.change.id == message).map(|letter| letter.at)
+}
+
+fn has_backlog(history: &History, grain: Grain) -> bool {
     history.unfinished.work.iter().any(|work| work.kind == WorkKind::TopicMessages && work.grain == grain.identity())
 }

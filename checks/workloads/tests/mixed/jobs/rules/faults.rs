@@ -1,22 +1,10 @@
 //! Which faults may have affected a job.
 
-use std::ops::Range;
-use std::time::Duration;
+use gristmill_testkit::internal::{Action, Fault};
 
-use gristmill_testkit::internal::{Action, Event, Fault};
-
-use crate::history::History;
-
-/// The time after the end of a fault within which its evictions and restarts are over.
-const RECOVERY: Duration = Duration::from_secs(15);
-
-/// The faults that were active during a time, or from which the cluster was recovering.
-pub(super) fn faults_during(history: &History, time: Range<Duration>) -> impl Iterator<Item = Fault> {
-    history.events.iter().filter_map(move |event| {
-        let Event::Fault(fault) = &event.value else { return None };
-        let began = event.at.time;
-        (began <= time.end && time.start < began + fault.duration + RECOVERY).then_some(*fault)
-    })
+/// Whether a fault leaves the membership alone, and so affects only the grains of its own member.
+pub(super) const fn is_local(fault: Fault) -> bool {
+    matches!(fault.action, Action::ClockAhead | Action::ClockBehind | Action::LateCommit)
 }
 
 /// Whether a fault can stop a member without a handover, or make it seem silent for ten seconds.

@@ -6,19 +6,19 @@ use gristmill::generated::simulation::{Activity, ActivityKind};
 use gristmill::report::internal::Status as ListedStatus;
 use gristmill_testkit::internal::Event;
 
-use super::faults::{faults_during, may_lose_runner};
+use super::faults::may_lose_runner;
 use super::steps::commits_of;
 use crate::change::job::{Instruction, JobEffect, JobNumber};
-use crate::change::{Call, Effect, ErrorKind, Grain};
+use crate::change::{Call, Change, Effect, ErrorKind, Grain};
 use crate::feature::{Verdict, ensure};
 use crate::grains::Execution;
 use crate::grains::job::{AttemptBegan, AttemptEnded, WorkBegan, WorkEnded};
+use crate::history::History;
 use crate::history::jobs::{Status, StoredJob, Transition};
-use crate::history::{History, Settled};
-use crate::jobs::operator::DiscardingJobs;
+use crate::jobs::operator::{DiscardedJobs, DiscardingJobs};
 use crate::known_bugs::KnownBug;
 use crate::operator::{Command, is_commanded};
-use crate::recorder::Moment;
+use crate::recorder::{Moment, Observed};
 
 pub(crate) const EXPECTED_COUNTS: &[&str] = &[
     "job: Returned",
@@ -40,6 +40,9 @@ pub(crate) const IDLE_WITHIN: Duration = Duration::from_secs(27);
 
 /// A cancelled job is dropped "within about a second".
 const DROPPED_WITHIN: Duration = Duration::from_millis(2_500);
+
+/// The end of a job follows its last record, but waits for the turns in the mailbox.
+const ENDS_WITHIN: Duration = Duration::from_secs(2);
 
 /// A job is about to be approved.
 pub(crate) struct Approving(pub(crate) JobNumber);
@@ -88,26 +91,22 @@ pub(super) fn cancelled_job_records_nothing(history: &History, job: &StoredJob) 
     }
     for ended in history.observed::<WorkEnded>().filter(|ended| ended.0.job == job.number) {
         let is_in_time = ended.at.time < end.time + DROPPED_WITHIN;
-        let mut faults = faults_during(history, end.time..end.time + DROPPED_WITHIN);
-        ensure!(is_in_time || faults.next().is_some(), "it ends at {end:?}, and {ended:?}");
+        let is_disturbed = history.has_faults(&(end..history.moment_at(end.time + DROPPED_WITHIN)));
+        ensure!(is_in_time || is_disturbed, "it ends at {end:?}, and {ended:?}");
     }
     Ok(())
 }
 
 /// J7.
 pub(super) fn job_ends_without_a_caller(history: &History, job: &StoredJob) -> Verdict {
-    let Some(sent_at) = job.sent_at else { return Ok(()) };
-    let settled_at = history.observed::<Settled>().next().unwrap().at;
-    let status = job.status_before(settled_at);
+    if job.sent_at.is_none() {
+        return Ok(());
+    }
+    let status = job.status_before(history.settled_at());
     let holds = match status {
         Status::Ended | Status::DeadLetter => true,
         Status::Running => awaits_approval(job) && commit_with(history, JobEffect::Approve(job.number)).is_none(),
-        Status::Queued => {
-            history.is_deleted_after(job.plan.target, sent_at)
-                || job.plan.delay.is_some() && history.is_deleted_after(job.sender, sent_at)
-                || commit_with(history, JobEffect::Cancel(job.number)) == Some(sent_at)
-                || may_be_discarded(history, job, status, settled_at)
-        }
+        Status::Queued => job.removed_at.is_some_and(|at| may_leave_queue(history, job, at)),
     };
     ensure!(holds, "it is still {status:?}");
     Ok(())
@@ -134,12 +133,12 @@ pub(super) fn job_has_one_outcome(history: &History, job: &StoredJob) -> Verdict
     history.count(format!("job: {outcome:?}"));
 
     let targets_other = job.plan.fallback.as_ref().is_some_and(|fallback| fallback.target != job.plan.target);
-    let needs_fallback = outcome == Outcome::FellBack || outcome == Outcome::Deleted && targets_other;
-    let fallbacks = &job.fallbacks;
-    ensure!(
-        fallbacks == needs_fallback.then_some(end.at).as_slice(),
-        "it is {outcome:?}, with fallbacks {fallbacks:?}"
-    );
+    let expected = match outcome {
+        Outcome::FellBack => vec![end.at],
+        Outcome::Deleted if targets_other => vec![end.at],
+        _ => Vec::new(),
+    };
+    ensure!(job.fallbacks == expected, "it is {outcome:?}, with fallbacks {:?}", job.fallbacks);
     Ok(())
 }
 
@@ -151,18 +150,25 @@ pub(super) fn fallback_of_job_has_a_cause(history: &History, job: &StoredJob) ->
         ensure!(commits.is_empty(), "its fallback was not sent, and is committed at {commits:?}");
         return Ok(());
     };
-    let may_be_lost = history.is_deleted_after(*target, sent_at) || is_commanded(history, Command::Discard, change.id);
+    let removed_at = history.last_stored(change.id).and_then(|stored| stored.removed);
+    let is_deleted = removed_at.is_some_and(|at| history.is_deleted_at(*target, at));
+    let may_be_lost = is_deleted || is_commanded(history, Command::Discard, change.id);
     ensure!(commits.len() == 1 || commits.is_empty() && may_be_lost, "its fallback is committed at {commits:?}");
 
     if has_ended(history, job, Some(ErrorKind::Refusal), sent_at) {
         return Ok(());
     }
+    ensure!(history.is_deleted_at(job.plan.target, sent_at), "its fallback is sent at {sent_at:?}");
+
+    let Some(completed_at) = completed_at(history, job) else { return Ok(()) };
+    let meanwhile = completed_at..sent_at;
+    let may_be_ending = sent_at.time < completed_at.time + ENDS_WITHIN
+        || history.has_faults(&meanwhile)
+        || history.loses_a_peer(&meanwhile);
     ensure!(
-        history.commits.iter().any(|commit| commit.at == sent_at && commit.leaves_no_record(job.plan.target)),
-        "its fallback is sent at {sent_at:?}"
+        history.tolerates(KnownBug::CompleteJobFallsBack, may_be_ending),
+        "it is complete at {completed_at:?}, but falls back at {sent_at:?}"
     );
-    let is_complete = job.plan.program.steps().all(|(step, _)| job.record(step).is_some());
-    ensure!(!is_complete || history.tolerates(KnownBug::CompleteJobFallsBack, true), "it has recorded all steps");
     Ok(())
 }
 
@@ -178,16 +184,19 @@ pub(super) fn waiting_job_lets_its_grain_deactivate(history: &History, job: &Sto
     }
 
     let is_recent = now.time < last.at.time + IDLE_WITHIN;
-    let is_disturbed = faults_during(history, last.at.time..now.time).any(may_lose_runner);
+    let is_disturbed = history.faults_during(&(last.at..now)).any(may_lose_runner);
     ensure!(is_recent || is_disturbed, "its grain is idle from {:?}, and still active at {now:?}", last.at);
     Ok(())
 }
 
 fn outcome(history: &History, job: &StoredJob, end: &Transition) -> Option<Outcome> {
     if history.deletions(job.plan.target).any(|at| at == end.at) {
-        let is_own = job.plan.program.steps().any(|(_, step)| {
-            matches!(&step.instruction, Instruction::Update(change) if commits_of(history, change) == [end.at])
-        });
+        let is_deleting = |change: &Change| change.deletes() && commits_of(history, change) == [end.at];
+        let is_own = job
+            .plan
+            .program
+            .steps()
+            .any(|(_, step)| matches!(&step.instruction, Instruction::Update(change) if is_deleting(change)));
         Some(if is_own { Outcome::DeletedByUpdate } else { Outcome::Deleted })
     } else if job.fallbacks.contains(&end.at) {
         Some(Outcome::FellBack)
@@ -205,9 +214,45 @@ fn has_ended(history: &History, job: &StoredJob, error: Option<ErrorKind>, befor
     history.observed::<AttemptEnded>().any(|ended| ended.job == job.number && ended.error == error && ended.at < before)
 }
 
-fn may_be_discarded(history: &History, job: &StoredJob, status: Status, before: Moment) -> bool {
-    let mut commands = history.observed::<DiscardingJobs>().filter(|it| it.ledger == job.plan.target && it.at < before);
-    commands.any(|command| (command.status == ListedStatus::Refused) == (status == Status::DeadLetter))
+/// The commit of the last of all its steps, unless the function fails all the same.
+fn completed_at(history: &History, job: &StoredJob) -> Option<Moment> {
+    let mut commits = Vec::new();
+    for (step, planned) in job.plan.program.steps() {
+        commits.push(match &planned.instruction {
+            // It has no record if its commit also ends the job.
+            Instruction::Update(change) => history.commits_of(change.id).next()?.at,
+            _ => job.record(step)?.at,
+        });
+    }
+    let last = commits.into_iter().max()?;
+
+    let attempt = history.observed::<AttemptBegan>().rfind(|began| began.job == job.number && began.at < last)?;
+    let mut ends = history.observed::<AttemptEnded>().filter(|ended| ended.job == job.number && ended.at > attempt.at);
+    ends.all(|ended| ended.error.is_none()).then_some(last)
+}
+
+/// Whether a commit has a reason to remove a job that has not begun.
+fn may_leave_queue(history: &History, job: &StoredJob, commit: Moment) -> bool {
+    history.is_deleted_at(job.plan.target, commit)
+        || job.plan.delay.is_some() && history.is_deleted_at(job.sender, commit)
+        || commit_with(history, JobEffect::Cancel(job.number)) == Some(commit)
+        || may_be_discarded(history, job, Status::Queued, commit)
+}
+
+fn may_be_discarded(history: &History, job: &StoredJob, status: Status, commit: Moment) -> bool {
+    let is_listed_as = |listed| match (listed, status) {
+        (ListedStatus::Refused, _) => status == Status::DeadLetter,
+        (ListedStatus::Failing, Status::Running) => job.failed_at.is_some_and(|at| at < commit),
+        _ => status != Status::DeadLetter,
+    };
+    let mut commands = history.observed::<DiscardingJobs>().filter(|it| it.ledger == job.plan.target && it.at < commit);
+    commands.any(|command| is_listed_as(command.status) && may_find(history, command, job))
+}
+
+/// A request that was repeated may still run after the reply.
+fn may_find(history: &History, command: &Observed<DiscardingJobs>, job: &StoredJob) -> bool {
+    let reply = history.observed::<DiscardedJobs>().find(|reply| reply.started == command.started);
+    reply.is_none_or(|reply| job.sent_at < Some(reply.at) || history.loses_a_peer(&(command.at..reply.at)))
 }
 
 fn commit_with(history: &History, effect: JobEffect) -> Option<Moment> {

@@ -1,13 +1,13 @@
 //! The rules for steps, updates, calls and waits.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use gristmill::monitoring::ClusterEvent;
-use gristmill_testkit::FaultKind;
-use gristmill_testkit::internal::{Event, Host};
+use gristmill_testkit::internal::{Event, Fault, Host};
 
-use super::faults::{faults_during, may_lose_runner};
+use super::faults::{is_local, may_lose_runner};
 use crate::change::job::Instruction;
 use crate::change::{Call, Change};
 use crate::feature::{Verdict, ensure};
@@ -21,6 +21,9 @@ const GRACE_PERIOD: Duration = Duration::from_millis(5_500);
 
 /// What is left to steps of the two seconds that the workload gives a drain.
 const DRAIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// A member that has aborted a step exits or rejoins within its grace period.
+const LEAVES_WITHIN: Duration = Duration::from_secs(8);
 
 /// Faults that are shorter in total, with a second for each to recover, cannot hide ten seconds of heartbeats.
 const SHORT_FAULTS: Duration = Duration::from_secs(6);
@@ -100,12 +103,8 @@ pub(super) fn wait_does_not_end_early(history: &History, job: &StoredJob) -> Ver
     for returned in results_of(history, job) {
         let StepResult::TimedOut(duration) = returned.result else { continue };
         let reached = history.observed::<StepReached>().find(|reached| reached.step == returned.step).unwrap();
-        let mut faults = faults_during(history, reached.at.time..returned.at.time);
-        let is_over = returned.clock >= reached.clock + duration;
-        ensure!(
-            is_over || faults.any(|it| it.action.kind() == Some(FaultKind::ClockSkew)),
-            "{reached:?}, {returned:?}"
-        );
+        let offset = history.clock_offset(&(reached.at..returned.at));
+        ensure!(returned.clock + offset >= reached.clock + duration, "{reached:?}, {returned:?}");
     }
     Ok(())
 }
@@ -114,7 +113,7 @@ pub(super) fn wait_does_not_end_early(history: &History, job: &StoredJob) -> Ver
 pub(super) fn planned_move_repeats_no_step(history: &History, job: &StoredJob) -> Verdict {
     for first in work_of(history, job).filter(|first| !first.fails) {
         if let Some(second) = work_of(history, job).find(|other| other.step == first.step && other.at > first.at) {
-            ensure!(may_be_repeated(history, first, second), "{first:?} is repeated at {:?}", second.at);
+            ensure!(may_be_repeated(history, job, first, second), "{first:?} is repeated at {:?}", second.at);
         }
     }
     Ok(())
@@ -126,11 +125,18 @@ pub(super) fn commits_of(history: &History, change: &Change) -> Vec<Moment> {
     commits
 }
 
-fn may_be_repeated(history: &History, first: &Observed<WorkBegan>, second: &Observed<WorkBegan>) -> bool {
+fn may_be_repeated(
+    history: &History,
+    job: &StoredJob,
+    first: &Observed<WorkBegan>,
+    second: &Observed<WorkBegan>,
+) -> bool {
     let mut ends = history.observed::<AttemptEnded>().filter(|ended| ended.job == first.step.job);
     let has_returned = ends.any(|ended| (first.at..second.at).contains(&ended.at));
 
-    let later = || history.events.iter().filter(|event| event.at > first.at && event.process == first.process);
+    let disturbed = disturbed_time(history, job, &(first.at..second.at));
+    let leaving = first.at..history.moment_at(second.at.time + LEAVES_WITHIN + disturbed);
+    let later = || history.events.iter().filter(|event| leaving.contains(&event.at) && event.process == first.process);
     let has_rejoined = later().any(|event| matches!(event.value, Event::Cluster(ClusterEvent::Rejoined { .. })));
     let has_left = has_rejoined || later().any(|event| matches!(event.value, Event::Ended));
     let grace_period = if has_rejoined { DRAIN_GRACE_PERIOD } else { GRACE_PERIOD };
@@ -138,8 +144,6 @@ fn may_be_repeated(history: &History, first: &Observed<WorkBegan>, second: &Obse
     let has_peers = history.events.iter().filter_map(|event| event.process).any(|it| it.host == Host::Member(1));
     let have_all_left = has_peers && history.events_during(&(first.at..second.at)).any(leaves_no_host);
 
-    let faults = faults_during(history, first.at.time..second.at.time).filter(|fault| may_lose_runner(*fault));
-    let disturbed: Duration = faults.map(|fault| fault.duration + Duration::from_secs(1)).sum();
     let has_jumped = second.clock > first.clock + (second.at.time - first.at.time);
 
     history.permits("Concurrent steps finish first, unless the function has returned or panicked", has_returned)
@@ -147,6 +151,14 @@ fn may_be_repeated(history: &History, first: &Observed<WorkBegan>, second: &Obse
         || history.permits("when all hosts stop at the same moment", has_left && have_all_left)
         || history.permits("A step that is aborted is repeated", has_left && !disturbed.is_zero())
         || history.permits("cannot reach the grain for 10 s", disturbed > SHORT_FAULTS || has_jumped)
+}
+
+/// The loss of any member counts: it may be the grain's next owner, or take the majority or the leases with it.
+fn disturbed_time(history: &History, job: &StoredJob, period: &Range<Moment>) -> Duration {
+    let hosts: BTreeSet<_> = history.hosts(job.plan.target, period.end).map(|process| process.host).collect();
+    let affects_job = |fault: Fault| !is_local(fault) || hosts.contains(&Host::Member(fault.member));
+    let faults = history.faults_during(period).filter(|fault| may_lose_runner(*fault) && affects_job(*fault));
+    faults.map(|fault| fault.duration + Duration::from_secs(1)).sum()
 }
 
 fn leaves_no_host(event: &Event) -> bool {

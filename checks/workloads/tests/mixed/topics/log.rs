@@ -1,0 +1,42 @@
+//! What the history shows of the topics' own grains.
+
+use std::ops::Range;
+
+use gristmill::generated::simulation::STORED_TOPIC_KIND;
+use gristmill::monitoring::ClusterEvent;
+use gristmill_core::topic::log::Entry;
+use gristmill_core::transaction::keys::{self, RowKind};
+use gristmill_testkit::internal::Event;
+use prost::Message as _;
+
+use crate::change::{Change, ChangeId};
+use crate::history::{History, RowVersion};
+use crate::recorder::Moment;
+
+pub(super) struct StoredMessage<'a> {
+    pub(super) id: ChangeId,
+    pub(super) row: &'a RowVersion,
+}
+
+/// All that the log of the durable topic has held, in the topic's order.
+pub(super) fn stored_messages(history: &History) -> Vec<StoredMessage<'_>> {
+    let mut messages = Vec::new();
+    for row in &history.rows {
+        if let Some((owner, RowKind::Collection { name: "log" })) = keys::classify(&row.key)
+            && owner.kind == STORED_TOPIC_KIND
+        {
+            let entry = Entry::decode(row.value.clone()).unwrap();
+            let change: Change = serde_json::from_slice(&entry.message).unwrap();
+            messages.push(StoredMessage { id: change.id, row });
+        }
+    }
+    messages.sort_by_key(|message| &message.row.key);
+    messages
+}
+
+pub(super) fn is_topic_deactivated(history: &History, period: &Range<Moment>) -> bool {
+    history.events_during(period).any(|event| match event {
+        Event::Cluster(ClusterEvent::ActivationTerminated { identity, .. }) => identity.kind == STORED_TOPIC_KIND,
+        _ => false,
+    })
+}
