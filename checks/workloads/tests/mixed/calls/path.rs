@@ -32,7 +32,7 @@ pub(super) fn is_broken(history: &History, sent: &Observed<Sent>, period: &Range
     })
 }
 
-fn stays_active(history: &History, grain: Grain, period: &Range<Moment>) -> bool {
+pub(super) fn stays_active(history: &History, grain: Grain, period: &Range<Moment>) -> bool {
     let before = ..period.start;
     let last = history.activities(grain, &before).filter(|it| matches!(it, Activated | Deactivated { .. })).last();
     let has_changed = history.activities(grain, period).any(|it| matches!(it, Activated | Deactivated { .. }));

@@ -183,14 +183,14 @@ fn may_overtake(history: &History, first: &Handled<'_>, second: &Handled<'_>) ->
         || history.permits("One-way messages in the burst may overtake its calls", may_be_stale)
 }
 
-/// Whether an activation has ended since the last turn that has replied to the sender's node.
+/// A node knows the current activation once that has answered a call that was sent during its life. An earlier call may
+/// have been passed on by its predecessor.
 fn may_address_ended_activation(history: &History, sent: &Observed<Sent>) -> bool {
     let results = history.observed::<Returned>().filter(|it| it.process == sent.process && it.target == sent.target);
-    let replies = results.filter(|returned| returned.at < sent.at).flat_map(|returned| &returned.result);
-    match replies.map(|id| history.execution(*id).at).max() {
-        Some(last_turn) => history.is_deactivated(sent.target, &(last_turn..sent.at)),
-        None => history.is_deactivated(sent.target, &(..sent.at)),
-    }
+    let replies = results.filter(|returned| returned.at < sent.at && returned.result.is_ok());
+    let mut answered = replies.filter_map(|reply| history.observed::<Sent>().find(|call| call.change == reply.change));
+    let knows_activation = answered.any(|call| path::stays_active(history, sent.target, &(call.at..sent.at)));
+    !knows_activation && history.is_deactivated(sent.target, &(..sent.at))
 }
 
 /// The execution that has replied or refused.
