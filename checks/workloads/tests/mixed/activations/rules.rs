@@ -56,12 +56,16 @@ fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
     let evictions = evictions(history);
     let is_evicted_before = |old: &Activation, new: &Activation| {
         let eviction = old.member.and_then(|member| evictions.get(&member));
-        eviction.is_some_and(|at| *at < new.began) || is_replaced(history, old, new)
+        eviction.is_some_and(|at| *at < new.began)
     };
     for (first, second) in ordered_pairs(&activations(history)).filter(|(first, second)| first.overlaps(second)) {
         // An activation that was loading its state during the eviction begins after the one that replaces it.
         let is_evicted = is_evicted_before(first, second) || is_evicted_before(second, first);
-        ensure!(history.permits("A member stalls and is declared dead", is_evicted), "{first:?} overlaps {second:?}");
+        ensure!(
+            history.permits("A member stalls and is declared dead", is_evicted)
+                || history.permits("Split brain", is_split_brain(history, first, second)),
+            "{first:?} overlaps {second:?}"
+        );
     }
     Ok(())
 }
@@ -113,19 +117,25 @@ fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
     evictions
 }
 
-/// A node that replaces all members has never known them, so only they report their eviction, unless they crash first.
-fn is_replaced(history: &History, old: &Activation, new: &Activation) -> bool {
-    let is_one_cluster = history.events_during(&(..new.began)).any(|event| {
+/// Whether their members are in separate clusters, of which one gives up. Nodes that replace all members, or that take
+/// over the backend of a stalled cluster, report no eviction.
+fn is_split_brain(history: &History, first: &Activation, second: &Activation) -> bool {
+    let is_one_cluster = history.events_during(&(..second.began)).any(|event| {
         let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
         let is_listed = |id| update.topology.members().iter().any(|member| Some(member.id) == id);
-        is_listed(old.member) && is_listed(new.member)
+        is_listed(first.member) && is_listed(second.member)
     });
-    let is_stopped = history.events.iter().any(|event| match event.value {
-        Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(member) == old.member,
-        Event::Ended => Some(event.at) == old.ended,
-        _ => false,
-    });
-    !is_one_cluster && is_stopped
+    let is_stopped = |activation: &Activation| {
+        let mut later =
+            history.events.iter().filter(|it| it.at > second.began && it.process == Some(activation.process));
+        later.any(|event| match event.value {
+            Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(member) == activation.member,
+            Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }) => true,
+            Event::Ended => Some(event.at) == activation.ended,
+            _ => false,
+        })
+    };
+    !is_one_cluster && (is_stopped(first) || is_stopped(second))
 }
 
 fn activations(history: &History) -> Vec<Activation> {
