@@ -13,6 +13,7 @@ mod history;
 mod known_bugs;
 mod random;
 mod recorder;
+mod recovery;
 mod regressions;
 mod runner;
 mod setup;
