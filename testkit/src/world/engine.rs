@@ -42,8 +42,8 @@ const SUPERVISION_INTERVAL: Duration = Duration::from_millis(50);
 /// Clusters that have formed independently merge within about two minutes.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(4 * 60);
 
-/// How long a test may run on a stable cluster.
-const HANG_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// It also ends a crash loop, in which each recovery restarts the other timeouts.
+const RUN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The unoptimized futures of a test and of a node's startup are large.
 const STACK_SIZE: usize = 16 * 1024 * 1024;
@@ -227,12 +227,12 @@ impl<'a> Engine<'a> {
 
         if has_faults || disagreement.is_some() {
             state.stable_since = None;
-            return;
+        } else {
+            state.stable_since.get_or_insert(self.now);
         }
-        let stable_since = *state.stable_since.get_or_insert(self.now);
-        if self.now > stable_since + HANG_TIMEOUT {
+        if self.now > RUN_TIMEOUT {
             let advice = "To skip a long time, use `world.jump` instead of `sleep`";
-            state.fail("the test hangs", format!("it still runs after {HANG_TIMEOUT:?} without a fault. {advice}"));
+            state.fail("the test hangs", format!("it still runs after {RUN_TIMEOUT:?} of simulated time. {advice}"));
         }
     }
 
