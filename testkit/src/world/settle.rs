@@ -34,7 +34,7 @@ pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// [`WORK_TIMEOUT`] would make a simple mistake look like a hang.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(70);
 
-/// The sum of the backoffs after which work counts as failing for good. It allows about 15 attempts.
+/// The sum of the backoffs after which work counts as failing permanently. It allows about 15 attempts.
 const MAX_SKIPPED: Duration = Duration::from_secs(60 * 60);
 
 /// After a jump of the clocks, members take up to a second to notice what is due.
@@ -88,7 +88,7 @@ pub(super) fn stale_grains(history: &[Entry]) -> Vec<ClusterIdentity> {
 struct Settling {
     timeout: Duration,
     /// The start of the call, or the last recovery if that is later.
-    calm_since: Duration,
+    stable_since: Duration,
     /// The work that has been due ever since. `None` until the next poll.
     backlog: Option<Vec<PendingWork>>,
     /// Work that is due after this time of the wall clock is not awaited.
@@ -105,7 +105,7 @@ impl Settling {
     fn new(timeout: Duration, state: &State) -> Self {
         Self {
             timeout,
-            calm_since: state.now,
+            stable_since: state.now,
             backlog: None,
             horizon: Duration::ZERO,
             done_at: None,
@@ -117,15 +117,15 @@ impl Settling {
 
     fn poll(&mut self, work: Vec<PendingWork>, state: &mut State) -> Poll<Result<(), Unfinished>> {
         let Some(stable_since) = state.stable_since else { return Poll::Pending };
-        if stable_since > self.calm_since {
-            self.calm_since = stable_since;
+        if stable_since > self.stable_since {
+            self.stable_since = stable_since;
             self.backlog = None;
         }
 
         let work = self.add_observations(work, state);
         self.move_horizon(&work, state);
         let mut unfinished = self.unfinished(work, state);
-        let is_quiet = state.now >= state.last_activity.max(self.calm_since) + QUIET_PERIOD;
+        let is_quiet = state.now >= state.last_activity.max(self.stable_since) + QUIET_PERIOD;
         for work in &mut unfinished.work {
             self.observed.add_grain_error(work);
         }
@@ -133,7 +133,7 @@ impl Settling {
         if unfinished.is_empty() {
             return if is_quiet || self.is_never_quiet(state) { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
-        if state.now > self.calm_since + self.timeout || keeps_failing {
+        if state.now > self.stable_since + self.timeout || keeps_failing {
             return Poll::Ready(Err(unfinished));
         }
 
@@ -190,14 +190,14 @@ impl Settling {
             self.failing_since = None;
             return false;
         }
-        let since = self.calm_since.max(*self.failing_since.get_or_insert(now));
+        let since = self.stable_since.max(*self.failing_since.get_or_insert(now));
         // The error of an earlier attempt stays while a long step succeeds.
         let is_retrying = unfinished.work.iter().any(|work| self.observed.runs_step(&work.grain));
         !is_retrying && (now > since + FAILURE_TIMEOUT || self.skipped > MAX_SKIPPED)
     }
 
     fn is_recurring(&self, state: &State) -> bool {
-        state.now > self.calm_since + RECURRING_AFTER
+        state.now > self.stable_since + RECURRING_AFTER
     }
 
     /// Whether activity, such as that of a timer, has outlasted both the horizon and the work.

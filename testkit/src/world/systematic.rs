@@ -15,34 +15,34 @@ const MIN_INTERRUPTED_WORK: Duration = Duration::from_millis(10);
 
 /// The passes that find the most mistakes come first.
 pub(super) const PASSES: &[Pass] = &[
-    Pass::new(Action::Crash, Places::EachEffect, BRIEF),
-    Pass::new(Action::CrashAfterCommit, Places::Each(PointKind::Commit), BRIEF),
-    Pass::new(Action::Crash, Places::DuringWork, BRIEF),
-    Pass::new(Action::CrashInRealTime, Places::FirstSteps, BRIEF),
-    Pass::new(Action::UpgradeAll, Places::EachEffect, Duration::ZERO),
-    Pass::new(Action::RollingUpgrade, Places::EachEffect, Duration::ZERO),
-    Pass::new(Action::ResetConnections, Places::Each(PointKind::TurnEnd), Duration::ZERO),
-    Pass::new(Action::LateCommit, Places::Each(PointKind::Commit), BRIEF),
-    Pass::new(Action::Stall, Places::Each(PointKind::StepBegin), UNTIL_EVICTED),
-    Pass::new(Action::Restart, Places::Each(PointKind::StepBegin), Duration::ZERO),
+    Pass::new(Action::Crash, Selection::EachEffect, BRIEF),
+    Pass::new(Action::CrashAfterCommit, Selection::Each(PointKind::Commit), BRIEF),
+    Pass::new(Action::Crash, Selection::DuringWork, BRIEF),
+    Pass::new(Action::CrashInRealTime, Selection::FirstSteps, BRIEF),
+    Pass::new(Action::UpgradeAll, Selection::EachEffect, Duration::ZERO),
+    Pass::new(Action::RollingUpgrade, Selection::EachEffect, Duration::ZERO),
+    Pass::new(Action::ResetConnections, Selection::Each(PointKind::TurnEnd), Duration::ZERO),
+    Pass::new(Action::LateCommit, Selection::Each(PointKind::Commit), BRIEF),
+    Pass::new(Action::Stall, Selection::Each(PointKind::StepBegin), UNTIL_EVICTED),
+    Pass::new(Action::Restart, Selection::Each(PointKind::StepBegin), Duration::ZERO),
 ];
 
 /// The next version may have other commits and steps.
 pub(super) const PASSES_AFTER_UPGRADE: &[Pass] = &[
-    Pass::new(Action::RollbackAll, Places::EachEffect, Duration::ZERO),
-    Pass::new(Action::Crash, Places::EachEffect, BRIEF),
-    Pass::new(Action::CrashAfterCommit, Places::Each(PointKind::Commit), BRIEF),
+    Pass::new(Action::RollbackAll, Selection::EachEffect, Duration::ZERO),
+    Pass::new(Action::Crash, Selection::EachEffect, BRIEF),
+    Pass::new(Action::CrashAfterCommit, Selection::Each(PointKind::Commit), BRIEF),
 ];
 
-/// One run for each place, with the same fault.
+/// One run for each selected point, with the same fault.
 #[derive(Debug)]
 pub(super) struct Pass {
     pub(super) fault: Fault,
-    places: Places,
+    selection: Selection,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Places {
+enum Selection {
     Each(PointKind),
     /// Each commit and end of a step, and the end of each turn that has no commit.
     EachEffect,
@@ -59,45 +59,55 @@ pub(super) fn upgrade() -> Plan {
 }
 
 impl Pass {
-    const fn new(action: Action, places: Places, duration: Duration) -> Self {
-        Self { fault: Fault::new(action, 0, duration), places }
+    const fn new(action: Action, selection: Selection, duration: Duration) -> Self {
+        Self { fault: Fault::new(action, 0, duration), selection }
     }
 
     /// The fault of each run, given the points of a run without it.
     pub(super) fn faults(&self, mut points: &[ReachedPoint]) -> Vec<PlannedFault> {
         let mut faults = Vec::new();
         while let [reached, later @ ..] = points {
-            for delay in self.places.delays(reached, later) {
+            for delay in self.selection.delays(reached, later) {
                 faults.push(PlannedFault { point: reached.point, delay, fault: self.fault });
             }
             points = later;
         }
-        if matches!(self.places, Places::FirstSteps) {
+        if matches!(self.selection, Selection::FirstSteps) {
             faults.truncate(3);
         }
         faults
     }
 }
 
-impl Places {
+impl Selection {
     /// The times after a point at which a fault is injected.
     fn delays(self, reached: &ReachedPoint, later: &[ReachedPoint]) -> Vec<Duration> {
-        let Point { kind, grain, .. } = reached.point;
-        let mut later = later.iter().filter(|next| next.point.grain == grain);
-        let mut thirds_until = |end| {
-            let duration = later.find(|next| next.point.kind == end).map_or(Duration::ZERO, |end| end.at - reached.at);
-            let third = Duration::from_millis(duration.as_millis() as u64 / 3);
-            if duration < MIN_INTERRUPTED_WORK { Vec::new() } else { vec![third, 2 * third] }
-        };
+        let kind = reached.point.kind;
+        let mut of_grain = later.iter().filter(|next| next.point.grain == reached.point.grain);
         let is_included = match (self, kind) {
-            (Self::DuringWork, PointKind::TurnBegin) => return thirds_until(PointKind::TurnEnd),
-            (Self::DuringWork, PointKind::StepBegin) => return thirds_until(PointKind::StepEnd),
-            (Self::DuringWork, _) => false,
+            (Self::DuringWork, _) => return delays_during_work(reached, of_grain),
             (Self::Each(wanted), _) => kind == wanted,
             (Self::FirstSteps, _) => kind == PointKind::StepEnd,
-            (Self::EachEffect, PointKind::TurnEnd) => later.next().is_none_or(|it| it.point.kind != PointKind::Commit),
+            (Self::EachEffect, PointKind::TurnEnd) => {
+                of_grain.next().is_none_or(|it| it.point.kind != PointKind::Commit)
+            }
             (Self::EachEffect, _) => matches!(kind, PointKind::Commit | PointKind::StepEnd),
         };
         if is_included { vec![Duration::ZERO] } else { Vec::new() }
     }
+}
+
+fn delays_during_work<'a>(begin: &ReachedPoint, mut later: impl Iterator<Item = &'a ReachedPoint>) -> Vec<Duration> {
+    let end = match begin.point.kind {
+        PointKind::TurnBegin => later.find(|next| next.point.kind == PointKind::TurnEnd),
+        PointKind::StepBegin => later.find(|next| next.point.kind == PointKind::StepEnd),
+        _ => None,
+    };
+    let duration = end.map_or(Duration::ZERO, |end| end.at - begin.at);
+    if duration < MIN_INTERRUPTED_WORK {
+        return Vec::new();
+    }
+    // The text of a plan has whole milliseconds.
+    let third = Duration::from_millis(duration.as_millis() as u64 / 3);
+    vec![third, 2 * third]
 }
