@@ -93,7 +93,6 @@ pub enum OperatorError {
     NotBack(Duration),
     /// The member is back under a new id, but not in the wanted state. A restart or an eviction has interrupted the
     /// command, or another command has undone it. Retry with the new id.
-    #[doc(hidden)]
     #[error("the member has restarted or rejoined as {0}, and the command is not in effect: repeat it")]
     Restarted(MemberId),
 }
