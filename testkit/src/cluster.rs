@@ -229,7 +229,7 @@ impl TestCluster {
     pub async fn restart(&mut self, node: usize) {
         self.crash(node).await;
         let old = self.member(node);
-        self.network.resume(&old.host);
+        MemoryNetwork::resume(&self.network, &old.host);
         let listen = match old.role {
             Role::Member => old.context().address().to_string(),
             Role::Client => format!("{}:0", old.host),
@@ -325,7 +325,7 @@ impl TestCluster {
     ///
     /// To cut a node off from its peers but not from the storage backend, use [`partition`](Self::partition).
     pub fn stall(&self, node: usize) {
-        self.network.stall(&self.member(node).host);
+        MemoryNetwork::stall(&self.network, &self.member(node).host);
     }
 
     /// Heals all partitions and ends all stalls.

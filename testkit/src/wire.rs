@@ -37,7 +37,7 @@ impl Wire {
         self.check()?;
         tokio::select! {
             biased;
-            () = self.host.resumed() => {}
+            () = MemoryHost::resumed(&self.host) => {}
             () = unplugged => {}
         }
         self.check()

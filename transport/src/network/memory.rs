@@ -111,18 +111,19 @@ impl MemoryNetwork {
         hub.reopen();
     }
 
-    /// Cuts `host` off from all other hosts, including later ones, until it resumes or the network is healed.
+    /// Cuts `host` off from all other hosts, including later ones, until it resumes or the network is healed. Not a
+    /// method, which could shadow one of a user's trait.
     #[doc(hidden)]
-    pub fn stall(&self, host: &str) {
-        let mut hub = lock(&self.0);
+    pub fn stall(this: &Self, host: &str) {
+        let mut hub = lock(&this.0);
         hub.stalled.insert(host.into());
         hub.set(|direction| hub.is_cut(&direction.from, &direction.to), Condition::Cut);
     }
 
     /// Ends the stall of `host`. Other cuts remain.
     #[doc(hidden)]
-    pub fn resume(&self, host: &str) {
-        let mut hub = lock(&self.0);
+    pub fn resume(this: &Self, host: &str) {
+        let mut hub = lock(&this.0);
         hub.stalled.remove(host);
         hub.reopen();
     }
@@ -185,8 +186,8 @@ pub struct MemoryHost {
 impl MemoryHost {
     /// Waits for as long as this host is stalled.
     #[doc(hidden)]
-    pub async fn resumed(&self) {
-        self.wait_while(|hub| hub.stalled.contains(&self.name)).await;
+    pub async fn resumed(this: &Self) {
+        this.wait_while(|hub| hub.stalled.contains(&this.name)).await;
     }
 
     async fn wait_while(&self, is_blocked: impl Fn(&Hub) -> bool) {
