@@ -105,6 +105,8 @@ impl World {
     ///
     /// It waits for retries, and for scheduled calls and waiting jobs that are due within ten seconds. The run fails
     /// if work keeps failing, or keeps running for five simulated minutes. A dead letter counts as done.
+    ///
+    /// It skips backoffs by advancing the wall clocks, and deactivates a grain that may have missed a late commit.
     pub async fn settle(&self) {
         self.note("settle begins");
         self.resume_faults();

@@ -1,7 +1,7 @@
 //! One workload that mixes all features, with an oracle for `docs/semantics.md`.
 //!
 //! [`workload`] is one run, and lists the features. Each [`feature`] has a module with its operations, and a submodule
-//! with its rules. `docs/internals/simulation.md` has the commands.
+//! with its rules. `docs/internals/workloads.md` has the commands.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod caller;
