@@ -13,7 +13,6 @@ mod history;
 mod known_bugs;
 mod random;
 mod recorder;
-mod recovery;
 mod regressions;
 mod runner;
 mod setup;

@@ -10,8 +10,8 @@ use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Divergence, Event, Run, Search, replay_if_asked, search};
 
 use crate::counts::Counts;
-use crate::setup::{Membership, SETUPS, Setup};
-use crate::{recovery, workload};
+use crate::setup::{SETUPS, Setup};
+use crate::workload;
 
 /// With this many seeds, everything that is expected must occur.
 const SEEDS_FOR_COVERAGE: usize = 400;
@@ -110,11 +110,6 @@ impl Summary {
     /// Shrinks only the first violation of each rule.
     fn report_violation(&mut self, seed: u64, run: Run, search: &mut Search<'_>) {
         let Some(violation) = &run.violation else { return };
-        let setup = SETUPS[Setup::index_of(seed)];
-        if setup.membership == Membership::Majority && recovery::needs_a_restart(&run, setup.members) {
-            self.counts.add(recovery::EXCEPTION);
-            return;
-        }
         print_violation(seed, &run);
 
         let seeds = self.failures.entry(violation.rule.clone()).or_default();
@@ -123,7 +118,7 @@ impl Summary {
             && workload::only_rule().is_none()
             && let Err(failure) = search.check(run)
         {
-            eprintln!("{setup:?}\n{failure}\n");
+            eprintln!("{:?}\n{failure}\n", SETUPS[Setup::index_of(seed)]);
         }
     }
 

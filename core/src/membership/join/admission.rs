@@ -27,7 +27,7 @@ impl Admission<'_> {
                 return Some(JoinAnswer::Undecided);
             }
             Phase::Up => {}
-            Phase::Idle | Phase::Joining => return Some(self.joining.not_ready()),
+            Phase::Idle | Phase::Joining => return Some(self.joining.not_ready(self.cx)),
             Phase::Leaving | Phase::Stopped => return Some(JoinAnswer::ShuttingDown),
         }
 

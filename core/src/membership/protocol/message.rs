@@ -136,7 +136,7 @@ pub enum JoinAnswer {
     CutOff {
         /// The id under which it was cut off.
         was: MemberId,
-        /// A hash of the members that it counted at that time.
+        /// A hash of the members that it counted at that time or, if those have no majority, of all that were cut off.
         view: u64,
     },
     /// The joiner is rejected.

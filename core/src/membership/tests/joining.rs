@@ -445,6 +445,40 @@ fn oldest_cut_off_member_forms_the_cluster() {
     assert!(!node.has_joined(), "it did not count itself");
 }
 
+/// The answer of a node that has found exactly these nodes at its addresses, all of them cut off.
+fn all_cut_off(was: u128, group: &[u128]) -> JoinAnswer {
+    let JoinAnswer::CutOff { was, view } = cut_off(was, group) else { panic!() };
+    JoinAnswer::CutOff { was, view: !view }
+}
+
+#[test]
+fn different_views_form_a_cluster_if_all_were_cut_off() {
+    let three = [1, 2, 3];
+    let mut node = come_back(&three);
+    node.answer(4501, "host:2", all_cut_off(2, &three));
+    assert_eq!(node.request(4502, record(D, 0, Stage::Joining)), cut_off(1, &three), "3 may be serving");
+    node.answer(4503, "host:3", cut_off(3, &FIVE));
+    assert_eq!(node.request(4504, record(D, 0, Stage::Joining)), all_cut_off(1, &three));
+    node.answer(4505, "host:3", all_cut_off(3, &FIVE));
+    assert!(!node.has_joined(), "3 knows other members");
+    node.answer(4506, "host:3", all_cut_off(3, &three));
+    assert!(node.has_joined());
+}
+
+#[test]
+fn only_one_node_of_a_cut_off_group_forms_the_cluster() {
+    let three = [0, 1, 2];
+    let mut node = come_back(&three);
+    node.answer(8501, "host:2", all_cut_off(2, &three));
+    node.answer(8502, "host:3", all_cut_off(0, &three));
+    assert!(!node.has_joined(), "0 will");
+
+    let mut node = come_back(&three);
+    node.answer(1, "host:2", cut_off(2, &three));
+    node.answer(2, "host:3", all_cut_off(0, &three));
+    assert_eq!(node.request(3, record(D, 0, Stage::Joining)), cut_off(1, &three), "its view has a majority");
+}
+
 #[test]
 fn cut_off_node_keeps_trying_to_rejoin() {
     let mut node = come_back(&[1, 2]);
