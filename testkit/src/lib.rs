@@ -1,7 +1,7 @@
 //! Test clusters, in one process or [in many](ProcessCluster), and deterministic simulation.
 //!
-//! [`simulate`] runs a test of your grains under crashes and other faults, and shrinks a failure. The module
-//! [`simulation`] is a simulator of Gristmill's own protocols, without your grains.
+//! `simulate`, with the feature of that name, runs a test of your grains under crashes and other faults, and shrinks a
+//! failure. The module [`simulation`] is a simulator of Gristmill's own protocols, without your grains.
 //!
 //! A [`TestCluster`] runs nodes on an in-memory network, records their events and waits for conditions. A [`Probe`]
 //! creates kinds of [`TestGrain`]s, whose behaviour is controlled by messages, and counts their activity on all nodes.
@@ -50,6 +50,7 @@ mod processes;
 pub mod provider;
 pub mod simulation;
 pub mod storage;
+#[cfg(feature = "simulate")]
 #[doc(hidden)]
 pub mod stored;
 #[cfg(feature = "serde")]
