@@ -10,6 +10,7 @@
 //!   └──── history ─────┘  └─── faults ── injector                    network, database
 //! ```
 
+mod backup;
 mod builder;
 mod database;
 mod engine;

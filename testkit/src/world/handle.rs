@@ -212,7 +212,7 @@ impl World {
         Ok(context)
     }
 
-    async fn await_stable_cluster(&self) {
+    pub(super) async fn await_stable_cluster(&self) {
         self.shared.lock().stable_since = None;
         while self.shared.lock().stable_since.is_none() {
             sleep(POLL_INTERVAL).await;

@@ -8,6 +8,7 @@ use gristmill::storage::GrainStorage;
 use gristmill::{ClusterConfig, ClusterContext};
 use tokio::sync::{Mutex, oneshot};
 
+pub use super::backup::Backup;
 use super::builder::WorldBuilder;
 pub use super::builder::{replay_if_asked, seeds_or};
 pub use super::engine::Run;
@@ -61,6 +62,13 @@ pub trait Internals {
     /// The backend, without latency or faults.
     fn database(&self) -> Option<Arc<dyn GrainStorage>>;
 
+    /// Copies the data of the database.
+    fn backup(&self) -> Backup;
+
+    /// Kills all members, replaces the database by a backup, and waits until the cluster has formed again. The clocks
+    /// do not go back, and the user's SQL tables are created anew. Only the body of a test may call it.
+    fn restore(&self, backup: &Backup) -> impl Future<Output = ()> + Send;
+
     /// The configuration of the client, which an admin server needs; `None` unless the client is running.
     fn client_config(&self) -> Option<Arc<ClusterConfig>>;
 
@@ -109,6 +117,14 @@ impl Internals for World {
 
     fn database(&self) -> Option<Arc<dyn GrainStorage>> {
         self.shared.lock().backend.clone()
+    }
+
+    fn backup(&self) -> Backup {
+        Backup::of(self)
+    }
+
+    fn restore(&self, backup: &Backup) -> impl Future<Output = ()> + Send {
+        backup.restore(self)
     }
 
     fn client_config(&self) -> Option<Arc<ClusterConfig>> {

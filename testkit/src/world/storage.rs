@@ -45,7 +45,7 @@ impl SimulatedStorage {
 }
 
 /// Returns the result of an operation on an in-memory backend.
-fn complete<T>(mut operation: StorageFuture<'_, T>) -> Result<T, StorageError> {
+pub(super) fn complete<T>(mut operation: StorageFuture<'_, T>) -> Result<T, StorageError> {
     match operation.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => unreachable!("an in-memory backend never waits"),
