@@ -43,6 +43,8 @@ pub(crate) use self::tables::jobs::JobPhase;
 use self::tables::jobs::JobSupervisors;
 pub(crate) use self::tables::lease::Lease;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache};
+use self::tables::permits::Permits;
+pub(crate) use self::tables::permits::{Limited, Permit};
 pub(crate) use self::tables::send_queue::{
     Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
 };
@@ -106,6 +108,7 @@ pub(crate) struct Node {
     /// Interrupts the streams that this node reads, whose idle pulls its shutdown would otherwise wait for.
     pub(crate) end_of_streams: CancellationToken,
     pub(crate) jobs: JobSupervisors,
+    pub(crate) permits: Permits,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
     pub(crate) reads: crate::runtime::work_queue::WorkQueue,
@@ -250,6 +253,7 @@ impl Node {
             streams: Counts::default(),
             end_of_streams: CancellationToken::new(),
             jobs: JobSupervisors::default(),
+            permits: Permits::default(),
             #[cfg(feature = "serde")]
             reads: Default::default(),
             is_restarting: AtomicBool::new(false),

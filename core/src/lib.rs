@@ -28,6 +28,8 @@ pub mod topic;
 pub mod topology;
 #[doc(hidden)]
 pub mod transaction;
+#[doc(hidden)]
+pub mod work;
 
 pub use member::{Address, KindName, Member, MemberStatus};
 pub use outbox::{Outbox, RequestId};

@@ -21,6 +21,8 @@ pub(crate) const STREAM: &str = "+stream";
 pub(crate) const JOB: &str = gristmill_core::transaction::job::JOB;
 /// A message of a stored topic.
 pub(crate) const PUBLISHED: &str = "+published";
+/// A [`PUBLISHED`] that has waited for its permit. It never leaves the node.
+pub(crate) const PERMITTED: &str = "+permitted";
 /// The names of the replies to [`PUBLISHED`] whose handler has not run.
 pub(crate) const PASSED: &str = "+passed";
 pub(crate) const EARLY: &str = "+early";
@@ -59,7 +61,7 @@ pub(crate) struct KeyedCall {
 pub(crate) const TOPIC_KIND: &str = "topic";
 
 /// The kind of the topics whose subscribers and messages are stored.
-pub(crate) const STORED_TOPIC_KIND: &str = "gristmill/topic";
+pub(crate) const STORED_TOPIC_KIND: &str = gristmill_core::transaction::STORED_TOPIC_KIND;
 
 /// The kind whose owners sweep the slots of durable calls. Its grains answer the queries of clients.
 pub(crate) const SWEEPER_KIND: &str = "gristmill/watcher";

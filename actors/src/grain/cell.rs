@@ -8,6 +8,7 @@
 //!
 //! Lock order: `work`, then `inner`.
 
+mod backlog;
 mod mailbox;
 mod published;
 mod task;

@@ -84,6 +84,9 @@ impl Kind {
             idle_after: Some(Duration::from_secs(60)),
             activation_timeout: Some(Duration::from_secs(60)),
             turn_timeout: None,
+            step_timeout: None,
+            max_concurrent_jobs: None,
+            max_concurrent_durable_calls: None,
             hosted: false,
         };
         Self {
@@ -150,6 +153,39 @@ impl Kind {
     #[must_use]
     pub fn turn_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).turn_timeout = timeout.into();
+        self
+    }
+
+    /// Sets the timeout for the work of one step of a job. When it expires, the work is dropped and the step fails, so
+    /// the job is retried and can reach its fallback. The default is `None`: there is no timeout. Waits are not limited.
+    ///
+    /// The work may have had its effect. Code that never awaits cannot be interrupted.
+    #[must_use]
+    pub fn step_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
+        Arc::make_mut(&mut self.settings).step_timeout = timeout.into();
+        self
+    }
+
+    /// Limits how many jobs of this kind run a step at the same time on each member. The others wait before their next
+    /// step, in the order of their arrival. The default is `None`: there is no limit.
+    ///
+    /// A job that sleeps, waits or updates its grain does not count. The concurrent steps of one job count once.
+    #[doc(alias("concurrency limit", "semaphore"))]
+    #[must_use]
+    pub fn max_concurrent_jobs(mut self, limit: impl Into<Option<NonZeroUsize>>) -> Self {
+        Arc::make_mut(&mut self.settings).max_concurrent_jobs = limit.into();
+        self
+    }
+
+    /// Limits how many durable calls, scheduled calls and messages of typed topics the grains of this kind handle at
+    /// the same time on each member. Each counts until its commit. The default is `None`: there is no limit.
+    ///
+    /// Direct calls are neither counted nor delayed. Set a [`turn_timeout`](Self::turn_timeout) too, because a method
+    /// that hangs keeps counting.
+    #[doc(alias("concurrency limit", "semaphore"))]
+    #[must_use]
+    pub fn max_concurrent_durable_calls(mut self, limit: impl Into<Option<NonZeroUsize>>) -> Self {
+        Arc::make_mut(&mut self.settings).max_concurrent_durable_calls = limit.into();
         self
     }
 

@@ -1,5 +1,6 @@
 //! The settings of a kind.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// The policy for an activation after a panic in `receive`. The caller receives an error in either case.
@@ -22,6 +23,9 @@ pub(crate) struct KindSettings {
     pub(crate) idle_after: Option<Duration>,
     pub(crate) activation_timeout: Option<Duration>,
     pub(crate) turn_timeout: Option<Duration>,
+    pub(crate) step_timeout: Option<Duration>,
+    pub(crate) max_concurrent_jobs: Option<NonZeroUsize>,
+    pub(crate) max_concurrent_durable_calls: Option<NonZeroUsize>,
     /// Activations are hosted ractor actors.
     pub(crate) hosted: bool,
 }

@@ -5,4 +5,5 @@ pub(super) mod in_flight;
 pub(super) mod jobs;
 pub(super) mod lease;
 pub(super) mod locations;
+pub(super) mod permits;
 pub(super) mod send_queue;

@@ -1,6 +1,7 @@
 //! Runs the transaction [`Machine`] of an activation: holds it behind a mutex and performs its effects.
 
 mod io;
+mod permit;
 mod published;
 mod read;
 #[cfg(feature = "serde")]
@@ -25,6 +26,7 @@ use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::Instant;
 
 use self::io::Io;
+use self::permit::TurnPermit;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
 use super::effects::report;
 use crate::call::outcome::Outcome;
@@ -80,12 +82,15 @@ struct DriverState {
     /// The grain has opened [`Rows`](crate::Rows).
     has_collections: bool,
     must_reload: bool,
+    /// Set while the ticket waits for a permit.
+    awaited_permit: Option<oneshot::Receiver<Box<TurnPermit>>>,
 }
 
 /// A caller that is waiting for the machine's verdict.
 struct CommitWaiter {
     deadline: Option<Instant>,
     kind: WaiterKind,
+    _permit: Option<Box<TurnPermit>>,
 }
 
 enum WaiterKind {
@@ -138,6 +143,7 @@ impl Driver {
             has_state: false,
             has_collections: false,
             must_reload: false,
+            awaited_permit: None,
         };
         Self {
             storage,
@@ -219,6 +225,7 @@ impl Driver {
         let mut inner = self.lock();
         let replies: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
         let turn = inner.turn.take();
+        inner.awaited_permit = None;
         // Their destructors must not run under the lock.
         drop(inner);
         drop(replies);
@@ -359,6 +366,10 @@ impl DriverState {
 }
 
 impl CommitWaiter {
+    const fn new(deadline: Option<Instant>, kind: WaiterKind) -> Self {
+        Self { deadline, kind, _permit: None }
+    }
+
     fn take_reply(&mut self) -> ReplyTo {
         if let WaiterKind::Call(reply, _) = &mut self.kind { reply.take() } else { ReplyTo::default() }
     }

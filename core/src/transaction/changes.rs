@@ -21,9 +21,7 @@ use prost::Message as _;
 use super::stored::commit::{Appended, RowChange, Rows};
 use super::stored::format::{Due, MAX_STEPS, StoredCall, encoded};
 use super::stored::keys::{self, Table};
-
-/// The number of recorded crashes after which a call is rejected. Attempts without a marker are not recorded.
-pub const MAX_DEATHS: u32 = 8;
+use crate::work::poison::MAX_DEATHS;
 
 /// A wake carries no larger call, so that it is never too large to send.
 const MAX_CARRIED_BYTES: usize = 8 * 1024;
@@ -175,7 +173,7 @@ impl Entry {
             let StoredCall { kind, name, method, message, id, traceparent, trace, sender, metadata, job, .. } = call;
             let call = StoredCall { kind, name, method, message, id, sender, metadata, job, ..StoredCall::default() };
             changes.remove(self);
-            changes.send(&StoredCall { sent: now, traceparent, trace, ..call });
+            changes.send(&StoredCall { sent: now, traceparent, trace, job_depth: self.call.job_depth, ..call });
         } else if call.paused_until > 0 {
             changes.rewrite(self, StoredCall { paused_until: 0, ..call });
         } else if self.is_scheduled() && call.next > now {

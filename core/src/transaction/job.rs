@@ -29,6 +29,7 @@ mod journal;
 mod message;
 mod pending;
 mod plan;
+mod suspicion;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,8 @@ pub use self::journal::{Journal, MAX_JOURNAL_BYTES};
 pub use self::message::{Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step};
 pub use self::pending::PendingJob;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Runners};
+pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;
-pub use self::table::{Admission, JobError, JobTurn, Jobs, MAX_JOBS, WAKE_INTERVAL, wake_up_id};
+pub use self::table::{Admission, JobError, JobTurn, Jobs, WAKE_INTERVAL, wake_up_id};
 pub use super::stored::format::{JOB, MAX_STEPS};
+pub use crate::work::concurrency::MAX_JOBS;

@@ -24,6 +24,7 @@ use super::stored::commit::{RowChange, Rows};
 use super::stored::format::{Due, Sequence};
 use super::stored::version::Version;
 use crate::outbox::Outbox;
+use crate::work::priority::TimeSlice;
 
 /// The outbox of a [`Machine`].
 pub type Out<C, S, E> = Outbox<Effect<C, S, E>, Event<E>>;
@@ -90,8 +91,8 @@ struct Calls {
     inbox: Inbox,
     schedule: Schedule,
     has_ticket: bool,
-    /// When the ticket became first in the mailbox.
-    slice: Option<u64>,
+    /// It begins when the ticket is first in the mailbox.
+    slice: TimeSlice,
 }
 
 impl<C, S, E: Clone> Machine<C, S, E> {

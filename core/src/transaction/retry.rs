@@ -9,27 +9,10 @@ use super::outcome::CallEvent;
 use super::stored::commit::RowChange;
 use super::stored::format::{Sequence, StoredCall, encoded};
 use super::stored::keys::Table;
-
-/// The backoff after the first failure. It doubles with each one.
-const FIRST_BACKOFF: u64 = 1_000;
-
-pub(super) const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
-
-/// How long a call with a fallback is tried.
-pub(super) const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
+use crate::work::retry::{backoff, has_expired};
 
 /// The length to which the stored error of a retried call is truncated.
 const MAX_ERROR_BYTES: usize = 1_000;
-
-pub(super) fn backoff(failures: u32) -> u64 {
-    (FIRST_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF)
-}
-
-/// The sum of the backoffs after this many failures.
-pub(super) fn total_backoff(failures: u32) -> u64 {
-    let growing = failures.min(16);
-    (1..=growing).map(backoff).sum::<u64>() + u64::from(failures - growing) * MAX_BACKOFF
-}
 
 pub(super) fn truncated(error: &str) -> &str {
     error.get(..error.floor_char_boundary(MAX_ERROR_BYTES)).unwrap_or_default()
@@ -37,7 +20,7 @@ pub(super) fn truncated(error: &str) -> &str {
 
 /// Whether the call has a fallback, and had waited for a day at this time.
 pub(super) fn is_expired(call: &StoredCall, time: u64) -> bool {
-    call.or.is_some() && time.saturating_sub(call.waits_since()) > FALLBACK_TIMEOUT
+    call.or.is_some() && has_expired(call.waits_since(), time)
 }
 
 /// Moves a failed call to the schedule of its target, so that it does not block later calls.
@@ -48,7 +31,7 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
 
     let mut call = entry.call.clone();
     call.failures = call.failures.saturating_add(1);
-    let backoff = backoff(call.failures);
+    let backoff = backoff(&call.id, call.failures);
     call.set_own_error(truncated(&error));
     call.next = now + backoff;
     call.sequence = Some(sequence);

@@ -1,6 +1,7 @@
 use std::collections::VecDeque;
 
 use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::work::priority::TimeSlice;
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
@@ -21,6 +22,8 @@ pub(super) struct WorkBatch {
     pub(super) running_since: Option<Instant>,
     /// Set once a sweep has found that this turn takes long.
     pub(super) registration: Option<Box<Registration>>,
+    /// That of the messages of topics and the requests of jobs.
+    pub(super) slice: TimeSlice,
 }
 
 /// The caller of a turn.

@@ -253,6 +253,9 @@ fn settings() -> KindSettings {
         idle_after: None,
         activation_timeout: None,
         turn_timeout: None,
+        step_timeout: None,
+        max_concurrent_jobs: None,
+        max_concurrent_durable_calls: None,
         hosted: false,
     }
 }

@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
-use crate::call::reserved::{CHANGE, JOB, PUBLISHED};
+use crate::call::reserved::{CHANGE, JOB, PERMITTED, PUBLISHED};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
@@ -37,8 +37,9 @@ impl<G: Grain> Cell<G> {
         match &*message.message {
             TICKET => self.handle_ticket(driver).await,
             KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
-            PUBLISHED => {
-                Box::pin(self.handle_published(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
+            PUBLISHED | PERMITTED | JOB if self.yield_to_callers(message) => InternalStep::Done,
+            PUBLISHED | PERMITTED => {
+                Box::pin(self.handle_limited(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
             }
             WAKE => {
                 driver.wake(message.data.decode().unwrap_or_default());
@@ -116,7 +117,8 @@ impl<G: Grain> Cell<G> {
             let taken = work.iter().flat_map(|work| &work.queue);
             taken.chain(&inner.mailbox).any(|message| message.origin.deadline.is_some())
         };
-        let Some(call) = driver.begin_durable(callers_wait).await else { return InternalStep::Done };
+        let limit = self.settings.max_concurrent_durable_calls;
+        let Some(call) = driver.begin_durable(limit, callers_wait).await else { return InternalStep::Done };
         self.await_lease().await;
 
         let mut work = lock(&self.work);

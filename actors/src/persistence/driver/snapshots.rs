@@ -173,7 +173,7 @@ impl Driver {
         }
         let verdict = Arc::new(SetOnce::new());
         inner.read = Arc::downgrade(&verdict);
-        let waiter = CommitWaiter { deadline: None, kind: WaiterKind::Read(Arc::clone(&verdict)) };
+        let waiter = CommitWaiter::new(None, WaiterKind::Read(Arc::clone(&verdict)));
         self.submit(inner, Input::Read(waiter));
         verdict
     }

@@ -1,6 +1,7 @@
 //! The methods that a grain's cell calls before, during and after a turn.
 
 use std::mem::take;
+use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -15,7 +16,8 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{CommitWaiter, Continuation, Driver, Input, Lookup, WaiterKind};
+use super::permit::TurnPermit;
+use super::{CommitWaiter, Driver, Input, Lookup, WaiterKind};
 use crate::call::metadata::Values;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
@@ -40,6 +42,7 @@ pub(crate) struct OpenTurn {
     problem: Option<GrainError>,
     /// A read has failed.
     pub(super) is_interrupted: bool,
+    pub(super) permit: Option<Box<TurnPermit>>,
 }
 
 /// The information that the cell needs after a turn.
@@ -88,27 +91,30 @@ impl Driver {
 
     /// Redeems a ticket from the mailbox: begins the turn of the next durable call, if there is one. `callers_wait`
     /// returns whether the mailbox contains a direct call.
-    pub(crate) async fn begin_durable(self: &Arc<Self>, callers_wait: impl FnOnce() -> bool) -> Option<Envelope> {
+    pub(crate) async fn begin_durable(
+        self: &Arc<Self>,
+        limit: Option<NonZeroUsize>,
+        callers_wait: impl FnOnce() -> bool,
+    ) -> Option<Envelope> {
         if self.lock().machine.is_settled() {
             self.priority().lower();
         }
         if callers_wait() {
             self.priority().raise();
         }
-        let call = loop {
-            let Continuation { durable, pauses, .. } = self.submit(self.lock(), Input::Ticket);
-            if !pauses {
-                break durable?;
-            }
+        let (mut next, permit) = self.redeem_ticket(limit)?;
+        while next.pauses {
             self.settled().await;
-        };
-        Some(self.open_durable_turn(*call))
+            next = self.submit(self.lock(), Input::Ticket);
+        }
+        Some(self.open_durable_turn(*next.durable?, permit))
     }
 
     /// Returns the call to run in the turn.
-    fn open_durable_turn(&self, call: StoredCall) -> Envelope {
+    fn open_durable_turn(&self, call: StoredCall, permit: Option<Box<TurnPermit>>) -> Envelope {
         let id = call.id.first_chunk().copied().map(u128::from_be_bytes);
-        let mut turn = OpenTurn { id, due: call.due, ..OpenTurn::default() };
+        let mut turn = OpenTurn { id, due: call.due, permit, ..OpenTurn::default() };
+        turn.transaction.set_job_depth(call.job_depth);
 
         let StoredTrace { tracestate, is_link, depth } = call.trace.map(|trace| *trace).unwrap_or_default();
         let trace = w3c::join(call.traceparent, &tracestate);
@@ -166,7 +172,7 @@ impl Driver {
             return KeyedStep::NeedsLookup;
         }
 
-        let waiter = CommitWaiter { deadline, kind: WaiterKind::Call(caller.take(), Reply::empty()) };
+        let waiter = CommitWaiter::new(deadline, WaiterKind::Call(caller.take(), Reply::empty()));
         let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), waiter)).keyed else {
             return KeyedStep::Duplicate;
         };
@@ -182,10 +188,8 @@ impl Driver {
         entries: Vec<(Bytes, RowChange)>,
     ) -> Result<(), StorageError> {
         let (done, saved) = oneshot::channel();
-        let caller = CommitWaiter {
-            deadline: Running::deadline(),
-            kind: WaiterKind::Save { done, is_activating: !Running::has_activated() },
-        };
+        let kind = WaiterKind::Save { done, is_activating: !Running::has_activated() };
+        let caller = CommitWaiter::new(Running::deadline(), kind);
         self.submit(self.lock(), Input::Save(caller, state, entries));
         let mut guard = SaveGuard(Some(self));
         let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has stopped".into())));
@@ -292,13 +296,14 @@ impl Driver {
 
         let is_interrupted = turn.as_ref().is_some_and(|turn| turn.is_interrupted);
         let problem = turn.as_mut().and_then(|turn| turn.problem.take());
+        let permit = turn.as_mut().and_then(|turn| turn.permit.take());
         let transaction = turn.map(|turn| turn.transaction);
         let answer = problem.map_or(answer, Err);
         let outcome = self.outcome_of(&answer, is_interrupted);
         let has_failed = answer.is_err();
 
         inner.read = Weak::new();
-        let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer) };
+        let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer), _permit: permit };
         self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
         self.turn_ended();
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }

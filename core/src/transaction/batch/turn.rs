@@ -37,6 +37,8 @@ pub struct Transaction<S> {
     /// The number of statements and changes of collections.
     pub(crate) changes: usize,
     bytes: usize,
+    /// The [`StoredCall::job_depth`] of its calls.
+    job_depth: u32,
 }
 
 /// An operation of a turn on a durable call.
@@ -76,6 +78,7 @@ impl<S> Default for Transaction<S> {
             is_dirty: false,
             changes: 0,
             bytes: 0,
+            job_depth: 0,
         }
     }
 }
@@ -125,7 +128,7 @@ impl<S> Transaction<S> {
     ///
     /// # Errors
     /// The turn has too many calls.
-    pub fn push(&mut self, call: Outgoing) -> Result<usize, Limit> {
+    pub fn push(&mut self, mut call: Outgoing) -> Result<usize, Limit> {
         if self.calls.len() >= MAX_CALLS {
             return Err(Limit::Calls);
         }
@@ -133,8 +136,16 @@ impl<S> Transaction<S> {
             // Most turns send one call, and room for four would be a large allocation.
             self.calls.reserve_exact(1);
         }
+        if let Outgoing::Send(call) | Outgoing::Schedule(_, call) = &mut call {
+            call.job_depth = self.job_depth;
+        }
         self.calls.push(call);
         Ok(self.calls.len() - 1)
+    }
+
+    /// Records how many jobs have led to this turn. Call it before the turn sends anything.
+    pub const fn set_job_depth(&mut self, depth: u32) {
+        self.job_depth = depth;
     }
 
     /// Sends another call if the one at this position is rejected.

@@ -15,7 +15,7 @@ use core::ops::Range;
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, MemberId};
 
-use super::reader::{Reader, SUSPECT_AGE};
+use super::reader::Reader;
 use crate::transaction::batch::pipeline::Pipeline;
 use crate::transaction::changes::{Entry, Row};
 use crate::transaction::interface::Environment;
@@ -23,6 +23,7 @@ use crate::transaction::outcome::CallEvent;
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::Due;
 use crate::transaction::stored::keys::{self, Table};
+use crate::work::poison;
 
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
@@ -56,7 +57,7 @@ impl Inbox {
 
         let is_idle = !self.has_more && self.scanning.is_none() && self.reader.is_done(pipeline);
         let is_new =
-            |Entry { call, .. }: &Entry| call.sent >= activated && environment.now.abs_diff(call.sent) <= SUSPECT_AGE;
+            |Entry { call, .. }: &Entry| call.sent >= activated && !poison::is_overdue(call.sent, environment.now);
         if is_idle
             && number > self.highest
             && let Some(entry) = carried(grain, number, call).filter(is_new)

@@ -3,10 +3,8 @@
 //! Calls are read in pages, and the next page only once the previous one is committed. An activation's first page has
 //! one call, and each further page twice as many.
 //!
-//! A poison message crashes its process, for example by exhausting memory, so it cannot record its own failure. A
-//! suspect call is therefore marked with the member's id, in a commit just before its turn. If a later activation finds
-//! the marker of a member that is gone, that counts as a crash (a *death*). The call keeps its position until it has
-//! caused [`MAX_DEATHS`]. A grain that deactivates normally removes its markers.
+//! A call that may be a [poison message](poison) is marked with the member's id, in a commit just before its turn. It
+//! keeps its position until it is rejected. A grain that deactivates normally removes its markers.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -17,16 +15,14 @@ use bytes::Bytes;
 use gristmill_messages::MemberId;
 
 use crate::transaction::batch::pipeline::{Batch, BatchKind, Pipeline};
-use crate::transaction::changes::{Entry, MAX_DEATHS};
+use crate::transaction::changes::Entry;
 use crate::transaction::interface::Environment;
 use crate::transaction::retry;
 use crate::transaction::stored::format::StoredCall;
+use crate::work::poison::{self, AfterCrash};
 
 /// The maximum number of calls in a page.
 pub const MAX_WINDOW: usize = 128;
-
-/// The first call of an activation is suspect if it has waited this long, because it may have crashed the last process.
-pub(super) const SUSPECT_AGE: u64 = 1_000;
 
 const DEATH: &str = "its process has ended while it was handled";
 
@@ -65,6 +61,11 @@ impl Reader {
 
     pub(crate) fn has_next(&self) -> bool {
         !self.ready.is_empty()
+    }
+
+    /// The next call, with the crashes that were found when it was read.
+    pub(crate) fn next(&self) -> Option<&StoredCall> {
+        self.ready.front().map(|entry| self.unmarked.as_deref().unwrap_or(&entry.call))
     }
 
     /// Whether the next call has a marker, so that no other may run before it.
@@ -111,12 +112,10 @@ impl Reader {
         pipeline: &mut Pipeline<W, S>,
     ) -> Option<Vec<Entry>> {
         self.pages = self.pages.saturating_add(1);
-        let is_old = |call: &StoredCall| environment.now.abs_diff(call.next.max(call.sent)) > SUSPECT_AGE;
+        let is_old = |call: &StoredCall| poison::is_overdue(call.next.max(call.sent), environment.now);
         let is_suspect = |(position, Entry { call, has_marker, .. }): (usize, &Entry)| {
-            *has_marker
-                || call.deaths > 0
-                || !call.running_on.is_empty()
-                || position == 0 && !self.has_run && is_old(call)
+            let has_history = *has_marker || call.deaths > 0 || !call.running_on.is_empty();
+            call.runs_user_code() && (has_history || position == 0 && !self.has_run && is_old(call))
         };
         match page.iter().enumerate().position(is_suspect) {
             Some(0) => self.admit_suspect(&page.remove(0), member, environment, pipeline).then_some(page),
@@ -162,7 +161,7 @@ impl Reader {
     ) -> bool {
         let mut call = entry.call.clone();
         // Ignore a later `paused_until`, which comes from a clock that is ahead.
-        if (now + 1..=now + pause(&call)).contains(&call.paused_until) {
+        if (now + 1..=now + poison::longest_pause(call.deaths)).contains(&call.paused_until) {
             return false;
         }
 
@@ -170,17 +169,20 @@ impl Reader {
         if entry.has_marker || MemberId::try_from(&*call.running_on).is_ok_and(is_gone) {
             call.deaths = call.deaths.saturating_add(1);
             call.set_own_error(DEATH);
-            if call.deaths >= MAX_DEATHS {
-                let entry = Entry { call, ..entry.clone() };
-                let batch = self.batch(pipeline);
-                batch.events.push(retry::reject(&mut batch.changes, &entry, format!("DEADLY: {DEATH}"), now));
-                return true;
-            }
-            if call.deaths > 1 {
-                call.paused_until = now + pause(&call);
-                call.running_on = Bytes::new();
-                self.batch(pipeline).changes.rewrite(entry, call);
-                return false;
+            match poison::after_crash(&call.id, call.deaths) {
+                AfterCrash::Retry => {}
+                AfterCrash::Pause(backoff) => {
+                    call.paused_until = now + backoff;
+                    call.running_on = Bytes::new();
+                    self.batch(pipeline).changes.rewrite(entry, call);
+                    return false;
+                }
+                AfterCrash::Reject => {
+                    let entry = Entry { call, ..entry.clone() };
+                    let batch = self.batch(pipeline);
+                    batch.events.push(retry::reject(&mut batch.changes, &entry, format!("DEADLY: {DEATH}"), now));
+                    return true;
+                }
             }
         }
 
@@ -190,10 +192,4 @@ impl Reader {
         self.ready.push_back(entry.clone());
         true
     }
-}
-
-/// The backoff after a crash. The jitter separates a poison message from calls that ran concurrently with it.
-fn pause(call: &StoredCall) -> u64 {
-    let backoff = retry::backoff(call.deaths.saturating_sub(1));
-    backoff + backoff * u64::from(call.id.last().copied().unwrap_or_default()) / 256
 }

@@ -12,6 +12,7 @@ use crate::transaction::job::{JOB, Jobs, StartedJob};
 use crate::transaction::retry;
 use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::StoredCall;
+use crate::work::retry::{MAX_BACKOFF, total_backoff};
 
 /// A wake-up that is overdue by less than this is about to run, and not of interest by itself.
 const WAKE_UP_DELAY: u64 = 10_000;
@@ -165,7 +166,7 @@ impl Item {
     /// allow.
     pub(super) fn has_status_since(&self) -> u64 {
         match self.next_attempt.filter(|_| self.status() == Status::Failing && !self.is_job) {
-            Some(next) => next.saturating_sub(retry::total_backoff(self.attempts)).max(self.since),
+            Some(next) => next.saturating_sub(total_backoff(&self.id, self.attempts)).max(self.since),
             None => self.since,
         }
     }
@@ -200,7 +201,7 @@ impl Entry {
     pub fn end_backoffs(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let StoredCall { kind, name, method, id, sender, .. } = self.call.clone();
         let mut changes = Changes::default();
-        let due = now + retry::MAX_BACKOFF;
+        let due = now + MAX_BACKOFF;
         changes.send(&StoredCall { kind, name, method, id, sender, sent: now, due, ..StoredCall::default() });
         changes.take_rows()
     }

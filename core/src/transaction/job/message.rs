@@ -20,7 +20,7 @@ pub struct Runner {
     activation: u64,
 }
 
-/// How far a job has come. It increases with each recorded step and each failed attempt.
+/// How far a job has come. It changes with each recorded step, each failed attempt, and a recovery.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Position {
     /// The number of recorded steps.
@@ -61,7 +61,7 @@ pub struct Message {
     #[prost(message, required, tag = "3")]
     pub position: Position,
     /// What the sender asks for.
-    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12")]
+    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12, 13")]
     pub request: Option<Request>,
     /// With [`Request::Failed`], the [ids](Step::id) of the steps whose work has begun and not succeeded.
     #[prost(fixed64, repeated, tag = "11")]
@@ -95,6 +95,9 @@ pub enum Request {
     /// An operator cancels the job, whatever its runner. If the position has failures, not after a further step.
     #[prost(message, tag = "12")]
     Discard(()),
+    /// The attempt has got past the failures and crashes of earlier ones, without recording a step.
+    #[prost(message, tag = "13")]
+    Recovered(()),
 }
 
 /// See [`Request::Heartbeat`].

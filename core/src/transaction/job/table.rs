@@ -16,15 +16,14 @@ use prost::Message as _;
 use super::failures::Failures;
 use super::message::{JobId, Message, Position, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
-use crate::transaction::changes::MAX_DEATHS;
 use crate::transaction::outcome::CallEvent;
-use crate::transaction::retry::{self, FALLBACK_TIMEOUT, Replacement};
+use crate::transaction::retry::{self, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::{JOB, MAX_STEPS, StoredCall, StoredJob, encoded, hash_128};
 use crate::transaction::stored::keys;
-
-/// The number of jobs that a grain may have at a time.
-pub const MAX_JOBS: usize = 1_000;
+use crate::work::concurrency::{MAX_JOBS, MAX_NESTED_JOBS, has_room_for_job};
+use crate::work::poison::{self, AfterCrash};
+use crate::work::retry::{backoff, has_expired};
 
 /// How soon the wake-up is due while a job runs, in milliseconds.
 pub const WAKE_INTERVAL: u64 = 10_000;
@@ -60,7 +59,7 @@ pub(crate) struct Progress {
     pub(crate) failing_since: u64,
     /// The number of its runners that have crashed since the last step.
     #[prost(uint32, tag = "5")]
-    deaths: u32,
+    pub(crate) deaths: u32,
 }
 
 /// A running turn of a grain with jobs.
@@ -83,7 +82,7 @@ pub struct JobTurn<'a, S> {
 pub enum Admission {
     /// It is to be [applied](Jobs::apply).
     New,
-    /// Its step is already recorded.
+    /// It was already applied.
     Duplicate,
     /// The job has ended, has another runner, or has moved on.
     Stale,
@@ -104,7 +103,7 @@ impl Jobs {
     /// The rows that an activation loads after the version of its record, and a limit for their number.
     #[must_use]
     pub fn rows(grain: &ClusterIdentity) -> (Range<Bytes>, usize) {
-        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 3 * MAX_JOBS)
+        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 3 * MAX_NESTED_JOBS)
     }
 
     /// Decodes the [rows](Self::rows).
@@ -184,7 +183,7 @@ impl Jobs {
     /// # Errors
     /// The grain has too many jobs.
     pub fn start<S>(&mut self, call: StoredCall, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
-        if self.jobs.len() >= MAX_JOBS {
+        if !has_room_for_job(call.job_depth, self.jobs.values().map(|job| job.call.job_depth)) {
             return Err(JobError::TooMany);
         }
         let id = call.id.clone();
@@ -198,6 +197,13 @@ impl Jobs {
         self.jobs.insert(id.clone(), StartedJob { call: Arc::new(call), progress, failures: None });
         self.change(&id, turn, |_| {});
         Ok(())
+    }
+
+    /// Begins a turn that runs on behalf of a job, so that the jobs which it leads to are nested in this one.
+    pub fn act_for<S>(&self, job: &JobId, turn: &mut JobTurn<'_, S>) {
+        if let Some(job) = self.jobs.get(job) {
+            turn.transaction.set_job_depth(job.call.job_depth.saturating_add(1));
+        }
     }
 
     /// Validates a request that concerns one job, on the activation `me`.
@@ -215,6 +221,9 @@ impl Jobs {
             }
             (_, Some(Request::Update(_))) if *runner != me => Admission::Stale,
             (Some(at), _) if at == *position => Admission::New,
+            (Some(at), Some(Request::Recovered(()))) if at == Position { failures: 0, ..*position } => {
+                Admission::Duplicate
+            }
             _ => Admission::Stale,
         }
     }
@@ -236,6 +245,7 @@ impl Jobs {
             Some(Request::Returned(()) | Request::Discard(())) => self.discard(&job, turn),
             Some(Request::Rejected(error)) => self.reject(&job, error, turn),
             Some(Request::Failed(error)) => self.fail(&job, error, &failed_steps, turn),
+            Some(Request::Recovered(())) => self.reset_failures(&job, turn),
             Some(Request::Heartbeat(heartbeat)) => {
                 let ended = self.claimed_by(runner).filter(|job| !heartbeat.running.contains(job));
                 for job in ended.cloned().collect::<Vec<_>>() {
@@ -248,12 +258,14 @@ impl Jobs {
 
     /// Frees a job whose runner has crashed. A job that crashes its process is treated like such a durable call.
     pub(super) fn recover<S>(&mut self, job: &JobId, turn: &mut JobTurn<'_, S>) {
-        let deaths = self.jobs.get(job).map_or(0, |job| job.progress.deaths) + 1;
-        if deaths >= MAX_DEATHS {
-            self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
-            return;
-        }
-        let retry_at = if deaths > 1 { turn.now + retry::backoff(deaths - 1) } else { 0 };
+        let deaths = self.jobs.get(job).map_or(0, |job| job.progress.deaths).saturating_add(1);
+        let retry_at = match poison::after_crash(job, deaths) {
+            AfterCrash::Retry => 0,
+            AfterCrash::Pause(backoff) => turn.now + backoff,
+            AfterCrash::Reject => {
+                return self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
+            }
+        };
         self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, ..*old });
     }
 
@@ -351,7 +363,7 @@ impl Jobs {
         let mut position = progress.position;
         let now = turn.now;
         let failing_since = if position.failures == 0 { now } else { progress.failing_since };
-        if call.or.is_some() && now.saturating_sub(failing_since) > FALLBACK_TIMEOUT {
+        if call.or.is_some() && has_expired(failing_since, now) {
             self.reject(id, error, turn);
             return;
         }
@@ -361,7 +373,7 @@ impl Jobs {
         failures.add(&error, steps);
         turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(failures)));
 
-        let backoff = retry::backoff(position.failures);
+        let backoff = backoff(id, position.failures);
         let method = call.method.clone();
         turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });
 
@@ -369,6 +381,15 @@ impl Jobs {
         self.is_watched = false;
         let retry_at = now + backoff;
         self.change(id, turn, |old| *old = Progress { position, runner: None, retry_at, failing_since, ..*old });
+    }
+
+    fn reset_failures<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
+        // The change then schedules the wake-up again, without this failure.
+        self.is_watched = false;
+        self.change(id, turn, |old| {
+            let position = Position { failures: 0, ..old.position };
+            *old = Progress { position, runner: old.runner, ..Progress::default() };
+        });
     }
 
     fn reject<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {

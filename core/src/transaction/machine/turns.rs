@@ -7,7 +7,7 @@ use core::mem::take;
 
 use bytes::Bytes;
 
-use super::{Machine, Out, Waiter};
+use super::{Calls, Machine, Out, Waiter};
 use crate::transaction::batch::deletion::Deletion;
 use crate::transaction::batch::idempotency::IdempotencyKey;
 use crate::transaction::batch::pipeline::{Batch, BatchKind, Cause};
@@ -20,21 +20,17 @@ use crate::transaction::stored::commit::{NewData, RowChange};
 use crate::transaction::stored::format::{Sequence, StoredCall};
 use crate::transaction::stored::keys::{self, Table};
 
-/// The time slice for consecutive durable calls, in milliseconds, before they yield to other calls in the mailbox.
-const SLICE: u64 = 10;
-
 impl<C, S, E: Clone> Machine<C, S, E> {
     pub(super) fn take_ticket(&mut self, now: u64, out: &mut Out<C, S, E>) {
         if !self.is_open() {
             return;
         }
         let Some(calls) = self.calls.as_deref_mut() else { return };
-        let has_time = now.abs_diff(*calls.slice.get_or_insert(now)) < SLICE;
-        let is_inbox = calls.inbox.reader.is_marked() || !calls.schedule.reader.has_next();
-        let reader = if is_inbox { &mut calls.inbox.reader } else { &mut calls.schedule.reader };
+        let has_time = calls.slice.admits(now);
+        let reader = if calls.is_inbox_next() { &mut calls.inbox.reader } else { &mut calls.schedule.reader };
         if !reader.has_next() || !has_time && !reader.is_marked() {
             calls.has_ticket = false;
-            calls.slice = None;
+            calls.slice.end();
             return;
         }
 
@@ -44,6 +40,20 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         };
         out.effect(Effect::RunTurn(Box::new(entry.call.clone())));
         self.running = Some(Box::new(Cause::Durable(Box::new(entry))));
+    }
+
+    /// The durable call that the next ticket is for.
+    #[must_use]
+    pub fn next_call(&self) -> Option<&StoredCall> {
+        let calls = self.calls.as_deref()?;
+        if calls.is_inbox_next() { calls.inbox.reader.next() } else { calls.schedule.reader.next() }
+    }
+
+    /// Records that the driver has taken the ticket out of the mailbox, and will enqueue it again.
+    pub fn defer_ticket(&mut self) {
+        if let Some(calls) = &mut self.calls {
+            calls.slice.end();
+        }
     }
 
     /// The durable call of the running turn, if it has one.
@@ -278,6 +288,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 Outgoing::Unschedule(id) => changes.cancel(invalidate(id), None),
             }
         }
+    }
+}
+
+impl Calls {
+    fn is_inbox_next(&self) -> bool {
+        self.inbox.reader.is_marked() || !self.schedule.reader.has_next()
     }
 }
 

@@ -13,6 +13,9 @@ use sha2::{Digest as _, Sha256};
 /// The name of a job's [`Message`](crate::transaction::job::Message), and the method of the wake-up.
 pub const JOB: &str = "+job";
 
+/// The kind of the grains that store topics.
+pub const STORED_TOPIC_KIND: &str = "gristmill/topic";
+
 /// The number of steps that a job may record.
 pub const MAX_STEPS: u32 = 10_000;
 
@@ -89,6 +92,9 @@ pub struct StoredCall {
     /// has failed. `None` without an error, in other calls, and in rows that version 0.1.2 wrote or rewrote.
     #[prost(string, optional, tag = "23")]
     pub failing_job: Option<String>,
+    /// The number of jobs that have led to this call, for [the limit](crate::work::concurrency::has_room_for_job).
+    #[prost(uint32, tag = "24")]
+    pub job_depth: u32,
 }
 
 /// The part of a [`StoredCall`] that only a job has.
@@ -219,6 +225,12 @@ impl StoredCall {
     #[must_use]
     pub fn target(&self) -> ClusterIdentity {
         ClusterIdentity::new(&*self.kind, &*self.name)
+    }
+
+    /// Whether its turn runs a method of the application. Any other call is neither limited nor blamed for a crash.
+    #[must_use]
+    pub fn runs_user_code(&self) -> bool {
+        self.job.is_none() && self.method != JOB && self.kind != STORED_TOPIC_KIND
     }
 
     pub(crate) fn is_for(&self, grain: &ClusterIdentity) -> bool {

@@ -84,7 +84,8 @@ impl<G: GrainState> StructHandle<G> {
     fn new(settings: Arc<KindSettings>, context: GrainContext, services: Arc<G::Services>) -> Arc<Self> {
         let driver = Arc::clone(create_driver(&context));
         let activation = Arc::new(Activation::new(context.for_turn(), driver, services));
-        let jobs = const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&activation)));
+        let jobs =
+            const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
         let make = {
             let activation = Arc::clone(&activation);
             let jobs = jobs.clone();

@@ -13,11 +13,12 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::select;
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{self, Journal, Message, Position, Request};
+use gristmill_core::transaction::job::{self, Journal, Message, Position, Request, Suspicion};
 use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
+use super::recovery;
 use crate::call::call_error::{CallError, Never};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
@@ -27,7 +28,7 @@ use crate::call::trace::{CallSpan, Relation, Side, w3c};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Running};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{GrainState, Job, Method, Shape, View};
-use crate::grain::struct_grain::shared::run::{PendingUpdate, QueuedRequest, Run, ending};
+use crate::grain::struct_grain::shared::run::{Milestone, PendingUpdate, QueuedRequest, Run, ending};
 use crate::grain::{GrainContext, panic_message};
 use crate::request::{GrainRef, Typed};
 use crate::runtime::sync::lock;
@@ -54,6 +55,7 @@ pub(super) async fn send(grain: &GrainRef, message: &Message) -> Result<job::Rep
 pub(super) async fn attempt<G: GrainState>(
     activation: Arc<Activation<G>>,
     call: Arc<StoredCall>,
+    suspicion: Suspicion,
     run: Arc<Run<G>>,
     queue: UnboundedReceiver<QueuedRequest<G>>,
 ) {
@@ -66,6 +68,7 @@ pub(super) async fn attempt<G: GrainState>(
         record_failure(&activation.context, &call.method, &end);
         run.request(end, None).await;
     });
+    let function = pin!(recovery::guard(&activation, &run, suspicion, function));
     let requests = pin!(send_requests(&activation, &run, queue));
     // Only a destructor of the user can panic here.
     if running.scope(&call.method, pin!(AssertUnwindSafe(select(function, requests)).catch_unwind())).await.is_err() {
@@ -184,6 +187,9 @@ async fn send_requests<G: GrainState>(
             RequestOutcome::Accepted => {
                 if is_step {
                     run.lock().position = Position { steps: position.steps + 1, failures: 0 };
+                    run.reach(Milestone::Recorded);
+                } else if message.request == Some(Request::Recovered(())) {
+                    run.lock().position.failures = 0;
                 }
                 drop(done.send(std::mem::take(&mut *lock(&run.updated))));
             }

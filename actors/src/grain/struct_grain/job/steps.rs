@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::fmt::{self, Display};
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use crate::grain::struct_grain::shared::losses;
 use crate::grain::struct_grain::shared::run::{Busy, Named, Wait, ending};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::context::ClusterContext;
+use crate::node::{Limited, Permit};
 use crate::runtime::clock::{milliseconds, wall_clock};
 use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::RunningWork;
@@ -56,8 +58,9 @@ impl<G: GrainState> Job<G> {
     /// this method does not return. The attempt ends, and the job is retried after a backoff that doubles from one
     /// second to ten minutes. To handle an error instead, return it as a value, as in `Ok(Err(declined))`.
     ///
-    /// The work has no timeout. If the grain moves, it continues on its member. The job ends as if it had refused if
-    /// the work begins another step, update or wait, or if a concurrent one has the same name.
+    /// The work has no timeout, unless the kind [sets one](crate::Kind::step_timeout). If the grain moves, it continues
+    /// on its member. The job ends as if it had refused if the work begins another step, update or wait, or if a
+    /// concurrent one has the same name.
     pub async fn step<T: Value, F>(&self, name: &str, work: impl FnOnce(StepContext) -> F) -> T
     where
         F: Future<Output = Result<T, StepError>>,
@@ -67,6 +70,7 @@ impl<G: GrainState> Job<G> {
             return value;
         }
 
+        let permit = self.await_permit().await;
         let busy = self.begin().await;
         let key = format!("{:032x}", step.key(&self.run.id));
         let id = step.id(&self.run.id);
@@ -76,7 +80,8 @@ impl<G: GrainState> Job<G> {
         let work = async {
             let _running = self.view.0.register_running(self.method, RunningWork::Step(name), Instant::now());
             observer::step_began(self.identity(), self.method, name);
-            let result = work(StepContext { key, failures }).await;
+            let result = within(self.run.settings.step_timeout, || work(StepContext { key, failures })).await;
+            drop(permit);
             observer::step_ended(self.identity(), self.method, name, result.as_ref().err().map(|error| &error.0));
             result
         };
@@ -253,6 +258,23 @@ impl<G: GrainState> Job<G> {
         }
     }
 
+    /// Waits until the kind's limit, if it has one, lets this job run a step.
+    async fn await_permit(&self) -> Option<Arc<Permit>> {
+        let limit = self.run.settings.max_concurrent_jobs?;
+        let busy = self.enter().await;
+        let request = || self.cluster().instance().permits.request(Limited::Jobs(self.identity().kind.clone()), limit);
+        let shared = self.run.lock().permit.upgrade();
+        let permit = shared.unwrap_or_else(|| Arc::new(request()));
+        self.run.lock().permit = Arc::downgrade(&permit);
+        tokio::select! {
+            biased;
+            () = self.run.halted() => {}
+            () = permit.granted() => return Some(permit),
+        }
+        drop(permit);
+        self.halt(Some(busy), None).await
+    }
+
     /// Waits until the work of a step may begin: a stored snapshot shows that this runner has claimed the job. The
     /// reply to the last request is not enough, because its commit may also have cancelled the job.
     async fn begin(&self) -> Busy<'_, G> {
@@ -329,6 +351,15 @@ impl<G> fmt::Debug for Job<G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Job").field("identity", self.identity()).finish_non_exhaustive()
     }
+}
+
+/// Runs the work of a step, which fails if it exceeds the limit.
+async fn within<T, F>(limit: Option<Duration>, work: impl FnOnce() -> F) -> Result<T, StepError>
+where
+    F: Future<Output = Result<T, StepError>>,
+{
+    let Some(limit) = limit else { return work().await };
+    timeout(limit, work()).await.map_err(|_| format!("it took longer than the `step_timeout` of {limit:?}"))?
 }
 
 /// An error that ends the job, because a retry would repeat the work in vain.

@@ -11,13 +11,15 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use gristmill_core::transaction::job::{
-    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners,
+    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners, Suspicion,
 };
 use gristmill_messages::logging;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::recovery::is_wake_up_overdue;
 use super::runner::{attempt, own_grain, send};
+use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::run::Run;
@@ -36,6 +38,7 @@ const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
 pub(crate) struct JobHost<G: GrainState> {
     pub(super) activation: Arc<Activation<G>>,
     pub(super) me: Runner,
+    settings: Arc<KindSettings>,
     pub(super) runners: Mutex<Runners>,
     /// The attempts that are running.
     pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run<G>>>>,
@@ -51,12 +54,13 @@ struct Supervisor<G: GrainState> {
 }
 
 impl<G: GrainState> JobHost<G> {
-    pub(crate) fn new(activation: Arc<Activation<G>>) -> Arc<Self> {
+    pub(crate) fn new(activation: Arc<Activation<G>>, settings: Arc<KindSettings>) -> Arc<Self> {
         let me = Runner::new(activation.context.cluster.instance().me.id, activation.context.activation.get());
         let runners = Mutex::new(Runners::new(me, wall_clock()));
         Arc::new(Self {
             activation,
             me,
+            settings,
             runners,
             runs: Mutex::default(),
             has_claims: AtomicBool::new(false),
@@ -133,6 +137,7 @@ impl<G: GrainState> Supervisor<G> {
         let host = Arc::clone(&self.host);
         let Activation { context, driver, .. } = &*host.activation;
         let grain = own_grain(&host.activation.context);
+        let mut is_overdue = is_wake_up_overdue(&host.activation).await;
         // An attempt is forgotten only before this wait, so the snapshot has its end.
         while let Some(snapshot) = driver.readable_snapshot().await {
             let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(Some(&snapshot)) else { return };
@@ -142,8 +147,10 @@ impl<G: GrainState> Supervisor<G> {
 
             self.abort(&plan.abort);
             for job in plan.start {
-                self.start(job, jobs);
+                let suspicion = jobs.suspicion(&job, is_overdue);
+                self.start(job, jobs, suspicion);
             }
+            is_overdue = false;
             if plan.needs_wake_up && send(&grain, &Message::default()).await.is_ok() {
                 continue;
             }
@@ -226,14 +233,15 @@ impl<G: GrainState> Supervisor<G> {
         if self.handles.is_empty() { Duration::from_millis(HEARTBEAT_TIMEOUT) } else { MAX_UNREACHABLE }
     }
 
-    fn start(&mut self, job: JobId, jobs: &Jobs) {
+    fn start(&mut self, job: JobId, jobs: &Jobs, suspicion: Suspicion) {
         let Some((call, position)) = jobs.get(&job) else { return };
-        let (run, queue) = Run::new(job.clone(), self.host.me, position);
+        let (run, queue) = Run::new(job.clone(), self.host.me, position, Arc::clone(&self.host.settings));
         run.lock().failures = jobs.failures(&job).cloned();
         let run = Arc::new(run);
         lock(&self.host.runs).insert(job.clone(), Arc::clone(&run));
 
-        let task = self.tasks.spawn(attempt(Arc::clone(&self.host.activation), Arc::clone(call), run, queue));
+        let task =
+            self.tasks.spawn(attempt(Arc::clone(&self.host.activation), Arc::clone(call), suspicion, run, queue));
         self.handles.insert(job, task);
     }
 

@@ -60,6 +60,7 @@ impl<G: GrainState> JobHost<G> {
             Some(_) if admission == Admission::Duplicate => return Ok(reply(Vec::new(), is_discarded)),
             Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job], is_discarded)),
             Some(Request::Update(step)) => {
+                self.in_turn(|turn| jobs.act_for(&message.job, turn))?;
                 let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
                 updated = Some(self.run_update(&message.job, method, step, &current.state, view)?);
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,8 @@ use tokio::time::sleep;
 
 use crate::call::GrainError;
 use crate::grain::durable::turn::Turn;
+use crate::grain::settings::KindSettings;
+use crate::node::Permit;
 use crate::runtime::sync::lock;
 
 /// How long a halted attempt waits for a sign that its function still polls a step.
@@ -24,6 +26,8 @@ pub(crate) type Update<G> = Box<dyn FnOnce(&mut G, &Turn<G>) -> Result<Bytes, Gr
 pub(crate) struct Run<G> {
     pub(crate) id: JobId,
     pub(crate) me: Runner,
+    pub(crate) settings: Arc<KindSettings>,
+    pub(crate) first_milestone: SetOnce<Milestone>,
     state: Mutex<RunState>,
     /// Each running step has at most one request. The runner sends them, so that a step which is dropped or no longer
     /// polled cannot leave the position in doubt.
@@ -43,6 +47,8 @@ pub(crate) struct RunState {
     pub(crate) position: Position,
     /// The failures of earlier attempts.
     pub(crate) failures: Option<Arc<Failures>>,
+    /// The permit that its concurrent steps share.
+    pub(crate) permit: Weak<Permit>,
     /// The ids of the steps whose work has begun and not succeeded.
     pub(crate) unfinished: BTreeSet<u64>,
     /// The names of the steps, updates and waits that have not returned.
@@ -68,6 +74,15 @@ pub(crate) struct Wait {
     pub(crate) end: u64,
     /// The revision of the state that it has seen.
     pub(crate) revision: u64,
+}
+
+/// Shows that an attempt has got past the failures of earlier ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Milestone {
+    /// It has recorded a step.
+    Recorded,
+    /// It only waits.
+    Waiting,
 }
 
 /// A request that waits for the runner.
@@ -100,11 +115,18 @@ pub(crate) struct Waiting<'a, G> {
 }
 
 impl<G> Run<G> {
-    pub(crate) fn new(id: JobId, me: Runner, position: Position) -> (Self, mpsc::UnboundedReceiver<QueuedRequest<G>>) {
+    pub(crate) fn new(
+        id: JobId,
+        me: Runner,
+        position: Position,
+        settings: Arc<KindSettings>,
+    ) -> (Self, mpsc::UnboundedReceiver<QueuedRequest<G>>) {
         let (requests, queue) = mpsc::unbounded_channel();
         let run = Self {
             id,
             me,
+            settings,
+            first_milestone: SetOnce::new(),
             state: Mutex::new(RunState { position, ..RunState::default() }),
             requests,
             update: Mutex::default(),
@@ -161,6 +183,15 @@ impl<G> Run<G> {
         let _ = self.halted.set(());
     }
 
+    pub(crate) fn reach(&self, milestone: Milestone) {
+        // Only the first one counts.
+        let _ = self.first_milestone.set(milestone);
+    }
+
+    pub(crate) async fn halted(&self) {
+        self.halted.wait().await;
+    }
+
     pub(crate) fn is_halted(&self) -> bool {
         self.halted.initialized()
     }
@@ -176,6 +207,9 @@ impl<G> Run<G> {
             |one: Wait, other: Wait| Wait { end: one.end.min(other.end), revision: one.revision.min(other.revision) };
         let is_idle = state.busy == 0 && !self.is_halted();
         state.idle = if is_idle { state.waits.iter().copied().reduce(earliest) } else { None };
+        if state.idle.is_some_and(|wait| wait.end > 0) {
+            self.reach(Milestone::Waiting);
+        }
 
         self.is_halted() && (state.busy == 0 || state.is_aborted)
     }

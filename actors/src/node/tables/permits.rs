@@ -1,0 +1,107 @@
+//! The concurrency limits of durable work on a node. A [`Limiter`] decides who gets a permit.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_core::work::concurrency::{Limiter, PermitId};
+use gristmill_core::work::poison::{self, MAX_ISOLATION};
+use tokio::sync::SetOnce;
+use tokio::time::sleep;
+
+use crate::runtime::sync::lock;
+
+/// How often an attempt that has exceeded [`MAX_ISOLATION`] checks whether others wait.
+const CONTENTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Work that needs both permits gets that of [`isolate`](Self::isolate) first.
+#[derive(Debug, Default)]
+pub(crate) struct Permits {
+    crashed: SharedPool,
+    of_kinds: Mutex<BTreeMap<Limited, SharedPool>>,
+}
+
+/// The work of a kind that shares a limit.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Limited {
+    DurableCalls(String),
+    #[cfg(feature = "serde")]
+    Jobs(String),
+}
+
+/// A request for a permit, and the permit once it is granted. Dropping it releases either.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    id: PermitId,
+    pool: SharedPool,
+    granted: Arc<SetOnce<()>>,
+}
+
+type SharedPool = Arc<Mutex<Pool>>;
+
+#[derive(Debug, Default)]
+struct Pool {
+    limiter: Limiter,
+    waiting: BTreeMap<PermitId, Arc<SetOnce<()>>>,
+}
+
+impl Permits {
+    pub(crate) fn request(&self, work: Limited, limit: NonZeroUsize) -> Permit {
+        let pool = Arc::clone(lock(&self.of_kinds).entry(work).or_default());
+        Permit::request(pool, limit)
+    }
+
+    /// Waits until an attempt with this many crashes may run. Without a crash, it needs no permit.
+    pub(crate) async fn isolate(&self, deaths: u32) -> Option<Permit> {
+        let permit = Permit::request(Arc::clone(&self.crashed), poison::isolation(deaths)?);
+        permit.granted().await;
+        Some(permit)
+    }
+}
+
+impl Permit {
+    fn request(shared: SharedPool, limit: NonZeroUsize) -> Self {
+        let granted = Arc::default();
+        let mut pool = lock(&shared);
+        let id = pool.limiter.request(limit);
+        pool.waiting.insert(id, Arc::clone(&granted));
+        pool.grant();
+        drop(pool);
+        Self { id, pool: shared, granted }
+    }
+
+    pub(crate) fn is_granted(&self) -> bool {
+        self.granted.initialized()
+    }
+
+    pub(crate) async fn granted(&self) {
+        self.granted.wait().await;
+    }
+
+    /// Completes when an isolated attempt has to release its permit, although it is still running.
+    pub(crate) async fn preempted(&self) {
+        sleep(Duration::from_millis(MAX_ISOLATION)).await;
+        while !lock(&self.pool).limiter.is_contended() {
+            sleep(CONTENTION_INTERVAL).await;
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut pool = lock(&self.pool);
+        pool.limiter.release(self.id);
+        pool.waiting.remove(&self.id);
+        pool.grant();
+    }
+}
+
+impl Pool {
+    fn grant(&mut self) {
+        while let Some(granted) = self.limiter.grant().and_then(|id| self.waiting.remove(&id)) {
+            // Each request is granted once.
+            let _ = granted.set(());
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Gets the permits for a durable call. Its ticket leaves the mailbox meanwhile, so that callers do not wait with it.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::{Continuation, Driver, DriverState, Input};
+use crate::node::{Limited, Permit};
+
+/// Lets one turn run. It is dropped when that turn is stored, because a crash until then counts against its call.
+pub(crate) struct TurnPermit {
+    /// The highest number of crashes that the call may have.
+    deaths: u32,
+    _of_kind: Option<Permit>,
+    /// Closing it ends the task that holds the permit for isolation.
+    _isolation: Option<oneshot::Receiver<()>>,
+}
+
+/// Whether the next durable call may begin.
+enum Clearance {
+    /// With the permit, if it needs one.
+    Granted(Option<Box<TurnPermit>>),
+    /// The ticket returns to the mailbox when there is a permit.
+    Deferred { deaths: u32 },
+}
+
+impl Driver {
+    /// Requests a permit under the kind's limit for durable calls.
+    pub(crate) fn request_permit(&self, limit: NonZeroUsize) -> Permit {
+        self.cluster.instance().permits.request(Limited::DurableCalls(self.grain.kind.clone()), limit)
+    }
+
+    /// Keeps a permit until the running turn is stored.
+    pub(crate) fn hold_permit(&self, permit: Permit) {
+        self.turn(|turn| turn.permit = Some(TurnPermit::of_kind(permit)));
+    }
+
+    /// Passes the ticket to the machine, and returns the permit for its turn. `None` if the ticket has to wait.
+    pub(super) fn redeem_ticket(
+        self: &Arc<Self>,
+        limit: Option<NonZeroUsize>,
+    ) -> Option<(Continuation, Option<Box<TurnPermit>>)> {
+        let mut inner = self.lock();
+        match self.clear_next_call(&mut inner, limit) {
+            Clearance::Granted(permit) => Some((self.submit(inner, Input::Ticket), permit)),
+            Clearance::Deferred { deaths } => {
+                let (sender, receiver) = oneshot::channel();
+                inner.awaited_permit = Some(receiver);
+                inner.machine.defer_ticket();
+                drop(inner);
+                self.cluster.instance().runtime.spawn(Arc::clone(self).await_permit(deaths, limit, sender));
+                None
+            }
+        }
+    }
+
+    fn clear_next_call(&self, inner: &mut DriverState, limit: Option<NonZeroUsize>) -> Clearance {
+        let awaited = inner.awaited_permit.take().and_then(|mut permit| permit.try_recv().ok());
+        let next = inner.machine.next_call().filter(|call| call.runs_user_code());
+        let Some(deaths) = next.map(|call| call.deaths) else { return Clearance::Granted(None) };
+        // Another call may have become the next one during the wait.
+        if let Some(permit) = awaited.filter(|permit| permit.deaths >= deaths) {
+            return Clearance::Granted(Some(permit));
+        }
+        if deaths == 0 {
+            let permit = limit.map(|limit| self.request_permit(limit));
+            if permit.as_ref().is_none_or(Permit::is_granted) {
+                return Clearance::Granted(permit.map(TurnPermit::of_kind));
+            }
+        }
+        Clearance::Deferred { deaths }
+    }
+
+    async fn await_permit(
+        self: Arc<Self>,
+        deaths: u32,
+        limit: Option<NonZeroUsize>,
+        mut sender: oneshot::Sender<Box<TurnPermit>>,
+    ) {
+        let acquire = async {
+            let isolation = self.cluster.instance().permits.isolate(deaths).await;
+            let of_kind = limit.map(|limit| self.request_permit(limit));
+            if let Some(permit) = &of_kind {
+                permit.granted().await;
+            }
+            (isolation, of_kind)
+        };
+        let (isolation, of_kind) = tokio::select! {
+            biased;
+            () = sender.closed() => return,
+            permits = acquire => permits,
+        };
+
+        let (mut turn, receiver) = oneshot::channel();
+        // Sending fails if the activation has ended.
+        drop(sender.send(Box::new(TurnPermit { deaths, _of_kind: of_kind, _isolation: Some(receiver) })));
+        self.enqueue_ticket();
+        let Some(isolation) = isolation else { return };
+        tokio::select! {
+            biased;
+            () = turn.closed() => {}
+            () = isolation.preempted() => {}
+        }
+    }
+}
+
+impl TurnPermit {
+    fn of_kind(permit: Permit) -> Box<Self> {
+        Box::new(Self { deaths: 0, _of_kind: Some(permit), _isolation: None })
+    }
+}

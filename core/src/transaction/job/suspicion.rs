@@ -1,0 +1,53 @@
+//! Tells whether an attempt of a job may be a [poison message](crate::work::poison).
+
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+
+use super::message::JobId;
+use super::table::{Jobs, wake_up_id};
+use crate::transaction::changes::Entry;
+use crate::transaction::stored::commit::Rows;
+use crate::transaction::stored::keys::{self, Table};
+use crate::work::poison;
+
+/// What earlier attempts mean for the next one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Suspicion {
+    /// The crashes since the job last made progress.
+    pub deaths: u32,
+    /// It has crashed or failed since then, so it has to report if it [recovers](super::Request::Recovered).
+    pub has_failed: bool,
+    /// It claims the job before its function runs, and not only before a step.
+    pub needs_claim: bool,
+}
+
+impl Jobs {
+    /// The row of a grain's wake-up.
+    #[must_use]
+    pub fn wake_up_row(grain: &ClusterIdentity) -> Range<Bytes> {
+        keys::only(Table::Schedule.key(grain, &[&wake_up_id()]))
+    }
+
+    /// Whether the [wake-up](Self::wake_up_row) that a new activation has read should already have run.
+    #[must_use]
+    pub fn is_overdue(rows: Rows, now: u64) -> bool {
+        Entry::all(rows).any(|Entry { call, .. }| call.due < now && poison::is_overdue(call.due, now))
+    }
+
+    /// Whether a job is not claimed, so that a crash in its function would not be counted.
+    #[must_use]
+    pub fn has_free_job(&self) -> bool {
+        self.iter().any(|job| job.progress.runner.is_none())
+    }
+
+    /// `is_overdue` is set for the first attempts of an activation that has found the wake-up overdue.
+    #[must_use]
+    pub fn suspicion(&self, job: &JobId, is_overdue: bool) -> Suspicion {
+        let Some(progress) = self.jobs.get(job).map(|job| job.progress) else { return Suspicion::default() };
+        let has_failed = progress.deaths > 0 || progress.position.failures > 0;
+        let needs_claim = progress.runner.is_none() && (has_failed || is_overdue);
+        Suspicion { deaths: progress.deaths, has_failed, needs_claim }
+    }
+}

@@ -1,0 +1,81 @@
+//! Bounds the crashes that a poison message causes, without blaming the work that ran beside it.
+//!
+//! Work that crashes its process cannot record that itself. A *suspect* therefore stores its member's id before it
+//! runs: a call in its attempt marker, and a job in its claim. Whoever finds the id of a member that is gone counts a
+//! crash (a *death*).
+//!
+//! A crash counts against all work that was running. To single out the culprit, such work is retried at different
+//! times, and in ever smaller groups. The attempt whose crash would reject it runs without any other that has crashed.
+
+use core::num::NonZeroUsize;
+
+use super::retry;
+
+/// The number of recorded crashes after which work is rejected.
+pub const MAX_DEATHS: u32 = 8;
+
+/// Work that a new activation finds overdue by this time is suspect, because it may have crashed the last process.
+pub const SUSPECT_AGE: u64 = 1_000;
+
+/// An attempt that has run for this long is cleared of its crashes if other work waits for it to end.
+pub const MAX_ISOLATION: u64 = 60 * 60 * 1_000;
+
+/// What follows a crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AfterCrash {
+    /// The work runs again at once, because a single crash is rarely its fault.
+    Retry,
+    /// It runs again after this backoff.
+    Pause(u64),
+    /// It is a poison message.
+    Reject,
+}
+
+/// Decides about the work `id`, whose `deaths` include the latest crash.
+#[must_use]
+pub fn after_crash(id: &[u8], deaths: u32) -> AfterCrash {
+    match deaths {
+        0 | 1 => AfterCrash::Retry,
+        MAX_DEATHS.. => AfterCrash::Reject,
+        _ => {
+            let longest = longest_pause(deaths);
+            AfterCrash::Pause(longest - retry::jitter(id, deaths, longest / 2))
+        }
+    }
+}
+
+/// The upper bound of [`AfterCrash::Pause`].
+#[must_use]
+pub fn longest_pause(deaths: u32) -> u64 {
+    retry::longest_backoff(deaths)
+}
+
+/// Whether work that was due at this time is suspect on a new activation. The clock that has set it may be ahead.
+#[must_use]
+pub const fn is_overdue(due: u64, now: u64) -> bool {
+    now.abs_diff(due) > SUSPECT_AGE
+}
+
+/// How many attempts with recorded crashes may run on a member while this one does. `None` if it has no crash.
+#[must_use]
+pub const fn isolation(deaths: u32) -> Option<NonZeroUsize> {
+    match deaths {
+        0 => None,
+        // The recovery from a few unrelated crashes is not slowed down.
+        1..=3 => Some(NonZeroUsize::MAX),
+        _ => NonZeroUsize::new(4_usize.pow((MAX_DEATHS - 1).saturating_sub(deaths))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_attempt_that_ran_alone_is_rejected() {
+        assert_eq!([4, 5, 6, 7].map(isolation), [64, 16, 4, 1].map(NonZeroUsize::new));
+        assert_eq!(after_crash(b"id", 1), AfterCrash::Retry);
+        assert!(matches!(after_crash(b"id", 7), AfterCrash::Pause(32_000..=64_000)));
+        assert_eq!(after_crash(b"id", 8), AfterCrash::Reject);
+    }
+}

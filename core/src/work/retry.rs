@@ -1,0 +1,78 @@
+//! When failed work is retried, and when it is given up.
+//!
+//! The backoff is exponential with jitter, so that work which has failed together is not retried together. The jitter
+//! is a hash of the work's id and its failures, and so needs neither a random generator nor a stored field.
+//!
+//! Source: Brooker, "Exponential Backoff And Jitter" (AWS Architecture Blog, 2015), the variant *equal jitter*.
+
+use gristmill_messages::StableHasher;
+
+/// The backoff after the first failure, and the shortest one.
+pub const MIN_BACKOFF: u64 = 1_000;
+
+/// The longest backoff.
+pub const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
+
+/// How long work with a fallback is tried.
+pub const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
+
+/// The backoff of the work `id` after this many consecutive failures: at least half of [`longest_backoff`].
+#[must_use]
+pub fn backoff(id: &[u8], failures: u32) -> u64 {
+    let longest = longest_backoff(failures);
+    longest - jitter(id, failures, longest - shortest_backoff(failures))
+}
+
+/// The upper bound of [`backoff`]. It doubles with each failure.
+#[must_use]
+pub fn longest_backoff(failures: u32) -> u64 {
+    (MIN_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF)
+}
+
+/// A lower bound for the sum of the backoffs after this many failures. It is exact for the first hour.
+#[must_use]
+pub fn total_backoff(id: &[u8], failures: u32) -> u64 {
+    let summed = failures.min(24);
+    let exact: u64 = (1..=summed).map(|failure| backoff(id, failure)).sum();
+    exact + u64::from(failures - summed) * shortest_backoff(failures)
+}
+
+/// Whether work that has not succeeded since this time has run out of it.
+#[must_use]
+pub const fn has_expired(since: u64, now: u64) -> bool {
+    now.saturating_sub(since) > FALLBACK_TIMEOUT
+}
+
+/// A number up to `max`, which is independent for each id and attempt.
+pub(super) fn jitter(id: &[u8], attempt: u32, max: u64) -> u64 {
+    let hash = StableHasher::new().field(id).u64(attempt.into()).finish();
+    StableHasher::mix(hash) % (max + 1)
+}
+
+fn shortest_backoff(failures: u32) -> u64 {
+    (longest_backoff(failures) / 2).max(MIN_BACKOFF)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backoffs(failures: u32) -> impl Iterator<Item = u64> {
+        (0..1_000_u128).map(move |id| backoff(&id.to_be_bytes(), failures))
+    }
+
+    #[test]
+    fn backoff_is_between_a_second_and_ten_minutes() {
+        assert!(backoffs(1).all(|backoff| backoff == 1_000));
+        assert!(backoffs(4).all(|backoff| (4_000..=8_000).contains(&backoff)));
+        assert!(backoffs(u32::MAX).all(|backoff| (300_000..=600_000).contains(&backoff)));
+    }
+
+    #[test]
+    fn backoffs_are_spread_evenly() {
+        for second in 4..8 {
+            let count = backoffs(4).filter(|backoff| backoff / 1_000 == second).count();
+            assert!((200..300).contains(&count), "{count} of 1,000 in second {second}");
+        }
+    }
+}
