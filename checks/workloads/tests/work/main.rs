@@ -1,0 +1,11 @@
+//! The rules of durable work, on simulated real nodes. Each module is one rule, and runs its cases for each kind of
+//! work to which they apply.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
+
+mod harness;
+
+mod limits;
+mod poison;
+mod priority;
+mod recovery;
+mod retries;
