@@ -258,7 +258,7 @@ impl GrainContext {
         }
         let tasks = background.tasks.get_or_insert_default();
         while tasks.try_join_next().is_some() {}
-        tasks.spawn_on(work, runtime)
+        tasks.spawn_on(Running::on_behalf_of(Some(Arc::clone(&self.identity)), work), runtime)
     }
 
     /// Runs a read-only SQL query on your own tables, in `on_activate` or in a method. It waits for the grain's pending

@@ -12,4 +12,7 @@ pub(crate) mod inspect;
 pub(crate) mod query;
 
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
+pub(crate) use self::driver::deletion::DeletingTurn;
+#[cfg(feature = "serde")]
+pub(crate) use self::driver::deletion::DeletionHooks;
 pub(crate) use self::driver::{Driver, KeyedStep, OpenTurn, TurnEnd};

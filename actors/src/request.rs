@@ -322,6 +322,12 @@ impl GrainRef {
     }
 
     #[cfg(feature = "serde")]
+    pub(crate) fn with_calling_job(mut self, job: gristmill_core::transaction::job::CallingJob) -> Self {
+        self.metadata.set_calling_job(job);
+        self
+    }
+
+    #[cfg(feature = "serde")]
     pub(crate) fn without_idempotency_scope(mut self) -> Self {
         self.metadata.clear_idempotency_scope();
         self
@@ -405,7 +411,7 @@ impl GrainRef {
     /// Whether a message has neither an idempotency key nor metadata.
     #[inline]
     fn is_plain(&self) -> bool {
-        self.key.is_none() && self.metadata.is_none() && Running::metadata().is_none()
+        self.key.is_none() && self.metadata.is_none() && !Running::adds_metadata()
     }
 }
 

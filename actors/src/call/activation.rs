@@ -133,10 +133,10 @@ impl Envelope {
 
     /// The name and the data with which the message is forwarded to another member.
     pub(crate) fn wrapped(&self) -> (SmolStr, Payload) {
-        if self.origin.metadata.is_none() {
-            (self.message.clone(), self.data.clone())
-        } else {
+        if self.origin.metadata.needs_wrapping() {
             (SmolStr::new_static(WITH), self.origin.metadata.wrap(&self.message, &self.data))
+        } else {
+            (self.message.clone(), self.data.clone())
         }
     }
 

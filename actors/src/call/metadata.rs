@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gristmill_core::transaction::job::CallingJob;
 use gristmill_messages::{Payload, logging};
 use prost::Message;
 
@@ -121,6 +122,10 @@ struct Contents {
     entries: BTreeMap<String, String>,
     /// The caller is the grain itself. This is not inherited.
     is_own: bool,
+    /// The grain has sent this one-way message to itself, through any client. This is neither sent nor inherited.
+    is_self_sent: bool,
+    /// This is not inherited.
+    calling_job: Option<CallingJob>,
     /// The names of the values that scope the idempotency key. This is neither sent nor inherited.
     scope: BTreeSet<&'static str>,
     /// The values that would not arrive unchanged, with the reason.
@@ -138,6 +143,9 @@ struct WithMetadata {
     message: Bytes,
     #[prost(bool, tag = "4")]
     is_own: bool,
+    /// Version 0.1.2 ignores it.
+    #[prost(message, optional, tag = "5")]
+    calling_job: Option<CallingJob>,
 }
 
 /// The parts of a [wrapped](Values::wrap) call.
@@ -164,6 +172,29 @@ impl Values {
 
     pub(crate) fn set_own(&mut self) {
         Arc::make_mut(self.0.get_or_insert_default()).is_own = true;
+    }
+
+    /// Whether a call needs to be [wrapped](Self::wrap) for another member.
+    pub(crate) fn needs_wrapping(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| !it.entries.is_empty() || it.is_own || it.calling_job.is_some())
+    }
+
+    pub(crate) fn is_self_sent(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.is_self_sent || it.is_own || it.calling_job.is_some())
+    }
+
+    pub(crate) fn set_self_sent(&mut self) {
+        Arc::make_mut(self.0.get_or_insert_default()).is_self_sent = true;
+    }
+
+    /// The caller, if that is a job of the called grain.
+    #[inline]
+    pub(crate) fn calling_job(&self) -> Option<&CallingJob> {
+        self.0.as_ref()?.calling_job.as_ref()
+    }
+
+    pub(crate) fn set_calling_job(&mut self, job: CallingJob) {
+        Arc::make_mut(self.0.get_or_insert_default()).calling_job = Some(job);
     }
 
     /// A value of another type counts as missing, which must grant no permissions.
@@ -228,12 +259,13 @@ impl Values {
     /// Adds the values of the causing call for which there is no own one.
     pub(crate) fn inheriting(&self, cause: &Self) -> Self {
         let Some(own) = &self.0 else {
-            return if cause.is_own() { Self::stored(cause.entries()) } else { cause.clone() };
+            return if cause.is_self_sent() { Self::stored(cause.entries()) } else { cause.clone() };
         };
         let mut entries = cause.entries();
         entries.retain(|entry, _| Notation::subject(entry).is_none_or(|name| !own.entries.contains_key(name)));
         entries.extend(self.entries());
-        Self(Some(Arc::new(Contents { entries, is_own: own.is_own, ..Contents::default() })))
+        let calling_job = own.calling_job.clone();
+        Self(Some(Arc::new(Contents { entries, is_own: own.is_own, calling_job, ..Contents::default() })))
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -245,13 +277,14 @@ impl Values {
     pub(crate) fn wrap(&self, method: &str, message: &Payload) -> Payload {
         let entries = self.entries();
         let is_own = self.is_own();
-        Payload::encode(&WithMetadata { entries, method: method.into(), message: message.into(), is_own })
+        let calling_job = self.calling_job().cloned();
+        Payload::encode(&WithMetadata { entries, method: method.into(), message: message.into(), is_own, calling_job })
     }
 
     /// Decodes a [wrapped](Self::wrap) call.
     pub(crate) fn unwrap(wrapped: &Payload) -> Option<UnwrappedCall> {
-        let WithMetadata { entries, method, message, is_own } = wrapped.decode().ok()?;
-        let metadata = Self(Some(Arc::new(Contents { entries, is_own, ..Contents::default() })));
+        let WithMetadata { entries, method, message, is_own, calling_job } = wrapped.decode().ok()?;
+        let metadata = Self(Some(Arc::new(Contents { entries, is_own, calling_job, ..Contents::default() })));
         Some(UnwrappedCall { metadata, method, message })
     }
 }

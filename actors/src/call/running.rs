@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use gristmill_core::transaction::job::CallingJob;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ClusterIdentity, MemberId};
 use gristmill_storage::internal::{Caller, Priority};
@@ -72,6 +73,8 @@ pub(crate) struct Running {
     pub(crate) panic: String,
     /// Set during a durable call, for which no caller waits.
     pub(crate) background: Option<Arc<Priority>>,
+    /// Set during a job.
+    pub(crate) job: Option<Box<CallingJob>>,
 }
 
 /// The status of the commits of a grain's earlier turns.
@@ -97,6 +100,10 @@ thread_local! {
     static RUNNING: RefCell<Option<Box<Running>>> = const { RefCell::new(None) };
 }
 
+tokio::task_local! {
+    static SENDER: Option<Arc<ClusterIdentity>>;
+}
+
 impl Running {
     /// Creates the context of an active grain that is not handling a message yet.
     pub(crate) fn new(grain: Arc<ClusterIdentity>, member: MemberId) -> Self {
@@ -110,6 +117,7 @@ impl Running {
             is_read: false,
             panic: String::new(),
             background: None,
+            job: None,
         }
     }
 
@@ -165,6 +173,35 @@ impl Running {
         RUNNING
             .with_borrow(|running| running.as_ref().map(|running| running.origin.metadata.clone()))
             .unwrap_or_default()
+    }
+
+    /// Whether the running grain may add to the metadata of a call.
+    #[inline]
+    pub(crate) fn adds_metadata() -> bool {
+        RUNNING
+            .with_borrow(|running| running.as_ref().is_some_and(|it| !it.origin.metadata.is_none() || it.job.is_some()))
+    }
+
+    /// The running job, if it belongs to this grain.
+    pub(crate) fn job_of(member: MemberId, grain: &ClusterIdentity) -> Option<CallingJob> {
+        RUNNING.with_borrow(|running| {
+            let running = running.as_ref()?;
+            running.job.as_deref().filter(|_| running.member == member && *running.grain == *grain).cloned()
+        })
+    }
+
+    /// The running grain, or else the one on whose behalf the task runs.
+    pub(crate) fn sender() -> Option<Arc<ClusterIdentity>> {
+        let running = RUNNING.with_borrow(|running| Some(Arc::clone(&running.as_ref()?.grain)));
+        running.or_else(|| SENDER.try_with(Clone::clone).ok()?)
+    }
+
+    /// Makes a grain the [sender](Self::sender) of the messages of a task, which inherit nothing else.
+    pub(crate) fn on_behalf_of<F: Future>(
+        grain: Option<Arc<ClusterIdentity>>,
+        task: F,
+    ) -> impl Future<Output = F::Output> {
+        SENDER.scope(grain, task)
     }
 
     /// Passes the span of the running grain's work to `inspect`.

@@ -9,6 +9,7 @@
 //! Lock order: `work`, then `inner`.
 
 mod backlog;
+mod deletion;
 mod mailbox;
 mod published;
 mod task;
@@ -190,6 +191,7 @@ impl<G: Grain> Cell<G> {
         if envelope.is_reserved() && self.context.serve_stream(&mut envelope) {
             return Ok(());
         }
+        self.mark_if_self_sent(&mut envelope);
         let mut inner = self.lock();
         if inner.drain.is_some() || self.stopped.load(Ordering::Relaxed) {
             drop(inner);

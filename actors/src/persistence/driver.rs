@@ -1,5 +1,6 @@
 //! Runs the transaction [`Machine`] of an activation: holds it behind a mutex and performs its effects.
 
+pub(super) mod deletion;
 mod io;
 mod permit;
 mod published;
@@ -25,6 +26,7 @@ use gristmill_transport::watch;
 use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::Instant;
 
+use self::deletion::DeletionHooks;
 use self::io::Io;
 use self::permit::TurnPermit;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
@@ -66,6 +68,7 @@ struct StructGrain {
     /// Notified after each turn, once a stream or a job has waited for it.
     changed: Notify,
     is_watched: AtomicBool,
+    deletion_hooks: OnceLock<Weak<dyn DeletionHooks>>,
 }
 
 struct DriverState {

@@ -20,6 +20,7 @@ use super::retry::Attempt;
 use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
+use crate::call::reserved::JOB;
 use crate::call::{Answered, CallMode, EarlierCommits, Reply, Running};
 use crate::node::{Dispatched, Entered, Node};
 use crate::runtime::timer::deadline_after;
@@ -177,12 +178,18 @@ impl<'a> Attempts<'a> {
         let context = Running::context_for(grain.cluster.id(), &grain.identity, mode, trace);
         self.context = context.map_err(|path| RequestError::CallCycle { path })?;
 
-        let inherited = Running::metadata();
-        if inherited.is_none() && grain.metadata.is_none() {
+        if !Running::adds_metadata() && grain.metadata.is_none() {
             return Ok(());
         }
         grain.metadata.check(self.message.name())?;
-        self.metadata = grain.metadata.inheriting(&inherited);
+        self.metadata = grain.metadata.inheriting(&Running::metadata());
+        // The messages of a runner name their job themselves.
+        if self.message.name() != JOB
+            && let Some(job) = Running::job_of(grain.cluster.id(), &grain.identity)
+        {
+            self.metadata.set_calling_job(job);
+        }
+
         let bytes = self.metadata.size();
         if bytes > MAX_METADATA_BYTES {
             return Err(RequestError::MetadataTooLarge { bytes, limit: MAX_METADATA_BYTES });

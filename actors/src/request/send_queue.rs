@@ -22,8 +22,8 @@ use super::error::{AttemptError, is_full_mailbox, unreachable_failure};
 use super::message::{Encoded, Expect};
 use super::resolve::Lookup;
 use super::{GrainRef, RequestError, flush, stored};
-use crate::call::EarlierCommits;
 use crate::call::metadata::Values;
+use crate::call::{EarlierCommits, Running};
 use crate::node::{Dequeued, Dispatched, Front, Hold, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
 
 /// The longest time for which a retry blocks its queue if its future is not polled again.
@@ -92,7 +92,7 @@ impl Attempts<'_> {
         let position = (begun, node.request_id());
         if node.send_queues.push(&key, position, queued) {
             let sender = QueueSender::new(Arc::clone(node), key.clone(), grain.without_options(), lookup);
-            node.runtime.spawn(sender.run());
+            node.runtime.spawn(Running::on_behalf_of(Running::sender(), sender.run()));
         }
         Ticket { node: Arc::clone(node), key, position, deadline: self.deadline, dequeued, hold }
     }

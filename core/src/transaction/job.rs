@@ -24,6 +24,7 @@
 //!
 //! Source: the journal of Restate and the steps of DBOS. Steps are matched by name instead of by position.
 
+mod deletion;
 mod failures;
 mod journal;
 mod message;
@@ -34,6 +35,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use self::deletion::CallingJob;
 pub use self::failures::Failures;
 pub use self::journal::{Journal, MAX_JOURNAL_BYTES};
 pub use self::message::{Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step};

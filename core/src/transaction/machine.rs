@@ -53,6 +53,7 @@ pub struct Machine<C, S, E> {
     has_saved: bool,
     /// The grain's in-memory state differs from the stored state.
     is_void: bool,
+    has_deleted: bool,
     /// The state after the last successful turn. None for a grain that keeps its own state.
     snapshot: Option<Snapshot>,
     /// None until the first lookup.
@@ -109,6 +110,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             running: None,
             has_saved: false,
             is_void: false,
+            has_deleted: false,
             snapshot: None,
             lookups: None,
             activated: None,
@@ -158,6 +160,20 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     #[must_use]
     pub fn is_broken(&self) -> bool {
         self.status == Status::Broken
+    }
+
+    /// Whether the activation has deleted its grain, and knows that the commit is stored.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_deleted(&self) -> bool {
+        self.has_deleted
+    }
+
+    /// Whether the grain is known to have a stored record.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_record(&self) -> bool {
+        self.version.has_record()
     }
 
     /// Whether no commit is pending.

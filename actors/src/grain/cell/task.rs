@@ -157,6 +157,11 @@ impl<G: Grain> Cell<G> {
                 }
             }
 
+            // Before the lookup of an idempotency key, or the rejection would be stored.
+            if message.origin.metadata.calling_job().is_some_and(|job| self.reject_if_deleted(job)) {
+                continue;
+            }
+
             let unwrapped;
             let mut source = Source::Direct;
             if message.is_reserved() {
@@ -250,7 +255,7 @@ impl<G: Grain> Cell<G> {
                 if must_reload { Some(self.reload(grain).boxed()) } else { None }
             }
             (Ok(answer), Some(driver)) => Some(Box::pin(async move {
-                self.end_exclusive_turn(driver, answer).await;
+                self.end_exclusive_turn(driver, message, answer).await;
                 self.reload(grain).await
             })),
             (Err(interruption), _) => Some(self.end_interrupted_turn(message, interruption, grain).boxed()),

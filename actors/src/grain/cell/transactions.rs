@@ -48,7 +48,7 @@ impl<G: Grain> Cell<G> {
             JOB => InternalStep::Call(Box::new(message.copy_for(ReplyTo::default())), Source::Direct),
             DELETE => {
                 driver.begin_deletion();
-                Box::pin(self.end_exclusive_turn(driver, Reply::empty())).await;
+                Box::pin(self.end_exclusive_turn(driver, message, Reply::empty())).await;
                 InternalStep::Done
             }
             CHANGE if message.origin.metadata.is_own() => Box::pin(self.handle_change(driver, message)).await,
@@ -60,15 +60,31 @@ impl<G: Grain> Cell<G> {
     }
 
     /// Ends a turn that has SQL statements or a deletion, and waits for its commit to finish.
-    pub(super) async fn end_exclusive_turn(&self, driver: &Arc<Driver>, answer: Result<Reply, GrainError>) {
+    pub(super) async fn end_exclusive_turn(
+        &self,
+        driver: &Arc<Driver>,
+        message: &Envelope,
+        answer: Result<Reply, GrainError>,
+    ) {
+        let is_deleting = answer.is_ok() && driver.is_deleting();
+        let prepare = async |reply: &Reply| {
+            if is_deleting {
+                self.end_jobs(driver, message, reply).await?;
+            }
+            driver.prepare_exclusive().await
+        };
         let ended = || async {
-            let prepared = if answer.is_ok() { driver.prepare_exclusive().await } else { Ok(Vec::new()) };
+            let prepared = if let Ok(reply) = &answer { prepare(reply).await } else { Ok(Vec::new()) };
             let (reminders, answer) = match prepared {
                 Ok(reminders) => (reminders, answer),
                 Err(error) => (Vec::new(), Err(read_error(error).into())),
             };
             self.end_turn(answer);
             driver.settled().await;
+            // After a failed commit, the grain may have been deleted anyway.
+            if is_deleting && driver.is_closed() {
+                self.drop_own_messages(&reminders);
+            }
             driver.restore_reminders(reminders).await;
         };
         // Run like a turn, so that callers time out if their deadline passes in the meantime.

@@ -4,6 +4,8 @@
 //! function share a [`run`](super::shared::run) with the runner, which records each step by calling the grain.
 //! [`turns`] handles those calls.
 
+mod deletion;
+mod dry_run;
 mod recovery;
 mod runner;
 pub(super) mod steps;

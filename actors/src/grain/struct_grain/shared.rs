@@ -11,3 +11,4 @@ pub(super) mod definition;
 pub(super) mod losses;
 pub(super) mod run;
 pub(super) mod state;
+pub(super) mod unrecorded;

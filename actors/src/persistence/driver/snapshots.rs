@@ -1,7 +1,7 @@
 //! The methods that only struct grains use. Their state is a [`Snapshot`] that the machine holds.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -35,6 +35,7 @@ impl Driver {
             is_discarded: AtomicBool::new(false),
             changed: Notify::new(),
             is_watched: AtomicBool::new(false),
+            deletion_hooks: OnceLock::new(),
         };
         Self { struct_grain: Some(Box::new(struct_grain)), ..self }
     }

@@ -5,8 +5,6 @@
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum KnownBug {
-    /// A deletion sends the fallback of a job that has recorded its last step, so both take effect.
-    CompleteJobFallsBack,
     /// A subscriber whose handler keeps failing is not reported as a problem.
     StuckSubscriberIsNotReported,
 }

@@ -4,6 +4,8 @@
 
 mod harness;
 
+mod deletion;
+mod fallback;
 mod limits;
 mod poison;
 mod priority;

@@ -73,6 +73,13 @@ impl IdempotencyKey {
         hash_128(&[&self.row])
     }
 
+    /// The range that contains only the row of its answer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn answer_row(&self) -> Range<Bytes> {
+        keys::only(self.row.clone())
+    }
+
     /// The answer to store. None if the call may be attempted again.
     pub(crate) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
         let answer =

@@ -121,6 +121,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let Some(batch) = self.pipeline.confirm_first() else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
         if batch.deletion.is_some() {
+            self.has_deleted = true;
             self.calls = None;
             self.shut(out);
         }

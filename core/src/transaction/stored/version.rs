@@ -41,6 +41,10 @@ impl Version {
         self.known.is_some()
     }
 
+    pub(crate) const fn has_record(&self) -> bool {
+        matches!(self.known, Some(Some(_)))
+    }
+
     /// Whether this activation has changed the record, so that no late commit of an earlier one can be applied.
     pub(crate) const fn is_fenced(&self) -> bool {
         self.is_known() && self.unfenced.is_none()

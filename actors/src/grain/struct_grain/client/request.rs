@@ -21,6 +21,7 @@ use crate::call::{GrainError, Reply};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{Captured, OutgoingCall, stored_call};
 use crate::grain::struct_grain::shared::definition::View;
+use crate::grain::struct_grain::shared::unrecorded::Callee;
 use crate::node::context::ClusterContext;
 use crate::request::stream::EncodedStream;
 use crate::request::{GrainRef, Outgoing};
@@ -158,6 +159,10 @@ impl<T, E> Request<T, E> {
     }
 
     /// Checks a call that is not sent by awaiting it.
+    pub(crate) fn callee(&self) -> Callee {
+        Callee { grain: self.grain.identity().clone(), method: self.message.method }
+    }
+
     fn check_arguments(&self) -> Result<(), RequestError> {
         let checked = match &self.progress {
             Progress::Unsent => Ok(()),

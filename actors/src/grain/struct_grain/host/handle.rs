@@ -86,6 +86,9 @@ impl<G: GrainState> StructHandle<G> {
         let activation = Arc::new(Activation::new(context.for_turn(), driver, services));
         let jobs =
             const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
+        if let Some(jobs) = &jobs {
+            activation.driver.set_deletion_hooks(jobs);
+        }
         let make = {
             let activation = Arc::clone(&activation);
             let jobs = jobs.clone();

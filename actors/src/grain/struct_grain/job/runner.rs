@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::select;
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{self, Journal, Message, Position, Request, Suspicion};
+use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Position, Request, Runner, Suspicion};
 use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
@@ -59,7 +59,7 @@ pub(super) async fn attempt<G: GrainState>(
     run: Arc<Run<G>>,
     queue: UnboundedReceiver<QueuedRequest<G>>,
 ) {
-    let running = call_context(&activation.context, &call);
+    let running = call_context(&activation.context, &call, run.me);
     let function = pin!(async {
         observer::job_began(&activation.context.identity, &call.method);
         let end = run_function(&activation, &call, &run).await;
@@ -77,7 +77,11 @@ pub(super) async fn attempt<G: GrainState>(
 }
 
 /// The trace and the metadata that the calls of a job inherit.
-fn call_context(GrainContext { cluster, identity, .. }: &GrainContext, call: &StoredCall) -> Box<Running> {
+pub(super) fn call_context(
+    GrainContext { cluster, identity, .. }: &GrainContext,
+    call: &StoredCall,
+    runner: Runner,
+) -> Box<Running> {
     let trace = w3c::join(&*call.traceparent, call.trace.as_ref().map_or("", |trace| &trace.tracestate));
     let is_link = call.trace.as_ref().is_some_and(|trace| trace.is_link);
     let relation = if is_link { Relation::LinkedTo(&trace) } else { Relation::ChildOf(&trace) };
@@ -85,7 +89,8 @@ fn call_context(GrainContext { cluster, identity, .. }: &GrainContext, call: &St
 
     let parent = if is_link { "" } else { &*trace };
     let origin = Origin { metadata: Values::stored(call.metadata.clone()), ..Origin::traced(parent) };
-    Box::new(Running { origin, span, ..Running::new(Arc::clone(identity), cluster.id()) })
+    let job = Some(Box::new(CallingJob { id: call.id.clone(), runner, is_detached: false }));
+    Box::new(Running { origin, span, job, ..Running::new(Arc::clone(identity), cluster.id()) })
 }
 
 /// Records the error with which an attempt ends, if there is one.

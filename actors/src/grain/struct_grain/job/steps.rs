@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::job::{MAX_JOURNAL_BYTES, MAX_STEPS, Request as JobRequest, Step};
+use gristmill_core::transaction::job::{CallingJob, MAX_JOURNAL_BYTES, MAX_STEPS, Request as JobRequest, Step};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::{Instant, timeout};
 
@@ -24,6 +24,7 @@ use crate::grain::struct_grain::shared::run::{Busy, Named, Wait, ending};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::context::ClusterContext;
 use crate::node::{Limited, Permit};
+use crate::request::GrainClient as _;
 use crate::runtime::clock::{milliseconds, wall_clock};
 use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::RunningWork;
@@ -69,6 +70,9 @@ impl<G: GrainState> Job<G> {
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
+        if let Some(unrecorded) = &mut self.run.lock().dry_run {
+            unrecorded.add::<T>(&step);
+        }
 
         let permit = self.await_permit().await;
         let busy = self.begin().await;
@@ -103,6 +107,9 @@ impl<G: GrainState> Job<G> {
     /// # Errors
     /// The method has refused.
     pub async fn call<T: Value, E: Refusal>(&self, name: &str, request: Request<T, E>) -> Result<T, E> {
+        if let Some(unrecorded) = &mut self.run.lock().dry_run {
+            unrecorded.expect_call(name, request.callee());
+        }
         let work = |step: StepContext| async move {
             // The key of a step must be the same in each attempt, also after a deploy that adds a scope.
             match request.with_options(|grain| grain.without_idempotency_scope().once(step.key)).await {
@@ -177,10 +184,19 @@ impl<G: GrainState> Job<G> {
         self.view.name()
     }
 
-    /// Returns a client for the job's grain. A call through it is not a step, so make it inside one.
+    /// Returns a client for the job's grain. A call through it is not a step, so make it inside one. It fails
+    /// once the grain is deleted, instead of creating it again.
     #[must_use]
     pub fn me(&self) -> G::Client {
-        self.view.me()
+        let job = CallingJob { id: self.run.id.clone(), runner: self.run.me, is_detached: true };
+        G::Client::from_grain(self.cluster().grain(self.identity().clone()).own().with_calling_job(job))
+    }
+
+    /// Whether the function only replays, for the deletion of its grain. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __is_dry_run(&self) -> bool {
+        self.run.lock().dry_run.is_some()
     }
 
     async fn await_state<T>(&self, step: &Step, limit: Duration, condition: impl Fn(&G) -> Option<T>) -> Option<T> {

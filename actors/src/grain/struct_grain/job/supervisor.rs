@@ -38,10 +38,12 @@ const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
 pub(crate) struct JobHost<G: GrainState> {
     pub(super) activation: Arc<Activation<G>>,
     pub(super) me: Runner,
-    settings: Arc<KindSettings>,
+    pub(super) settings: Arc<KindSettings>,
     pub(super) runners: Mutex<Runners>,
     /// The attempts that are running.
     pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run<G>>>>,
+    /// The job that awaits the deletion of the grain.
+    pub(super) deleting_job: Mutex<Option<JobId>>,
     /// The last turn has left a job claimed by this activation.
     has_claims: AtomicBool,
     is_supervised: AtomicBool,
@@ -63,6 +65,7 @@ impl<G: GrainState> JobHost<G> {
             settings,
             runners,
             runs: Mutex::default(),
+            deleting_job: Mutex::default(),
             has_claims: AtomicBool::new(false),
             is_supervised: AtomicBool::new(false),
         })
@@ -169,6 +172,9 @@ impl<G: GrainState> Supervisor<G> {
         for run in lock(&host.runs).values() {
             run.halt(None);
         }
+        if host.activation.driver.has_deleted() {
+            return self.abort_after_deletion().await;
+        }
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
         let needs_heartbeats =
             host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
@@ -177,6 +183,17 @@ impl<G: GrainState> Supervisor<G> {
             sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
         }
         self.finish_steps(needs_heartbeats).await;
+    }
+
+    /// Sends no heartbeat, which would activate the grain again. The step that has deleted it gets a moment to finish.
+    async fn abort_after_deletion(&mut self) {
+        let deleting_job = lock(&self.host.deleting_job).take();
+        let others: Vec<_> = self.handles.keys().filter(|job| Some(*job) != deleting_job.as_ref()).cloned().collect();
+        self.abort(&others);
+        if deleting_job.is_some() {
+            sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
+        }
+        self.tasks.shutdown().await;
     }
 
     /// Waits for the halted attempts to end, and for the grain to receive the heartbeat that says so.

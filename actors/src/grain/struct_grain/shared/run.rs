@@ -11,6 +11,7 @@ use gristmill_core::transaction::job::{Failures, JobId, Journal, Position, Reque
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
 use tokio::time::sleep;
 
+use super::unrecorded::UnrecordedSteps;
 use crate::call::GrainError;
 use crate::grain::durable::turn::Turn;
 use crate::grain::settings::KindSettings;
@@ -67,6 +68,8 @@ pub(crate) struct RunState {
     /// The work of a step was polled since the last probe.
     has_worked: bool,
     is_aborted: bool,
+    /// Set if the function only replays, for the deletion of its grain.
+    pub(crate) dry_run: Option<UnrecordedSteps>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -194,6 +197,11 @@ impl<G> Run<G> {
 
     pub(crate) fn is_halted(&self) -> bool {
         self.halted.initialized()
+    }
+
+    /// Whether a step, an update or a wait has not returned.
+    pub(crate) fn is_in_step(&self) -> bool {
+        !self.lock().names.is_empty()
     }
 
     pub(crate) fn is_busy(&self) -> bool {

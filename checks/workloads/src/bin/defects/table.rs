@@ -118,6 +118,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "key.starts_with(&jobs)",
         replacement: "$0 && !$ON",
     },
+    // A deletion sends the fallback of a job that has recorded its last step.
+    Defect {
+        name: "ResultAndFallback",
+        rule: "fallback_of_job_has_a_cause",
+        file: "actors/src/grain/struct_grain/job/deletion.rs",
+        text: "self.is_complete().await?",
+        replacement: "!$ON && $0",
+    },
     // A job that only waits counts as running.
     Defect {
         name: "BusyWait",

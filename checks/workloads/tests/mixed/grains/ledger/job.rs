@@ -3,7 +3,7 @@
 use std::panic::resume_unwind;
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use gristmill::durable::{Job, StepContext, StepError};
 use gristmill::{CallError, Turn};
 use gristmill_testkit::internal::{Action, Fault, Host, Internals as _};
@@ -101,8 +101,13 @@ pub(super) async fn run(
     recorder: &Recorder,
     program: &Program,
 ) -> Result<(), CallError<JobRefused>> {
-    recorder.record_and_note(AttemptBegan { job: program.number, tag: job.metadata(TAG) });
     let attempt = Attempt { job, recorder, program };
+    if job.__is_dry_run() {
+        join_all((0..program.branches.len()).map(|branch| attempt.replay_branch(branch))).await;
+        return Ok(());
+    }
+
+    recorder.record_and_note(AttemptBegan { job: program.number, tag: job.metadata(TAG) });
     try_join_all((0..program.branches.len()).map(|branch| attempt.run_branch(branch))).await?;
     recorder.record_and_note(AttemptEnded { job: program.number, after: None, error: None });
     Ok(())
@@ -127,6 +132,13 @@ impl Attempt<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The dry run of a deletion is no attempt, and also gets results that are not recorded.
+    async fn replay_branch(&self, branch: usize) {
+        for (step, planned) in self.program.steps().filter(|(step, _)| step.branch == branch) {
+            self.run_step(step, &planned.instruction).await;
+        }
     }
 
     async fn run_step(&self, step: StepId, instruction: &Instruction) -> StepResult {

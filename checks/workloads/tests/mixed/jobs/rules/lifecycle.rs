@@ -12,11 +12,10 @@ use crate::change::job::{Instruction, JobEffect, JobNumber};
 use crate::change::{Call, Change, Effect, ErrorKind, Grain};
 use crate::feature::{Verdict, ensure};
 use crate::grains::Execution;
-use crate::grains::job::{AttemptBegan, AttemptEnded, WorkBegan, WorkEnded};
+use crate::grains::job::{AttemptBegan, AttemptEnded, StepReached, WorkBegan, WorkEnded};
 use crate::history::History;
 use crate::history::jobs::{Status, StoredJob, Transition};
 use crate::jobs::operator::{DiscardedJobs, DiscardingJobs};
-use crate::known_bugs::KnownBug;
 use crate::operator::{Command, is_commanded};
 use crate::recorder::{Moment, Observed};
 
@@ -29,7 +28,7 @@ pub(crate) const EXPECTED_COUNTS: &[&str] = &[
     "job: Discarded",
     "job: DeadLetter to Queued",
     "job: DeadLetter to Ended",
-    "known bug: CompleteJobFallsBack",
+    "job: DeletedWhenComplete",
     IDLE,
 ];
 
@@ -41,9 +40,6 @@ pub(crate) const IDLE_WITHIN: Duration = Duration::from_secs(27);
 /// A cancelled job is dropped "within about a second".
 const DROPPED_WITHIN: Duration = Duration::from_millis(2_500);
 
-/// The end of a job follows its last record, but waits for the turns in the mailbox.
-const ENDS_WITHIN: Duration = Duration::from_secs(2);
-
 /// A job is about to be approved.
 pub(crate) struct Approving(pub(crate) JobNumber);
 
@@ -54,6 +50,7 @@ enum Outcome {
     FellBack,
     Deleted,
     DeletedByUpdate,
+    DeletedWhenComplete,
     Discarded,
 }
 
@@ -160,15 +157,8 @@ pub(super) fn fallback_of_job_has_a_cause(history: &History, job: &StoredJob) ->
     }
     ensure!(history.is_deleted_at(job.plan.target, sent_at), "its fallback is sent at {sent_at:?}");
 
-    let Some(completed_at) = completed_at(history, job) else { return Ok(()) };
-    let meanwhile = completed_at..sent_at;
-    let may_be_ending = sent_at.time < completed_at.time + ENDS_WITHIN
-        || history.has_faults(&meanwhile)
-        || history.loses_a_peer(&meanwhile);
-    ensure!(
-        history.tolerates(KnownBug::CompleteJobFallsBack, may_be_ending),
-        "it is complete at {completed_at:?}, but falls back at {sent_at:?}"
-    );
+    let completed_at = completed_at(history, job).filter(|at| *at < sent_at);
+    ensure!(completed_at.is_none(), "it is complete at {completed_at:?}, but falls back at {sent_at:?}");
     Ok(())
 }
 
@@ -197,7 +187,15 @@ fn outcome(history: &History, job: &StoredJob, end: &Transition) -> Option<Outco
             .program
             .steps()
             .any(|(_, step)| matches!(&step.instruction, Instruction::Update(change) if is_deleting(change)));
-        Some(if is_own { Outcome::DeletedByUpdate } else { Outcome::Deleted })
+        if is_own {
+            Some(Outcome::DeletedByUpdate)
+        } else if commit_with(history, JobEffect::Cancel(job.number)) == Some(end.at) {
+            Some(Outcome::Cancelled)
+        } else if job.fallbacks.is_empty() && has_performed_all_steps(history, job, end.at) {
+            Some(Outcome::DeletedWhenComplete)
+        } else {
+            Some(Outcome::Deleted)
+        }
     } else if job.fallbacks.contains(&end.at) {
         Some(Outcome::FellBack)
     } else if commit_with(history, JobEffect::Cancel(job.number)) == Some(end.at) {
@@ -212,6 +210,21 @@ fn outcome(history: &History, job: &StoredJob, end: &Transition) -> Option<Outco
 /// Whether the function has ended in this way.
 fn has_ended(history: &History, job: &StoredJob, error: Option<ErrorKind>, before: Moment) -> bool {
     history.observed::<AttemptEnded>().any(|ended| ended.job == job.number && ended.error == error && ended.at < before)
+}
+
+/// Whether each step has had its effect, even if it is not recorded. A wait has none.
+fn has_performed_all_steps(history: &History, job: &StoredJob, until: Moment) -> bool {
+    job.plan.program.steps().all(|(step, planned)| {
+        let is_performed = match &planned.instruction {
+            Instruction::Work(_) => history.observed::<WorkEnded>().any(|ended| ended.0 == step && ended.at < until),
+            Instruction::Call(Call { change, .. }) => {
+                history.observed::<Execution>().any(|it| it.change.id == change.id && it.at < until)
+            }
+            Instruction::Update(_) => false,
+            _ => history.observed::<StepReached>().any(|reached| reached.step == step),
+        };
+        is_performed || job.record(step).is_some()
+    })
 }
 
 /// The commit of the last of all its steps, unless the function fails all the same.

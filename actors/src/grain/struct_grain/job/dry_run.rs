@@ -1,0 +1,63 @@
+//! Replays a job in memory, to find out whether it has a step left. No step begins, and nothing is recorded.
+
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use gristmill_core::transaction::job::{Journal, Position};
+use gristmill_core::transaction::{Rows, StoredCall};
+use tokio::time::timeout;
+
+use super::runner::call_context;
+use super::supervisor::JobHost;
+use crate::call::{Call, Envelope};
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::definition::{GrainState, Job, Method, Shape, View};
+use crate::grain::struct_grain::shared::run::Run;
+use crate::grain::struct_grain::shared::unrecorded::{UnrecordedStep, UnrecordedSteps};
+
+/// How long a function may wait outside its steps, which it should never do.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) enum DryRun {
+    Returned,
+    /// The function has not returned successfully. It has reached these steps, and perhaps updates and waits.
+    Unfinished(Vec<UnrecordedStep>),
+}
+
+pub(super) async fn dry_run<G: GrainState>(host: &JobHost<G>, call: &StoredCall, steps: Rows) -> DryRun {
+    let JobHost { activation, me, settings, .. } = host;
+    let Ok(journal) = Journal::new(steps) else { return DryRun::Unfinished(Vec::new()) };
+    let (run, _) = Run::new(call.id.clone(), *me, Position::default(), Arc::clone(settings));
+    run.lock().journal = journal;
+    run.lock().dry_run = Some(UnrecordedSteps::default());
+    run.halt(None);
+    let run = Arc::new(run);
+
+    let replay =
+        pin!(AssertUnwindSafe(async { timeout(TIMEOUT, returns(activation, call, &run)).await }).catch_unwind());
+    if let Ok(Ok(true)) = call_context(&activation.context, call, *me).scope(&call.method, replay).await {
+        return DryRun::Returned;
+    }
+    DryRun::Unfinished(run.lock().dry_run.take().unwrap_or_default().steps)
+}
+
+/// Polls the function until it ends or waits for a step.
+async fn returns<G: GrainState>(activation: &Activation<G>, call: &StoredCall, run: &Arc<Run<G>>) -> bool {
+    let Activation { context, driver, services, .. } = activation;
+    let envelope = Envelope::new(call.method.as_str().into(), call.message.clone().into());
+    let Some(method) = Method::find::<G>(&envelope).filter(|method| method.shape == Shape::Job) else { return false };
+    let Ok(view) = View::new(context, driver) else { return false };
+
+    let job = Job { view, run: Arc::clone(run), method: method.name };
+    let mut function = pin!(G::__job(method.id, Call::new(&envelope), &job, services));
+    poll_fn(|cx| match function.as_mut().poll(cx) {
+        Poll::Pending if run.is_in_step() => Poll::Ready(false),
+        polled => polled.map(|result| result.is_ok()),
+    })
+    .await
+}

@@ -1,0 +1,59 @@
+//! Lets the jobs of a grain take part in its deletion. Their code belongs to a higher layer.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use gristmill_core::transaction::job::{CallingJob, Message};
+use gristmill_storage::StorageError;
+
+use super::Driver;
+use crate::call::Reply;
+
+/// The jobs of an activation.
+pub(crate) trait DeletionHooks: Send + Sync {
+    /// Makes the deleting turn end the jobs whose fallback it must not send.
+    fn end_jobs<'a>(&'a self, turn: &'a DeletingTurn<'a>) -> BoxFuture<'a, Result<(), StorageError>>;
+
+    /// Whether a call of a job may run, because the grain was not deleted since the job began.
+    fn admits_call(&self, caller: &CallingJob) -> bool;
+}
+
+/// A turn that is about to commit a deletion.
+#[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have jobs"))]
+pub(crate) struct DeletingTurn<'a> {
+    /// The job that waits for its reply.
+    pub(crate) caller: Option<&'a CallingJob>,
+    pub(crate) reply: &'a Reply,
+    /// Returns the messages of runners that wait in the mailbox.
+    pub(crate) queued_messages: &'a (dyn Fn() -> Vec<Message> + Sync),
+}
+
+impl Driver {
+    /// `None` if the kind has no jobs.
+    pub(crate) fn deletion_hooks(&self) -> Option<Arc<dyn DeletionHooks>> {
+        self.struct_grain.as_ref()?.deletion_hooks.get()?.upgrade()
+    }
+
+    /// Whether the running turn deletes the grain.
+    pub(crate) fn is_deleting(&self) -> bool {
+        self.turn(|turn| turn.transaction.is_deletion()).unwrap_or(false)
+    }
+}
+
+#[cfg(feature = "serde")]
+impl Driver {
+    pub(crate) fn set_deletion_hooks(&self, hooks: &Arc<impl DeletionHooks + 'static>) {
+        if let Some(struct_grain) = &self.struct_grain {
+            struct_grain.deletion_hooks.get_or_init(|| Arc::downgrade(hooks) as _);
+        }
+    }
+
+    /// Whether the commit of a deletion is known to be stored.
+    pub(crate) fn has_deleted(&self) -> bool {
+        self.lock().machine.has_deleted()
+    }
+
+    pub(crate) fn has_record(&self) -> bool {
+        self.lock().machine.has_record()
+    }
+}
