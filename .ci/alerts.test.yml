@@ -56,6 +56,9 @@ tests:
       - { series: 'gristmill_lost_messages_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_lost_messages_total{job="good"}', values: 4+0x20 0+0x19 }
 
+      - { series: 'gristmill_diverged_jobs_total{job="bad"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_diverged_jobs_total{job="good"}', values: 4+0x20 0+0x19 }
+
       - { series: 'gristmill_paused_seconds_total{job="bad"}', values: 0+6x40 }
       - { series: 'gristmill_paused_seconds_total{job="good"}', values: 0+1x40 }
 
@@ -76,6 +79,7 @@ tests:
           - { labels: '{job="bad", alertname="GristmillNodeDoesNotServe"}', value: 2 }
           - { labels: '{job="bad", alertname="GristmillTooFewMembers"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillMessagesAreLost"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillJobsDiverge"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillNodeStandsStill"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillWrongSetting"}', value: 1 }
 

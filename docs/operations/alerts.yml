@@ -182,6 +182,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost one-way messages"
 
+      - alert: GristmillJobsDiverge
+        expr: increase(gristmill_diverged_jobs_total[1h]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has ended jobs that diverged from their recorded steps"
+
       - alert: GristmillNodeStandsStill
         expr: rate(gristmill_paused_seconds_total[5m]) > 0.05
         for: 10m

@@ -87,6 +87,7 @@ impl Kind {
             step_timeout: None,
             max_concurrent_jobs: None,
             max_concurrent_durable_calls: None,
+            holds_diverged_jobs: false,
             hosted: false,
         };
         Self {
@@ -186,6 +187,19 @@ impl Kind {
     #[must_use]
     pub fn max_concurrent_durable_calls(mut self, limit: impl Into<Option<NonZeroUsize>>) -> Self {
         Arc::make_mut(&mut self.settings).max_concurrent_durable_calls = limit.into();
+        self
+    }
+
+    /// Holds a job that would end without having reached all of its recorded steps, as after a rollback to a version
+    /// that lacks one. By default, such a job ends and is reported.
+    ///
+    /// A held job keeps its steps and is listed as failing, but its fallback is not sent. It is retried at least once a
+    /// minute, until a version reaches the steps or declares them with `Job::removed_steps`, or an operator discards
+    /// it. The setting takes effect in the version that lacks the step, so deploy it before the version that adds one.
+    #[doc(alias = "nondeterminism")]
+    #[must_use]
+    pub fn hold_diverged_jobs(mut self) -> Self {
+        Arc::make_mut(&mut self.settings).holds_diverged_jobs = true;
         self
     }
 

@@ -26,6 +26,7 @@ pub(crate) struct KindSettings {
     pub(crate) step_timeout: Option<Duration>,
     pub(crate) max_concurrent_jobs: Option<NonZeroUsize>,
     pub(crate) max_concurrent_durable_calls: Option<NonZeroUsize>,
+    pub(crate) holds_diverged_jobs: bool,
     /// Activations are hosted ractor actors.
     pub(crate) hosted: bool,
 }

@@ -36,6 +36,8 @@ pub enum ActivityKind {
     JobBegan { job: String },
     /// The attempt has ended, which is not stored yet. An aborted attempt does not report this.
     JobEnded { job: String, error: Option<String> },
+    /// A job ends although its replay has diverged from its recorded steps.
+    JobDiverged { job: String, description: String },
     /// The work of a step is about to run.
     StepBegan { job: String, step: String },
     /// The work has returned, and is not recorded yet. Work that panics or is dropped does not report this.
@@ -86,6 +88,7 @@ impl fmt::Display for Activity {
             ActivityKind::Read { method } => write!(f, "read {method}"),
             ActivityKind::JobBegan { job } => write!(f, "job {job} begins"),
             ActivityKind::JobEnded { job, error } => write!(f, "job {job} {}", ending(error.as_deref())),
+            ActivityKind::JobDiverged { job, description } => write!(f, "job {job} diverges: {description}"),
             ActivityKind::StepBegan { job, step } => write!(f, "step {step:?} of job {job} begins"),
             ActivityKind::StepEnded { job, step, error } => {
                 write!(f, "step {step:?} of job {job} {}", ending(error.as_deref()))

@@ -151,6 +151,8 @@ metrics! {
     durable_calls_refused: Gauge as u64,
     /// Cancellations by grains of this member that found no scheduled call.
     missed_cancellations: Counter as u64,
+    /// Jobs that ended on this member although their replay had diverged from their recorded steps.
+    diverged_jobs: Counter as u64,
     /// Messages that a system actor of this node refused because its queue was full.
     shed: Counter as u64,
     /// Malformed or unexpected messages from peers.

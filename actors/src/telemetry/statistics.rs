@@ -1,6 +1,7 @@
 //! The statistics that a node keeps for [reports](crate::system::admin::report), in bounded memory.
 
 mod calls;
+mod diverged_jobs;
 mod event_log;
 mod failures;
 mod histogram;
@@ -18,6 +19,7 @@ use gristmill_core::placement::Rendezvous;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::calls::{Calls, KindCounters};
+use self::diverged_jobs::DivergedJobs;
 pub(crate) use self::event_log::EventLog;
 pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
@@ -63,6 +65,7 @@ pub(crate) struct Statistics {
     pub(crate) running: LongRunning,
     windows: Mutex<Option<Windows>>,
     pub(crate) failures: Failures,
+    pub(crate) diverged_jobs: DivergedJobs,
     pub(crate) pauses: Mutex<Pauses>,
     /// The most recent topologies with their start times, oldest first.
     pub(crate) views: Mutex<VecDeque<(u64, Arc<Rendezvous>)>>,

@@ -2,6 +2,7 @@
 
 mod calls;
 mod grains;
+mod jobs;
 mod members;
 mod problem;
 mod storage;
@@ -28,6 +29,7 @@ impl Facts<'_> {
         let mut all = Vec::from_iter(storage::problem(self));
         all.extend(members::outages(self));
         all.extend(grains::problems(self));
+        all.extend(jobs::problems(self));
         all.extend(calls::problems(self));
         all.extend(members::warnings(self));
         all.sort_by_key(|problem| Reverse(problem.level));

@@ -25,9 +25,11 @@
 //! Source: the journal of Restate and the steps of DBOS. Steps are matched by name instead of by position.
 
 mod deletion;
+mod divergence;
 mod failures;
 mod journal;
 mod message;
+mod order;
 mod pending;
 mod plan;
 mod suspicion;
@@ -37,9 +39,11 @@ mod tests;
 
 #[doc(hidden)]
 pub use self::deletion::CallingJob;
+pub use self::divergence::ExpectedSteps;
 pub use self::failures::Failures;
-pub use self::journal::{Journal, MAX_JOURNAL_BYTES};
-pub use self::message::{Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step};
+pub use self::journal::{DroppedResult, Journal, MAX_JOURNAL_BYTES, Replay};
+pub use self::message::{Divergence, Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step, StepKind};
+pub use self::order::StepOrder;
 pub use self::pending::PendingJob;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Runners};
 pub use self::suspicion::Suspicion;

@@ -135,7 +135,14 @@ impl<'a> Row<'a> {
             (RowKind::JobFailures, Some(_)) => "records the failure of a job".into(),
             (RowKind::JobStep, Some(value)) => {
                 let step = Step::decode(value.clone()).ok()?;
-                format!("records {} {:?}", if step.is_deadline { "the deadline of" } else { "step" }, step.name)
+                let what = if step.is_timeout() {
+                    "the timeout of"
+                } else if step.is_deadline {
+                    "the deadline of"
+                } else {
+                    "step"
+                };
+                format!("records {what} {:?}", step.name)
             }
             _ => return None,
         })

@@ -121,12 +121,12 @@ fn jobs(rows: &Rows, wake_ups: &[Entry]) -> Result<Vec<PendingWork>, StorageErro
         let own = with_prefix(rows, &keys::jobs(&grain, &[]));
         let jobs = Jobs::load(&grain, own).map_err(|error| StorageError::Invalid(error.to_string()))?;
         let wake_up = wake_ups.iter().map(|entry| &entry.call).find(|call| call.target() == grain);
-        let deadline = |job: &JobId| first_deadline(with_prefix(rows, &keys::jobs(&grain, &[b"S", job])));
-        for job in jobs.pending(wake_up, deadline) {
+        let deadlines = |job: &JobId| deadlines(with_prefix(rows, &keys::jobs(&grain, &[b"S", job])));
+        for job in jobs.pending(wake_up, |job, time| deadlines(job).contains(&time)) {
             let text = format!("job {}", describe_call(job.call, &grain));
             work.push(PendingWork {
                 due: job.due,
-                deadline: deadline(&job.call.id),
+                deadline: deadlines(&job.call.id).into_iter().min(),
                 error: job.error.map(String::from),
                 ..PendingWork::new(grain.clone(), WorkKind::Job, &job.call.method, text)
             });
@@ -139,14 +139,14 @@ fn with_prefix(rows: &Rows, prefix: &[u8]) -> Rows {
     rows.iter().filter(|(key, _)| key.starts_with(prefix)).cloned().collect()
 }
 
-/// The first deadline among the waits of a job that have not recorded their result.
-fn first_deadline(steps: Rows) -> Option<u64> {
+/// The deadlines of the waits of a job that have not recorded their result, including those that have lost a race.
+fn deadlines(steps: Rows) -> Vec<u64> {
     let mut latest = BTreeMap::new();
-    for step in decode_all::<Step>(steps).ok()? {
+    for step in decode_all::<Step>(steps).unwrap_or_default() {
         latest.insert(step.name.clone(), step);
     }
     let waits = latest.values().filter(|step| step.is_deadline);
-    waits.filter_map(|step| str::from_utf8(&step.value).ok()?.parse().ok()).min()
+    waits.filter_map(|step| str::from_utf8(&step.value).ok()?.parse().ok()).collect()
 }
 
 async fn topic_messages(

@@ -13,7 +13,7 @@ use gristmill::{ClusterConfig, ClusterContext, ClusterIdentity, Kind};
 
 use super::database::{Database, Request};
 use super::fault::Fault;
-use super::history::{Entry, Event};
+use super::history::{Entry, Event, Version};
 use super::host::{Host, ProcessId};
 use super::injector::Injector;
 use super::network::Network;
@@ -182,6 +182,10 @@ impl State {
         self.interrupt();
     }
 
+    fn has_deployed(&self) -> bool {
+        self.history.iter().any(|entry| matches!(entry.event, Event::Started(Version::Next)))
+    }
+
     pub(super) fn observe(&mut self, activity: Activity) {
         // Without a running process, this is a destructor in one that has crashed.
         let Some(process) = self.process() else { return };
@@ -201,6 +205,11 @@ impl State {
             ActivityKind::StepEnded { .. } => {
                 self.timer_turns.remove(grain);
                 self.reach(PointKind::StepEnd, Some(grain));
+            }
+            // Another version may add and remove steps, but the same code has to replay its own.
+            ActivityKind::JobDiverged { .. } if !self.has_deployed() => {
+                let advice = "Code between steps may depend only on the job's arguments and on the results of steps";
+                self.fail("a job diverges", format!("{activity}. {advice}"));
             }
             _ => {}
         }

@@ -256,6 +256,7 @@ fn settings() -> KindSettings {
         step_timeout: None,
         max_concurrent_jobs: None,
         max_concurrent_durable_calls: None,
+        holds_diverged_jobs: false,
         hosted: false,
     }
 }

@@ -5,9 +5,11 @@
 //! [`turns`] handles those calls.
 
 mod deletion;
+mod divergence;
 mod dry_run;
 mod recovery;
 mod runner;
+mod schedule;
 pub(super) mod steps;
 pub(super) mod supervisor;
 mod turns;

@@ -12,3 +12,4 @@ pub(super) mod losses;
 pub(super) mod run;
 pub(super) mod state;
 pub(super) mod unrecorded;
+mod waker;

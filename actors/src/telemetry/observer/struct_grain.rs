@@ -28,6 +28,10 @@ pub(crate) fn job_ended(grain: &ClusterIdentity, job: &str, end: Option<&Request
     report(grain, || ActivityKind::JobEnded { job: job.into(), error: error.map(String::from) });
 }
 
+pub(crate) fn job_diverged(grain: &ClusterIdentity, job: &str, description: &str) {
+    report(grain, || ActivityKind::JobDiverged { job: job.into(), description: description.into() });
+}
+
 pub(crate) fn step_began(grain: &ClusterIdentity, job: &str, step: &str) {
     report(grain, || ActivityKind::StepBegan { job: job.into(), step: step.into() });
 }

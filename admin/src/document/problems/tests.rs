@@ -240,6 +240,13 @@ impl Cases {
             failure.at = NOW - ago;
             self.check(expected, |it| it.report().failures.push(failure));
         }
+        self.check(&[("job_diverged", "6 jobs rent")], |it| {
+            let mut entry = Failure::default();
+            entry.grain = account("alice");
+            entry.method = "rent".into();
+            entry.times = 3;
+            it.diagnostics().diverged_jobs = vec![entry; 2];
+        });
         let hot = &[("hot_grain", "100 calls per second")][..];
         for (calls, all, grains, expected) in
             [(1_000, 1_300, 2, hot), (999, 999, 2, &[]), (1_000, 1_400, 2, &[]), (1_000, 1_000, 1, &[])]

@@ -43,7 +43,8 @@ pub fn seeds() -> Vec<Vec<Bytes>> {
         apply(&mut jobs, Request::Claim(()), turn);
     });
     let mut fields = row_keys().map(|key| rows[&key].clone()).to_vec();
-    fields.push(encode(&Step { name: "charge".into(), number: 1, is_deadline: true, value: "7".into() }));
+    let step = Step { name: "charge".into(), number: 1, is_deadline: true, value: "7".into(), ..Step::default() };
+    fields.push(encode(&step));
 
     // Mutations rarely make a nested number longer. The position is the first field of the progress.
     let mut progress = Vec::new();
@@ -71,7 +72,8 @@ fn row_keys() -> [Bytes; 3] {
 fn apply(jobs: &mut Jobs, request: Request, turn: &mut JobTurn<'_, ()>) {
     let job = call().id;
     let (_, position) = jobs.get(&job).expect("the job has the id in its keys");
-    jobs.apply(Message { runner: ME, job, position, request: Some(request), failed_steps: vec![1] }, turn);
+    let request = Some(request);
+    jobs.apply(Message { runner: ME, job, position, request, failed_steps: vec![1], ..Message::default() }, turn);
 }
 
 fn run_turn(rows: &mut BTreeMap<Bytes, Bytes>, body: impl FnOnce(&mut JobTurn<'_, ()>)) {

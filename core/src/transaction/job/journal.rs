@@ -1,14 +1,22 @@
 //! The recorded steps of a job, as one attempt replays them.
 
+#[cfg(test)]
+mod tests;
+
 use alloc::collections::BTreeMap;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use core::mem::take;
 use core::ops::Range;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::{DecodeError, Message as _};
 
-use super::message::{JobId, Step};
+use super::divergence::ExpectedSteps;
+use super::message::{JobId, Step, StepKind};
+use super::order::{Closed, Place, StepOrder};
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{MAX_STEPS, hash_128};
 use crate::transaction::stored::keys;
@@ -16,13 +24,45 @@ use crate::transaction::stored::keys;
 /// The total size of the names and results that a job may record. An attempt loads them all.
 pub const MAX_JOURNAL_BYTES: usize = 8 * 1024 * 1024;
 
+/// How much longer than the first time a replay waits for a timeout.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
+
 /// Numbers the steps of an attempt, and finds their records.
 #[derive(Debug, Default)]
 pub struct Journal {
-    recorded: BTreeMap<StepKey, Bytes>,
+    /// When steps may begin and return.
+    pub order: StepOrder,
+    /// Whether the attempt diverges.
+    pub expected: ExpectedSteps,
+    recorded: BTreeMap<StepKey, Record>,
     uses: BTreeMap<String, u32>,
+    /// The timeouts that have to be recorded before another step begins.
+    timeouts: Vec<StepKey>,
     steps: u32,
     bytes: usize,
+}
+
+/// What earlier attempts have done with a step.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Replay {
+    /// It has no result.
+    New,
+    /// Its result is recorded.
+    Recorded,
+    /// The job has dropped it and continued, so it neither runs nor returns. The same timer drops it within this time.
+    TimedOut(Duration),
+}
+
+/// A replay has dropped a step whose result an earlier attempt may have used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a timeout has dropped it, although its result is recorded: use `job.sleep` as the timer")]
+pub struct DroppedResult;
+
+#[derive(Debug)]
+struct Record {
+    place: Place,
+    kind: StepKind,
+    value: Bytes,
 }
 
 /// A [`Step`] without its value.
@@ -46,25 +86,87 @@ impl Journal {
     /// A row is damaged.
     pub fn new(rows: Rows) -> Result<Self, DecodeError> {
         let mut journal = Self::default();
-        for (_, row) in rows {
+        for (index, (_, row)) in (0..).zip(rows) {
             let step = Step::decode(row)?;
             journal.reserve(&step);
-            let Step { name, number, is_deadline, value } = step;
-            journal.recorded.insert(StepKey { name, number, is_deadline }, value);
+            if !step.is_timeout() {
+                journal.order.expect(index);
+                journal.expected.add(&step);
+            }
+            let place = Place { index, is_concurrent: step.is_concurrent };
+            journal.recorded.insert(StepKey::of(&step), Record { place, kind: step.kind(), value: step.value });
         }
         Ok(journal)
     }
 
-    /// The next step with this name, without a value.
-    pub fn next(&mut self, name: &str) -> Step {
+    /// Opens the next step with this name, and returns it without a value. `None` while another one has the name.
+    pub fn open(&mut self, name: &str, kind: StepKind) -> Option<Step> {
+        if self.order.is_open(name) {
+            return None;
+        }
         let uses = self.uses.entry(name.into()).or_default();
+        let step = Step { name: name.into(), number: *uses, kind: kind.into(), ..Step::default() };
         *uses += 1;
-        Step { name: name.into(), number: *uses - 1, ..Step::default() }
+
+        let key = StepKey::of(&step);
+        let result = self.recorded.get(&key);
+        self.order.open(&step, result.map(|record| record.place));
+
+        let mut recorded_kind = result.map_or(StepKind::Unknown, |record| record.kind);
+        if let Some(deadline) = self.recorded.get(&StepKey { is_deadline: true, ..key }) {
+            self.order.skip(deadline.place.index);
+            recorded_kind = StepKind::Wait;
+        }
+        self.expected.reach(&step, recorded_kind);
+        Some(step)
+    }
+
+    /// Looks up a step that was just opened.
+    #[must_use]
+    pub fn replay(&self, step: &Step) -> Replay {
+        // A result that was in flight at the timeout is recorded too, but has never returned.
+        if let Some(timeout) = self.recorded.get(&StepKey::timeout(&step.name, step.number)) {
+            let elapsed = str::from_utf8(&timeout.value).ok().and_then(|text| text.parse().ok());
+            return Replay::TimedOut(Duration::from_millis(elapsed.unwrap_or_default()) + TIMEOUT_MARGIN);
+        }
+        if self.recorded.contains_key(&StepKey::of(step)) { Replay::Recorded } else { Replay::New }
     }
 
     /// Takes the value of a step, if an earlier attempt has recorded it.
     pub fn take(&mut self, step: &Step) -> Option<Bytes> {
-        self.recorded.remove(&StepKey { name: step.name.clone(), number: step.number, is_deadline: step.is_deadline })
+        self.recorded.remove(&StepKey::of(step)).map(|record| record.value)
+    }
+
+    /// Closes a step that has returned or was dropped.
+    ///
+    /// # Errors
+    /// The attempt must fail, because it would take another branch than an earlier one.
+    pub fn close(&mut self, name: &str) -> Result<(), DroppedResult> {
+        match self.order.close(name) {
+            Closed::Deterministically => {}
+            Closed::TimedOut { number } => self.timeouts.push(StepKey::timeout(name, number)),
+            Closed::TimedOutInReplay => return Err(DroppedResult),
+        }
+        Ok(())
+    }
+
+    /// Returns the records that have to be stored before another step begins. `elapsed` is the age of the attempt in
+    /// milliseconds, which none of its expired timers can exceed.
+    pub fn take_timeouts(&mut self, elapsed: u64) -> Vec<Step> {
+        let mut records = Vec::new();
+        for key in take(&mut self.timeouts) {
+            if self.recorded.contains_key(&key) {
+                continue;
+            }
+            let value = elapsed.to_string().into();
+            let record = Step { name: key.name, number: key.number, value, ..Step::default() };
+            // If the journal is full, the next step ends the job.
+            if self.reserve(&record) {
+                self.order.await_timeout();
+                records.push(record);
+            }
+        }
+        records
     }
 
     /// Whether another step may begin.
@@ -78,6 +180,16 @@ impl Journal {
         self.steps += 1;
         self.bytes += step.name.len() + step.value.len();
         self.steps <= MAX_STEPS && self.bytes <= MAX_JOURNAL_BYTES
+    }
+}
+
+impl StepKey {
+    fn of(step: &Step) -> Self {
+        Self { name: step.name.clone(), number: step.number, is_deadline: step.is_deadline }
+    }
+
+    fn timeout(name: &str, number: u32) -> Self {
+        Self { name: name.into(), number: !number, is_deadline: false }
     }
 }
 

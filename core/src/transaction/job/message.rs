@@ -37,7 +37,7 @@ pub struct Step {
     /// The name that the job has given it.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of earlier steps with this name.
+    /// The number of earlier steps with this name, or its complement in the record of a [timeout](Self::is_timeout).
     #[prost(uint32, tag = "2")]
     pub number: u32,
     /// The value is the time at which a wait ends, and not yet its result.
@@ -46,6 +46,37 @@ pub struct Step {
     /// The encoded result.
     #[prost(bytes = "bytes", tag = "4")]
     pub value: Bytes,
+    /// The method of the job that has recorded it.
+    #[prost(enumeration = "StepKind", tag = "5")]
+    pub kind: i32,
+    /// Another step was open when it was recorded.
+    #[prost(bool, tag = "6")]
+    pub is_concurrent: bool,
+}
+
+/// The method of a job that records a [`Step`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum StepKind {
+    /// Recorded before storage format 8.
+    Unknown = 0,
+    /// `step` or `call`.
+    Work = 1,
+    /// `update`.
+    Update = 2,
+    /// `until` or `sleep`.
+    Wait = 3,
+}
+
+/// How an attempt differs from the recorded steps of its job.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Divergence {
+    /// Names the steps.
+    #[prost(string, tag = "1")]
+    pub description: String,
+    /// The job must not end.
+    #[prost(bool, tag = "2")]
+    pub is_held: bool,
 }
 
 /// A call to the grain on behalf of its jobs. It can safely be repeated. Without a request, it is a wake-up.
@@ -66,6 +97,9 @@ pub struct Message {
     /// With [`Request::Failed`], the [ids](Step::id) of the steps whose work has begun and not succeeded.
     #[prost(fixed64, repeated, tag = "11")]
     pub failed_steps: Vec<u64>,
+    /// Set if the job diverges, should this request end it.
+    #[prost(message, optional, tag = "14")]
+    pub divergence: Option<Divergence>,
 }
 
 /// What a runner asks of its grain.
@@ -117,6 +151,16 @@ pub struct Reply {
     /// Whether [`Request::Discard`] has found the job. `None` from an older member, which takes it for a wake-up.
     #[prost(bool, optional, tag = "2")]
     pub is_discarded: Option<bool>,
+}
+
+impl Step {
+    /// Whether it records that something without a record, such as a timer, has made the job drop a step.
+    ///
+    /// An older member would lose a new field, and take the record for a result. It never looks up such a number.
+    #[must_use]
+    pub const fn is_timeout(&self) -> bool {
+        self.number > u32::MAX / 2
+    }
 }
 
 impl Runner {

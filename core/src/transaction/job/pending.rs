@@ -16,17 +16,17 @@ pub struct PendingJob<'a> {
 }
 
 impl Jobs {
-    /// Lists the jobs, given the grain's wake-up and the first deadline of each job's waits.
+    /// Lists the jobs, given the grain's wake-up and whether a time is the deadline of a job's wait.
     ///
     /// A job that has begun to wait counts as running until the next wake-up has released it.
     pub fn pending(
         &self,
         wake_up: Option<&StoredCall>,
-        deadline: impl Fn(&JobId) -> Option<u64>,
+        has_deadline: impl Fn(&JobId, u64) -> bool,
     ) -> impl Iterator<Item = PendingJob<'_>> {
         // Unless all jobs wait, the wake-up is periodic, and its time is unrelated to theirs.
         let ends_wait =
-            |time: &u64| self.iter().any(|job| job.progress.retry_at == *time || deadline(&job.call.id) == Some(*time));
+            |time: &u64| self.iter().any(|job| job.progress.retry_at == *time || has_deadline(&job.call.id, *time));
         let idle_until = wake_up.map(|call| call.due).filter(ends_wait);
         let is_woken = wake_up.is_some();
         self.iter().map(move |job| {

@@ -14,7 +14,7 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
 use super::failures::Failures;
-use super::message::{JobId, Message, Position, Request, Runner};
+use super::message::{Divergence, JobId, Message, Position, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry::{self, Replacement};
@@ -27,6 +27,9 @@ use crate::work::retry::{backoff, has_expired};
 
 /// How soon the wake-up is due while a job runs, in milliseconds.
 pub const WAKE_INTERVAL: u64 = 10_000;
+
+/// The backoff of a held job stops growing at this many failures, so that it resumes within a minute of a deploy.
+const MAX_HELD_FAILURES: u32 = 6;
 
 /// The jobs of a grain that have not ended. A turn changes a clone.
 #[derive(Debug, Clone, Default)]
@@ -60,6 +63,9 @@ pub(crate) struct Progress {
     /// The number of its runners that have crashed since the last step.
     #[prost(uint32, tag = "5")]
     pub(crate) deaths: u32,
+    /// Its last attempt has diverged, and it waits for another version.
+    #[prost(bool, tag = "14")]
+    is_held: bool,
 }
 
 /// A running turn of a grain with jobs.
@@ -230,7 +236,7 @@ impl Jobs {
 
     /// Applies a request that was [admitted](Self::admit). An update has its value by now.
     pub fn apply<S>(&mut self, message: Message, turn: &mut JobTurn<'_, S>) {
-        let Message { runner, job, position, request, failed_steps } = message;
+        let Message { runner, job, position, request, failed_steps, divergence } = message;
         match request {
             Some(Request::Claim(())) => self.change(&job, turn, |progress| progress.runner = Some(runner)),
             // A deletion sends the fallbacks of the jobs that it finds, but this one has not failed.
@@ -244,7 +250,7 @@ impl Jobs {
             }
             Some(Request::Returned(()) | Request::Discard(())) => self.discard(&job, turn),
             Some(Request::Rejected(error)) => self.reject(&job, error, turn),
-            Some(Request::Failed(error)) => self.fail(&job, error, &failed_steps, turn),
+            Some(Request::Failed(error)) => self.fail(&job, error, &failed_steps, divergence, turn),
             Some(Request::Recovered(())) => self.reset_failures(&job, turn),
             Some(Request::Heartbeat(heartbeat)) => {
                 let ended = self.claimed_by(runner).filter(|job| !heartbeat.running.contains(job));
@@ -358,12 +364,22 @@ impl Jobs {
         self.jobs.iter().filter(|(_, job)| has_label(job)).map(|(id, _)| id.clone()).collect()
     }
 
-    fn fail<S>(&mut self, id: &JobId, error: String, steps: &[u64], turn: &mut JobTurn<'_, S>) {
+    fn fail<S>(
+        &mut self,
+        id: &JobId,
+        error: String,
+        steps: &[u64],
+        divergence: Option<Divergence>,
+        turn: &mut JobTurn<'_, S>,
+    ) {
         let Some(StartedJob { call, progress, failures }) = self.jobs.get_mut(id) else { return };
         let mut position = progress.position;
         let now = turn.now;
-        let failing_since = if position.failures == 0 { now } else { progress.failing_since };
-        if call.or.is_some() && has_expired(failing_since, now) {
+        let is_held = divergence.is_some_and(|divergence| divergence.is_held);
+        // The time for which a job was held does not count towards its fallback.
+        let is_released = progress.is_held && !is_held;
+        let failing_since = if position.failures == 0 || is_released { now } else { progress.failing_since };
+        if !is_held && call.or.is_some() && has_expired(failing_since, now) {
             self.reject(id, error, turn);
             return;
         }
@@ -373,14 +389,16 @@ impl Jobs {
         failures.add(&error, steps);
         turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(failures)));
 
-        let backoff = backoff(id, position.failures);
+        let backoff = backoff(id, if is_held { position.failures.min(MAX_HELD_FAILURES) } else { position.failures });
         let method = call.method.clone();
         turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });
 
         // The change then schedules the wake-up again, with this failure.
         self.is_watched = false;
         let retry_at = now + backoff;
-        self.change(id, turn, |old| *old = Progress { position, runner: None, retry_at, failing_since, ..*old });
+        self.change(id, turn, |old| {
+            *old = Progress { position, runner: None, retry_at, failing_since, is_held, ..*old }
+        });
     }
 
     fn reset_failures<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {

@@ -86,6 +86,7 @@ impl Grain {
             position: Position { steps, failures: 0 },
             request: Some(request),
             failed_steps: vec![9],
+            ..Message::default()
         };
         let admission = self.jobs.admit(&message, self.me);
         if admission == New {
@@ -119,7 +120,7 @@ fn call() -> StoredCall {
 }
 
 fn step() -> Step {
-    Step { name: "debit".into(), number: 2, is_deadline: false, value: "42".into() }
+    Step { name: "debit".into(), number: 2, value: "42".into(), ..Step::default() }
 }
 
 fn record() -> Request {
@@ -174,7 +175,7 @@ fn messages_never_change() {
         (Request::Heartbeat(Heartbeat { running: vec!["id".into()] }), b"\x52\x04\x0a\x02id"),
     ];
     for (request, tail) in requests {
-        let message = Message { runner, job: "id".into(), position, request: Some(request), failed_steps: vec![] };
+        let message = Message { runner, job: "id".into(), position, request: Some(request), ..Message::default() };
         assert_eq!(encoded(&message), [head, tail].concat());
     }
     assert!(encoded(&Message { failed_steps: vec![9], ..Message::default() }).ends_with(b"\x5a\x08\x09\0\0\0\0\0\0\0"));
@@ -293,7 +294,8 @@ fn old_member_recognises_a_listed_wake_up() {
 fn journal_finds_steps_by_name_and_number() {
     let mut journal = Journal::new(vec![(Bytes::new(), encoded(&Step { number: 1, ..step() }))]).unwrap();
     let values = ["debit", "mail", "debit"].map(|name| {
-        let step = journal.next(name);
+        let step = journal.open(name, StepKind::Work).unwrap();
+        journal.close(name).unwrap();
         journal.take(&step)
     });
     assert_eq!(values, [None, None, Some("42".into())]);
@@ -434,4 +436,23 @@ fn damaged_step_count_does_not_overflow() {
     let mut grain = Grain::with(StoredCall { job, ..call() });
     assert_eq!(grain.request(OLD, u32::MAX, record()), New);
     assert_eq!(grain.jobs.get(&ID).unwrap().1.steps, u32::MAX);
+}
+
+#[test]
+fn time_in_which_a_job_is_held_does_not_expire_it() {
+    let mut grain = Grain::with(StoredCall { or: Some(Box::new(call())), ..call() });
+    for (failures, is_held) in (0..).zip([true, true, false, false]) {
+        assert!(grain.sent.is_empty(), "after {failures} failures");
+        let message = Message {
+            job: ID,
+            position: Position { steps: 0, failures },
+            request: Some(Request::Failed("no".into())),
+            divergence: Some(Divergence { is_held, ..Divergence::default() }),
+            ..Message::default()
+        };
+        grain.turn(|jobs, turn| jobs.apply(message, turn));
+        grain = grain.moved();
+        grain.now += 2 * crate::work::retry::FALLBACK_TIMEOUT;
+    }
+    assert_eq!(grain.sent.len(), 1);
 }

@@ -49,8 +49,8 @@ impl Check<'_> {
             let mut added = new.iter().filter(|(name, _)| !old.contains_key(*name));
             if let Some((other, _)) = added.find(|(_, now)| !self.has_other_result(&path, before, now)) {
                 let problem = format!("the step seems to be renamed to `{other}`, so stored jobs would run it again");
-                let remedy = "Accept this change if its result has another type, or if they may run it. Otherwise \
-                              keep its name";
+                let remedy = "Accept this change if its result has another type, or if they may run it, and declare \
+                              the old name with `job.removed_steps`. Otherwise keep its name";
                 self.report(&path, problem, remedy);
             }
         }

@@ -136,7 +136,7 @@ impl ObservedGrain {
                     self.failures.insert(method.clone(), TurnFailure { error: error.clone(), at, backoff });
                 }
             }
-            ActivityKind::TurnBegan { .. } | ActivityKind::Read { .. } => {}
+            ActivityKind::TurnBegan { .. } | ActivityKind::Read { .. } | ActivityKind::JobDiverged { .. } => {}
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use gristmill_core::transaction::job::{Journal, Position};
 use gristmill_core::transaction::{Rows, StoredCall};
+use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
 use super::runner::call_context;
@@ -55,9 +56,10 @@ async fn returns<G: GrainState>(activation: &Activation<G>, call: &StoredCall, r
 
     let job = Job { view, run: Arc::clone(run), method: method.name };
     let mut function = pin!(G::__job(method.id, Call::new(&envelope), &job, services));
-    poll_fn(|cx| match function.as_mut().poll(cx) {
+    // Out of budget, the function would seem to wait for a step that is recorded.
+    unconstrained(poll_fn(|cx| match run.poll_function(function.as_mut(), cx) {
         Poll::Pending if run.is_in_step() => Poll::Ready(false),
         polled => polled.map(|result| result.is_ok()),
-    })
+    }))
     .await
 }

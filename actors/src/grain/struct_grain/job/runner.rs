@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::select;
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Position, Request, Runner, Suspicion};
+use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Request, Runner, Suspicion};
 use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
@@ -63,6 +63,10 @@ pub(super) async fn attempt<G: GrainState>(
     let function = pin!(async {
         observer::job_began(&activation.context.identity, &call.method);
         let end = run_function(&activation, &call, &run).await;
+        let end = match run.divergence() {
+            Some(divergence) => end.map(|end| divergence.ending(end)),
+            None => end,
+        };
         observer::job_ended(&activation.context.identity, &call.method, end.as_ref());
         let Some(end) = end else { return };
         record_failure(&activation.context, &call.method, &end);
@@ -123,7 +127,7 @@ async fn run_function<G: GrainState>(
     let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name };
     let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
     let mut stalled = pin!(run.stalled());
-    poll_fn(|cx| match function.as_mut().poll(cx) {
+    poll_fn(|cx| match run.poll_function(function.as_mut(), cx) {
         Poll::Ready(Ok(Ok(_))) => Poll::Ready(Some(Request::Returned(()))),
         Poll::Ready(Ok(Err(error))) => Poll::Ready(Some(ending(&error))),
         Poll::Ready(Err(panic)) => {
@@ -176,22 +180,32 @@ async fn send_requests<G: GrainState>(
     mut queue: UnboundedReceiver<QueuedRequest<G>>,
 ) {
     let grain = own_grain(&activation.context);
-    while let Some(QueuedRequest { request, update, done }) = queue.recv().await {
+    while let Some(QueuedRequest { mut request, update, done }) = queue.recv().await {
+        // Only now has the function polled all branches of the step's `select!` or `join!`.
+        if let Request::Record(step) | Request::Update(step) = &mut request {
+            step.is_concurrent = run.lock().journal.order.is_concurrent(step);
+        }
         *lock(&run.update) = match (&request, update) {
             (Request::Update(step), Some(apply)) => Some(PendingUpdate { step: step.clone(), apply }),
             _ => None,
         };
 
-        let is_step = matches!(request, Request::Record(_) | Request::Update(_));
         let position = run.lock().position;
         let has_failed = matches!(request, Request::Failed(_));
         let failed_steps = if has_failed { run.lock().unfinished.iter().copied().collect() } else { Vec::new() };
-        let message = Message { runner: run.me, job: run.id.clone(), position, request: Some(request), failed_steps };
+        let message = Message {
+            runner: run.me,
+            job: run.id.clone(),
+            position,
+            request: Some(request),
+            failed_steps,
+            divergence: run.divergence(),
+        };
 
         match send_with_retries(&activation.context, &grain, run, &message).await {
             RequestOutcome::Accepted => {
-                if is_step {
-                    run.lock().position = Position { steps: position.steps + 1, failures: 0 };
+                if let Some(Request::Record(step) | Request::Update(step)) = &message.request {
+                    run.recorded(step, position.steps);
                     run.reach(Milestone::Recorded);
                 } else if message.request == Some(Request::Recovered(())) {
                     run.lock().position.failures = 0;

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::job::{CallingJob, MAX_JOURNAL_BYTES, MAX_STEPS, Request as JobRequest, Step};
+use gristmill_core::transaction::job::{
+    CallingJob, MAX_JOURNAL_BYTES, MAX_STEPS, Replay, Request as JobRequest, Step, StepKind,
+};
 use gristmill_messages::ClusterIdentity;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::call::call_error::{CallError, Refusal};
 use crate::call::json::{self, Value, unknown};
@@ -66,7 +68,7 @@ impl<G: GrainState> Job<G> {
     where
         F: Future<Output = Result<T, StepError>>,
     {
-        let (step, _named) = self.next(name).await;
+        let (step, _named) = self.next(name, StepKind::Work).await;
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
@@ -92,7 +94,9 @@ impl<G: GrainState> Job<G> {
         match self.run.work(work).await {
             Ok(value) => {
                 self.run.lock().unfinished.remove(&id);
-                self.record(busy, step, value).await
+                let value = self.record(busy, step, value).await;
+                self.run.ready_to_return(name).await;
+                value
             }
             Err(StepError(error)) => self.fail(Some(busy), name, error).await,
         }
@@ -135,7 +139,7 @@ impl<G: GrainState> Job<G> {
     /// It cannot refuse: an `Err` that it returns is a result like any other, and is committed. If it panics or its
     /// commit fails, the turn is undone and the job is retried.
     pub async fn update<T: Value>(&self, name: &str, change: impl FnOnce(&mut G, &Turn<G>) -> T + Send + 'static) -> T {
-        let (step, _named) = self.next(name).await;
+        let (step, _named) = self.next(name, StepKind::Update).await;
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
@@ -146,6 +150,7 @@ impl<G: GrainState> Job<G> {
             return self.halt(Some(busy), None).await;
         };
         drop(busy);
+        self.run.ready_to_return(name).await;
         self.decode(name, &json).await
     }
 
@@ -155,19 +160,24 @@ impl<G: GrainState> Job<G> {
     /// It may miss a state that does not last. A change can also commit just after the timeout, so make a decision that
     /// depends on both in an [`update`](Self::update). While a job only waits, its grain can be deactivated. A wait
     /// that does not end at once counts as two steps, because it records its deadline too.
+    ///
+    /// To wait for the first of several waits or steps, use `tokio::select!`. Every replay has the same winner.
+    #[doc(alias("select", "race"))]
     pub async fn until<T: Value>(
         &self,
         name: &str,
         timeout: Duration,
         condition: impl Fn(&G) -> Option<T>,
     ) -> Option<T> {
-        let (step, _named) = self.next(name).await;
+        let (step, _named) = self.next(name, StepKind::Wait).await;
         // A list, because JSON cannot tell `Some(())` from `None`.
         let mut found: Vec<T> = match self.recorded(&step).await {
             Some(found) => found,
             None => {
                 let found = self.await_state(&step, timeout, condition).await;
-                self.record(self.enter().await, step, Vec::from_iter(found)).await
+                let found = self.record(self.enter().await, step, Vec::from_iter(found)).await;
+                self.run.ready_to_return(name).await;
+                found
             }
         };
         found.pop()
@@ -176,6 +186,19 @@ impl<G: GrainState> Job<G> {
     /// Waits for a duration, counted from the first attempt that has reached this step.
     pub async fn sleep(&self, name: &str, duration: Duration) {
         self.until(name, duration, |_| None::<()>).await;
+    }
+
+    /// Declares that the steps, updates and waits whose names match were removed on purpose, as in
+    /// `job.removed_steps(|name| name.starts_with("upload "))`. Call it before the first step.
+    ///
+    /// A job that has recorded them is then neither reported as diverged nor [held](crate::Kind::hold_diverged_jobs).
+    /// It records nothing, and a step that still has such a name still returns its recorded result.
+    #[doc(alias("patched", "deprecate_patch"))]
+    pub fn removed_steps(&self, is_removed: impl Fn(&str) -> bool) {
+        let names = self.run.lock().journal.expected.names();
+        for name in names.iter().filter(|name| is_removed(name)) {
+            self.run.lock().journal.expected.remove(name);
+        }
     }
 
     /// The name of the job's grain within its kind.
@@ -231,17 +254,39 @@ impl<G: GrainState> Job<G> {
         }
     }
 
-    async fn next<'a>(&'a self, name: &'a str) -> (Step, Named<'a, G>) {
+    /// Opens a step, and waits until it may begin or return its recorded result.
+    async fn next<'a>(&'a self, name: &'a str, kind: StepKind) -> (Step, Named<'a, G>) {
         // The outer step could neither finish after a move, nor keep the numbers of later steps in a replay.
         if self.run.abort_if_working() {
             return self.fail(None, name, invalid("it begins inside the work of another step: move it out")).await;
         }
         // Concurrent branches would get each other's results if a replay reached their steps in another order.
-        let Some(next) = self.run.next(name) else {
+        let Some((step, named)) = self.run.next(name, kind) else {
             let problem = "another step with this name is running: give concurrent steps different names";
             return self.fail(None, name, invalid(problem)).await;
         };
-        next
+        if self.run.is_held() {
+            return self.fail(None, name, GrainError::internal("it cannot be replayed")).await;
+        }
+
+        let replay = self.run.lock().journal.replay(&step);
+        match replay {
+            Replay::New => self.run.ready_to_begin(name).await,
+            Replay::Recorded => self.run.ready_to_return(name).await,
+            // Boxed, so that the future of a step stays small.
+            Replay::TimedOut(limit) => Box::pin(self.await_drop(name, limit)).await,
+        }
+        (step, named)
+    }
+
+    /// Never returns. It fails the attempt unless the function drops it in time.
+    async fn await_drop(&self, name: &str, limit: Duration) {
+        // A job that looks idle would lose its timer with its activation.
+        let busy = self.run.enter();
+        sleep(limit).await;
+        let problem = "an earlier attempt has dropped it and continued, as after a timeout, but this one waits for it: \
+                       restore the timeout, or rename the step to run it again";
+        self.fail(busy, name, GrainError::internal(problem)).await
     }
 
     async fn recorded<T: Value>(&self, step: &Step) -> Option<T> {

@@ -8,6 +8,7 @@ use gristmill_messages::Payload;
 use gristmill_storage::{Sql, StorageError};
 use smol_str::SmolStr;
 
+use super::divergence::DivergingJob;
 use super::steps::journal_is_full;
 use super::supervisor::JobHost;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
@@ -66,7 +67,11 @@ impl<G: GrainState> JobHost<G> {
             }
             Some(_) => {}
         }
+        let diverging = DivergingJob::of(&message, &jobs);
         self.in_turn(|turn| jobs.apply(message, turn))?;
+        if let Some(job) = diverging {
+            job.check(&jobs, &self.activation.context)?;
+        }
 
         match updated {
             Some(state) => self.end_update(current, state, jobs, view)?,

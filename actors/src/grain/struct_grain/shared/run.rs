@@ -1,17 +1,21 @@
 //! One attempt of a job, as its function, its runner, its supervisor and the turns of its grain share it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Wake as _, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::job::{Failures, JobId, Journal, Position, Request, Runner, Step};
+use gristmill_core::transaction::job::{
+    Divergence, Failures, JobId, Journal, Position, Request, Runner, Step, StepKind,
+};
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::unrecorded::UnrecordedSteps;
+use super::waker::FlagWaker;
 use crate::call::GrainError;
 use crate::grain::durable::turn::Turn;
 use crate::grain::settings::KindSettings;
@@ -29,6 +33,9 @@ pub(crate) struct Run<G> {
     pub(crate) me: Runner,
     pub(crate) settings: Arc<KindSettings>,
     pub(crate) first_milestone: SetOnce<Milestone>,
+    pub(crate) began: Instant,
+    /// Wakes the function.
+    pub(crate) waker: Arc<FlagWaker>,
     state: Mutex<RunState>,
     /// Each running step has at most one request. The runner sends them, so that a step which is dropped or no longer
     /// polled cannot leave the position in doubt.
@@ -52,8 +59,8 @@ pub(crate) struct RunState {
     pub(crate) permit: Weak<Permit>,
     /// The ids of the steps whose work has begun and not succeeded.
     pub(crate) unfinished: BTreeSet<u64>,
-    /// The names of the steps, updates and waits that have not returned.
-    names: BTreeSet<String>,
+    /// The steps that wait for the journal to release them, by name.
+    pub(crate) parked: BTreeMap<String, Waker>,
     /// The number of steps that have begun and are not recorded yet.
     busy: usize,
     waits: Vec<Wait>,
@@ -130,6 +137,8 @@ impl<G> Run<G> {
             me,
             settings,
             first_milestone: SetOnce::new(),
+            began: Instant::now(),
+            waker: Arc::default(),
             state: Mutex::new(RunState { position, ..RunState::default() }),
             requests,
             update: Mutex::default(),
@@ -145,12 +154,9 @@ impl<G> Run<G> {
     }
 
     /// Numbers the next step with this name. Returns `None` while another one has the name.
-    pub(crate) fn next<'a>(&'a self, name: &'a str) -> Option<(Step, Named<'a, G>)> {
-        let mut state = self.lock();
-        if !state.names.insert(name.into()) {
-            return None;
-        }
-        Some((state.journal.next(name), Named { run: self, name }))
+    pub(crate) fn next<'a>(&'a self, name: &'a str, kind: StepKind) -> Option<(Step, Named<'a, G>)> {
+        let step = self.lock().journal.open(name, kind)?;
+        Some((step, Named { run: self, name }))
     }
 
     /// Begins a step, unless the attempt has halted.
@@ -173,10 +179,36 @@ impl<G> Run<G> {
 
     /// Has the runner send a request. Returns `None` if it was not accepted, in which case the attempt has halted.
     pub(crate) async fn request(&self, request: Request, update: Option<Update<G>>) -> Option<Bytes> {
+        self.enqueue(request, update).await.ok()
+    }
+
+    /// Like [`request`](Self::request), but the caller need not wait.
+    pub(crate) fn enqueue(&self, request: Request, update: Option<Update<G>>) -> oneshot::Receiver<Bytes> {
         let (done, accepted) = oneshot::channel();
         self.lock().requests += 1;
-        self.requests.send(QueuedRequest { request, update, done }).ok()?;
-        accepted.await.ok()
+        // If the runner has ended, this drops `done`.
+        drop(self.requests.send(QueuedRequest { request, update, done }));
+        accepted
+    }
+
+    /// Notes that the record with this index is stored.
+    pub(crate) fn recorded(&self, step: &Step, index: u32) {
+        let mut state = self.lock();
+        state.position = Position { steps: index + 1, failures: 0 };
+        state.journal.order.recorded(step, index);
+        drop(state);
+        self.waker.wake_by_ref();
+    }
+
+    /// How the job would diverge if it ended now.
+    pub(crate) fn divergence(&self) -> Option<Divergence> {
+        let description = self.lock().journal.expected.divergence()?;
+        Some(Divergence { description, is_held: self.settings.holds_diverged_jobs })
+    }
+
+    /// Whether the job will be held, whatever this attempt does next.
+    pub(crate) fn is_held(&self) -> bool {
+        self.settings.holds_diverged_jobs && self.lock().journal.expected.has_mismatch()
     }
 
     /// Lets no further step begin. The attempt ends, with its first failure if it has one, once no step is running.
@@ -201,7 +233,7 @@ impl<G> Run<G> {
 
     /// Whether a step, an update or a wait has not returned.
     pub(crate) fn is_in_step(&self) -> bool {
-        !self.lock().names.is_empty()
+        self.lock().journal.order.has_open_steps()
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -213,7 +245,7 @@ impl<G> Run<G> {
         let mut state = self.lock();
         let earliest =
             |one: Wait, other: Wait| Wait { end: one.end.min(other.end), revision: one.revision.min(other.revision) };
-        let is_idle = state.busy == 0 && !self.is_halted();
+        let is_idle = state.busy == 0 && !self.is_halted() && !state.journal.order.has_waiting_steps();
         state.idle = if is_idle { state.waits.iter().copied().reduce(earliest) } else { None };
         if state.idle.is_some_and(|wait| wait.end > 0) {
             self.reach(Milestone::Waiting);
@@ -285,7 +317,13 @@ impl<G> Drop for Busy<'_, G> {
 
 impl<G> Drop for Named<'_, G> {
     fn drop(&mut self) {
-        self.run.lock().names.remove(self.name);
+        let mut state = self.run.lock();
+        state.parked.remove(self.name);
+        let closed = state.journal.close(self.name);
+        drop(state);
+        if let Err(error) = closed {
+            self.run.halt(Some(ending(&GrainError::internal(format_args!("step `{}`: {error}", self.name)))));
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
-use crate::telemetry::statistics::{HotGrain, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal};
+use crate::telemetry::statistics::{Failure, HotGrain, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal};
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
 /// condition itself, so a single report is complete, and does not depend on how often one is requested.
@@ -50,6 +50,9 @@ pub struct Diagnostics {
     /// Set if it has withdrawn.
     #[prost(message, optional, tag = "12")]
     pub withdrawal: Option<Withdrawal>,
+    /// By kind and method, the jobs that have recently ended although they had diverged.
+    #[prost(message, repeated, tag = "14")]
+    pub diverged_jobs: Vec<Failure>,
 }
 
 impl Diagnostics {
@@ -77,6 +80,7 @@ impl Diagnostics {
             topology_since,
             failing_since: statistics.failures.failing_since(),
             withdrawal: node.withdrawal.load().as_deref().cloned(),
+            diverged_jobs: statistics.diverged_jobs.recent(),
         }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "RepeatedUpdate",
         rule: "update_is_committed_once",
         file: "actors/src/grain/struct_grain/job/steps.rs",
-        text: "-> T + Send + 'static) -> T {\n        let (step, _named) = self.next(name).await;",
+        text: "self.next(name, StepKind::Update).await;",
         replacement: "$0 if $ON { self.run.lock().journal.take(&step); }",
     },
     // A supervisor plans for the latest snapshot without waiting for its commit.

@@ -1,0 +1,126 @@
+use super::*;
+use crate::transaction::stored::format::encoded;
+
+fn journal(records: &[Step]) -> Journal {
+    Journal::new(records.iter().map(|record| (Bytes::new(), encoded(record))).collect()).unwrap()
+}
+
+/// As version 0.1.2 records it.
+fn result(name: &str) -> Step {
+    Step { name: name.into(), ..Step::default() }
+}
+
+fn deadline(name: &str) -> Step {
+    Step { is_deadline: true, ..result(name) }
+}
+
+fn concurrent(name: &str) -> Step {
+    Step { kind: StepKind::Work.into(), is_concurrent: true, ..result(name) }
+}
+
+/// Opens a step, and returns whether it may proceed at once.
+fn reach(journal: &mut Journal, name: &str) -> bool {
+    let step = journal.open(name, StepKind::Work).unwrap();
+    match journal.replay(&step) {
+        Replay::New => journal.order.may_begin(name),
+        Replay::Recorded => journal.order.may_return(name),
+        Replay::TimedOut(_) => false,
+    }
+}
+
+#[test]
+fn sequential_steps_never_wait() {
+    let mut journal = journal(&[result("a"), result("b")]);
+    for name in ["a", "b", "new"] {
+        assert!(reach(&mut journal, name));
+        journal.close(name).unwrap();
+    }
+    assert_eq!(journal.expected.divergence(), None);
+}
+
+#[test]
+fn results_return_in_order_before_a_step_begins() {
+    let mut journal = journal(&[result("removed"), concurrent("b"), concurrent("a")]);
+    assert_eq!(["new", "a", "b"].map(|name| reach(&mut journal, name)), [false; 3]);
+    assert_eq!(journal.order.release(), ["b"]);
+    assert_eq!(["a", "b"].map(|name| journal.order.may_return(name)), [false, true]);
+    assert_eq!(journal.order.release(), ["a"]);
+
+    // The function has set `a` aside, and does not poll it.
+    assert_eq!(journal.order.release(), ["new"]);
+    assert!(journal.order.may_begin("new"));
+    assert!(!journal.order.may_return("a"));
+    assert_eq!(journal.order.release(), ["a"]);
+}
+
+#[test]
+fn race_of_waits_in_an_old_journal_keeps_its_winner() {
+    let mut journal = journal(&[deadline("a"), deadline("b"), result("b"), result("a")]);
+    assert_eq!(["b", "a"].map(|name| reach(&mut journal, name)), [false; 2]);
+    assert_eq!(journal.order.release(), ["b"]);
+}
+
+#[test]
+fn loser_of_a_recorded_result_needs_no_record() {
+    let mut journal = journal(&[concurrent("winner")]);
+    assert_eq!(["winner", "loser"].map(|name| reach(&mut journal, name)), [false; 2]);
+    journal.order.release();
+    assert!(journal.order.may_return("winner"));
+    journal.close("loser").unwrap();
+    assert_eq!(journal.take_timeouts(0), []);
+}
+
+#[test]
+fn timeout_is_stored_before_the_next_step_begins() {
+    let mut journal = Journal::default();
+    reach(&mut journal, "a");
+    journal.close("a").unwrap();
+    let timeout = journal.take_timeouts(500).remove(0);
+    assert_eq!(encoded(&timeout), b"\x0a\x01a\x10\xff\xff\xff\xff\x0f\x22\x03500"[..]);
+
+    assert!(!reach(&mut journal, "b"));
+    assert!(journal.order.release().is_empty());
+    journal.order.recorded(&timeout, 0);
+    assert_eq!(journal.order.release(), ["b"]);
+}
+
+#[test]
+fn timeout_overrides_a_result_and_is_recorded_once() {
+    let mut journal = journal(&[result("a"), Step { number: !0, value: "500".into(), ..result("a") }]);
+    let step = journal.open("a", StepKind::Work).unwrap();
+    assert_eq!(journal.replay(&step), Replay::TimedOut(Duration::from_millis(10_500)));
+    journal.close("a").unwrap();
+    assert_eq!(journal.take_timeouts(500), []);
+    assert_eq!(journal.expected.divergence(), None);
+}
+
+#[test]
+fn timeout_of_a_replayed_result_is_an_error() {
+    let mut journal = journal(&[concurrent("a")]);
+    reach(&mut journal, "a");
+    assert_eq!(journal.close("a"), Err(DroppedResult));
+}
+
+#[test]
+fn shorter_loop_and_skipped_wait_diverge() {
+    let mut journal = journal(&[result("mail"), Step { number: 1, ..result("mail") }, deadline("reply")]);
+    reach(&mut journal, "mail");
+    let expected = "the replay did not reach the recorded steps `mail` (reached 1 of 2 times), `reply`";
+    assert_eq!(journal.expected.divergence().unwrap(), expected);
+    assert!(!journal.expected.has_mismatch());
+}
+
+#[test]
+fn wait_that_became_a_step_diverges_unless_removed() {
+    let mut journal = journal(&[deadline("a"), deadline("b")]);
+    journal.expected.remove("a");
+    reach(&mut journal, "a");
+    reach(&mut journal, "b");
+    assert_eq!(journal.expected.divergence().unwrap(), "`b` is recorded as a wait, but is now a step");
+}
+
+#[test]
+fn stored_kind_and_concurrency_never_change() {
+    assert_eq!(encoded(&concurrent("a")), b"\x0a\x01a\x28\x01\x30\x01"[..]);
+    assert_eq!([StepKind::Update, StepKind::Wait].map(i32::from), [2, 3]);
+}

@@ -1,0 +1,185 @@
+//! The order in which the steps of an attempt return and begin, which gives a race the same winner in every replay.
+//!
+//! Concurrent results return one at a time, in the order of their records, and the function runs as far as it can
+//! between two of them. That holds in the first attempt as in a replay, so `select!` never has two to choose from. A
+//! step without a record begins only when no result can return, by which time the loser of a race has been dropped.
+//!
+//! The order applies among the steps that the function polls. A record that it does not reach, or whose future it has
+//! set aside, delays no other, so a new version may remove and move steps.
+//!
+//! Source: the event loop of Temporal's workflows, which delivers results in the order of the history.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem::take;
+
+use super::message::Step;
+
+/// Schedules the steps that are *open*: reached, and neither returned nor dropped. Their names are unique.
+#[derive(Debug, Default)]
+pub struct StepOrder {
+    open: BTreeMap<String, OpenStep>,
+    /// The indexes of the records that the function has not consumed.
+    unconsumed: BTreeSet<u32>,
+    /// The steps that wait to return, by the index of their record.
+    returning: BTreeMap<u32, String>,
+    /// The steps that wait to begin.
+    beginning: BTreeSet<String>,
+    /// The steps that may proceed until the function is blocked again.
+    released: BTreeSet<String>,
+    /// The number of steps that were opened.
+    opened: u64,
+    /// The value of `opened` when a result last returned, or zero if the function has been blocked since.
+    opened_at_return: u64,
+    /// The timeouts whose records are in flight.
+    pending_timeouts: usize,
+}
+
+/// Where the result of a step is recorded.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Place {
+    pub(super) index: u32,
+    pub(super) is_concurrent: bool,
+}
+
+/// Why a step is no longer open.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Closed {
+    /// It has returned, or the result of another step has made the function drop it. A replay does the same.
+    Deterministically,
+    /// Something without a record, such as a timer, has made the function drop it.
+    TimedOut { number: u32 },
+    /// The same, while the result of an earlier attempt was waiting to return.
+    TimedOutInReplay,
+}
+
+#[derive(Debug)]
+struct OpenStep {
+    number: u32,
+    /// The number of steps that were opened before it.
+    sequence: u64,
+    result: Option<Place>,
+    is_replayed: bool,
+    has_returned: bool,
+}
+
+impl StepOrder {
+    /// Whether a step without a record may begin. If not, it asks again once it is [released](Self::release).
+    pub fn may_begin(&mut self, name: &str) -> bool {
+        let is_released = self.released.remove(name);
+        let may_begin = self.pending_timeouts == 0 && (is_released || self.unconsumed.is_empty());
+        if may_begin {
+            self.beginning.remove(name);
+        } else {
+            self.beginning.insert(name.into());
+        }
+        may_begin
+    }
+
+    /// Whether a step may return its recorded result. If not, it asks again once it is [released](Self::release).
+    pub fn may_return(&mut self, name: &str) -> bool {
+        let Some(step) = self.open.get_mut(name) else { return true };
+        let Some(Place { index, is_concurrent }) = step.result else { return true };
+
+        // Even the first of concurrent results waits, so that the other branches are polled and number their steps.
+        let is_next = !is_concurrent && self.unconsumed.first() == Some(&index) && self.returning.is_empty();
+        if !self.released.remove(name) && !is_next {
+            self.returning.insert(index, name.into());
+            return false;
+        }
+
+        step.has_returned = true;
+        self.unconsumed.remove(&index);
+        self.opened_at_return = self.opened;
+        true
+    }
+
+    /// Called when the function is blocked. Returns the steps that may proceed now.
+    pub fn release(&mut self) -> Vec<String> {
+        self.opened_at_return = 0;
+        self.released = match self.returning.pop_first() {
+            Some((_, name)) => [name].into(),
+            None if self.pending_timeouts == 0 => take(&mut self.beginning),
+            None => BTreeSet::new(),
+        };
+        self.released.iter().cloned().collect()
+    }
+
+    /// Whether any step is open.
+    #[must_use]
+    pub fn has_open_steps(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Whether a step waits to be released.
+    #[must_use]
+    pub fn has_waiting_steps(&self) -> bool {
+        !self.returning.is_empty() || !self.beginning.is_empty()
+    }
+
+    /// Whether any other step is open.
+    #[must_use]
+    pub fn is_concurrent(&self, step: &Step) -> bool {
+        self.open.iter().any(|(name, open)| *name != step.name || open.number != step.number)
+    }
+
+    /// Notes that this attempt has stored a record.
+    pub fn recorded(&mut self, step: &Step, index: u32) {
+        if step.is_timeout() {
+            self.pending_timeouts = self.pending_timeouts.saturating_sub(1);
+            return;
+        }
+        if let Some(open) = self.open.get_mut(&step.name)
+            && open.number == step.number
+            && !step.is_deadline
+        {
+            open.result = Some(Place { index, is_concurrent: step.is_concurrent });
+            self.unconsumed.insert(index);
+        }
+    }
+
+    /// Adds a record of an earlier attempt.
+    pub(super) fn expect(&mut self, index: u32) {
+        self.unconsumed.insert(index);
+    }
+
+    /// Consumes a record that does not return.
+    pub(super) fn skip(&mut self, index: u32) {
+        self.unconsumed.remove(&index);
+    }
+
+    /// Lets no step begin until one more timeout is [recorded](Self::recorded).
+    pub(super) const fn await_timeout(&mut self) {
+        self.pending_timeouts += 1;
+    }
+
+    pub(super) fn is_open(&self, name: &str) -> bool {
+        self.open.contains_key(name)
+    }
+
+    pub(super) fn open(&mut self, step: &Step, result: Option<Place>) {
+        let is_replayed = result.is_some();
+        let open = OpenStep { number: step.number, sequence: self.opened, result, is_replayed, has_returned: false };
+        self.open.insert(step.name.clone(), open);
+        self.opened += 1;
+    }
+
+    pub(super) fn close(&mut self, name: &str) -> Closed {
+        let Some(step) = self.open.remove(name) else { return Closed::Deterministically };
+        self.beginning.remove(name);
+        let mut was_waiting = self.released.remove(name);
+        if let Some(Place { index, .. }) = step.result {
+            self.unconsumed.remove(&index);
+            was_waiting |= self.returning.remove(&index).is_some();
+        }
+
+        if step.has_returned || step.sequence < self.opened_at_return {
+            Closed::Deterministically
+        } else if step.is_replayed && was_waiting {
+            Closed::TimedOutInReplay
+        } else {
+            Closed::TimedOut { number: step.number }
+        }
+    }
+}
