@@ -5,9 +5,11 @@
 mod harness;
 
 mod deletion;
+mod divergence;
 mod fallback;
 mod limits;
 mod poison;
 mod priority;
+mod races;
 mod recovery;
 mod retries;
