@@ -35,6 +35,8 @@ enum Ending {
     Returns,
     Refuses,
     Deletes,
+    SendsDeletion,
+    CallsDeletion,
     Fails,
 }
 
@@ -74,6 +76,10 @@ impl Rental {
         self.has_fallen_back = true;
     }
 
+    fn close(&mut self, turn: &Turn<Self>) {
+        turn.delete_grain();
+    }
+
     fn state(&self) -> Rental {
         self.clone()
     }
@@ -104,6 +110,13 @@ impl Rental {
             Ending::Returns => {}
             Ending::Refuses => return Err(Damaged.into()),
             Ending::Deletes => job.update("delete", |_, turn| turn.delete_grain()).await,
+            Ending::SendsDeletion => {
+                job.update("close", |_, turn| {
+                    turn.send(turn.me().close());
+                })
+                .await
+            }
+            Ending::CallsDeletion => job.call("close", job.me().close()).await.unwrap(),
             Ending::Fails => return Err(CallError::failed("the garage is closed").into()),
         }
         Ok(())
@@ -187,7 +200,8 @@ async fn dashboard_problems(world: &World) -> Vec<serde_json::Value> {
 #[test]
 fn each_deposit_that_a_rollback_loses_is_reported() {
     run(async |world, bank| {
-        let endings = [Ending::Returns, Ending::Refuses, Ending::Deletes].repeat(10);
+        let endings =
+            [Ending::Returns, Ending::Refuses, Ending::Deletes, Ending::SendsDeletion, Ending::CallsDeletion].repeat(8);
         canary(world, bank, bank.kind(Version::WithoutDeposit), 2, &endings).await;
         world.settle().await;
         let lost = bank.deposits();
@@ -225,6 +239,17 @@ fn held_jobs_return_their_deposits_after_the_upgrade() {
             assert!(!world.retry(|| rental.state()).await.has_fallen_back);
         }
         assert_eq!(reported(world, ""), BTreeSet::new());
+    });
+}
+
+#[test]
+fn held_job_is_reported_if_its_grain_is_deleted() {
+    run(async |world, bank| {
+        let old = bank.kind(Version::WithoutDeposit).hold_diverged_jobs();
+        let rentals = canary(world, bank, old, 1, &[Ending::Refuses]).await;
+        await_failures(world, bank, UNREACHED, 1).await;
+        rentals[0].close().await.unwrap();
+        assert_eq!(reported(world, ""), bank.deposits());
     });
 }
 

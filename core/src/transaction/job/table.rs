@@ -152,6 +152,12 @@ impl Jobs {
         self.jobs.get(job)?.failures.as_ref()
     }
 
+    /// The jobs that are held, with their errors as the descriptions.
+    pub fn held(&self) -> impl Iterator<Item = (&JobId, Divergence)> {
+        let held = self.jobs.iter().filter(|(_, job)| job.progress.is_held);
+        held.map(|(id, job)| (id, Divergence { description: job.last_error().into(), is_held: true }))
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &StartedJob> {
         self.jobs.values()
     }

@@ -11,6 +11,7 @@ use gristmill_core::transaction::{IdempotencyKey, Rows, StoredAnswer};
 use gristmill_storage::StorageError;
 use prost::Message as _;
 
+use super::divergence::DivergingJob;
 use super::dry_run::{DryRun, dry_run};
 use super::supervisor::JobHost;
 use crate::grain::struct_grain::shared::definition::GrainState;
@@ -39,6 +40,7 @@ impl<G: GrainState> DeletionHooks for JobHost<G> {
 
             let snapshot = driver.latest_snapshot();
             let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(snapshot.as_ref()) else { return Ok(()) };
+            driver.record_failure(self.report_diverged(turn, jobs).await)?;
             let candidates = driver.turn(|open| jobs.begin_deletion(driver.grain(), &mut open.transaction));
             for batch in candidates.unwrap_or_default().chunks(REPLAY_BATCH) {
                 let ends = batch.iter().map(|id| Candidate { host: self, turn, jobs, id }.end_if_complete());
@@ -53,6 +55,19 @@ impl<G: GrainState> DeletionHooks for JobHost<G> {
         let snapshot = driver.latest_snapshot();
         let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(snapshot.as_ref()) else { return true };
         jobs.admits_call(caller, self.me, driver.has_record())
+    }
+}
+
+impl<G: GrainState> JobHost<G> {
+    /// The last step of a job may have caused the deletion, in which case no other turn sees its end.
+    async fn report_diverged(&self, turn: &DeletingTurn<'_>, jobs: &Jobs) -> Result<(), StorageError> {
+        for job in DivergingJob::all(self, jobs) {
+            let candidate = Candidate { host: self, turn, jobs, id: &job.id };
+            if job.divergence.is_held || candidate.is_complete().await? {
+                job.report(&self.activation.context);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,24 +1,42 @@
 //! Reports or prevents the end of a job whose replay has diverged.
 
+use std::collections::BTreeMap;
+
 use gristmill_core::transaction::job::{Divergence, JobId, Jobs, Message};
 use gristmill_messages::logging;
 
+use super::supervisor::JobHost;
 use crate::call::{ErrorCode, GrainError};
 use crate::grain::GrainContext;
+use crate::grain::struct_grain::shared::definition::GrainState;
+use crate::runtime::sync::lock;
 use crate::telemetry::observer::struct_grain as observer;
 
 /// A job that diverges if the running turn ends it.
 pub(super) struct DivergingJob {
-    id: JobId,
+    pub(super) id: JobId,
     method: String,
-    divergence: Divergence,
+    pub(super) divergence: Divergence,
 }
 
 impl DivergingJob {
     pub(super) fn of(message: &Message, jobs: &Jobs) -> Option<Self> {
-        let divergence = message.divergence.clone()?;
-        let (call, _) = jobs.get(&message.job)?;
-        Some(Self { id: message.job.clone(), method: call.method.clone(), divergence })
+        Self::new(&message.job, message.divergence.clone()?, jobs)
+    }
+
+    /// The jobs that are held, or whose running attempt has not reached a recorded step.
+    pub(super) fn all<G: GrainState>(host: &JobHost<G>, jobs: &Jobs) -> Vec<Self> {
+        let runs = lock(&host.runs);
+        let running = runs.iter().filter_map(|(id, run)| Some((id, run.divergence()?)));
+        // An attempt that has replayed the steps supersedes the stored error.
+        let held = jobs.held().filter(|(id, _)| !runs.get(*id).is_some_and(|run| run.is_in_step()));
+        let all = BTreeMap::from_iter(held.chain(running));
+        all.into_iter().filter_map(|(id, divergence)| Self::new(id, divergence, jobs)).collect()
+    }
+
+    fn new(id: &JobId, divergence: Divergence, jobs: &Jobs) -> Option<Self> {
+        let (call, _) = jobs.get(id)?;
+        Some(Self { id: id.clone(), method: call.method.clone(), divergence })
     }
 
     /// Checks the jobs that the turn leaves. An error undoes the turn.
@@ -31,7 +49,11 @@ impl DivergingJob {
         if self.divergence.is_held {
             return Err(GrainError::new(ErrorCode::InvalidArgument, "an update that deletes the grain was undone"));
         }
+        self.report(context);
+        Ok(())
+    }
 
+    pub(super) fn report(&self, context: &GrainContext) {
         let identity = &context.identity;
         let job = &self.method;
         let divergence = &self.divergence.description;
@@ -42,6 +64,5 @@ impl DivergingJob {
         telemetry.metrics.diverged_jobs.add_one();
         telemetry.statistics.diverged_jobs.add(identity, job, divergence);
         observer::job_diverged(identity, job, divergence);
-        Ok(())
     }
 }
