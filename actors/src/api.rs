@@ -36,18 +36,21 @@ pub mod discovery {
     };
 }
 
-/// Durable calls (a transactional outbox), scheduled calls, jobs, and dead letters.
+/// Durable calls (a transactional outbox), scheduled and recurring calls, jobs, and dead letters.
 ///
 /// A grain sends them through its [`Turn`](crate::Turn).
 /// [`ClusterContext::durable_calls`](crate::ClusterContext::durable_calls) lists those that are pending.
 pub mod durable {
     pub use crate::grain::durable::outgoing::{GrainCall, OutgoingCall};
+    pub use crate::grain::durable::recurrence::Recurrence;
     pub use crate::grain::durable::turn::{Later, Sent};
     #[cfg(feature = "serde")]
     pub use crate::grain::struct_grain::{Job, JobCall, StepContext, StepError};
     pub use crate::persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
     #[doc(inline)]
     pub use gristmill_core::transaction::DurableCallStatus;
+    #[doc(inline)]
+    pub use gristmill_core::work::recurrence::RecurrenceError;
 }
 
 /// The trait of struct grains, interceptors, the life cycle of activations, and hosting an existing ractor actor as a

@@ -1,6 +1,8 @@
 //! Layer 1: adapters for Tokio and ractor, independent of clusters and grains.
 
 pub(crate) mod blocking;
+#[cfg(feature = "calendar")]
+mod calendar;
 pub(crate) mod clock;
 pub(crate) mod control;
 pub(crate) mod counts;

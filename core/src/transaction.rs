@@ -40,6 +40,7 @@ pub mod job;
 mod machine;
 mod outcome;
 mod retry;
+pub mod series;
 mod slot;
 mod snapshot;
 mod stored;

@@ -7,4 +7,5 @@
 pub mod concurrency;
 pub mod poison;
 pub mod priority;
+pub mod recurrence;
 pub mod retry;

@@ -19,6 +19,8 @@ pub(crate) const CLOSE: &str = "+close";
 pub(crate) const STREAM: &str = "+stream";
 /// A message of a job to its grain, or the wake-up of the grain's jobs.
 pub(crate) const JOB: &str = gristmill_core::transaction::job::JOB;
+/// The scheduled call that stores a recurring call.
+pub(crate) const SERIES: &str = gristmill_core::transaction::series::SERIES;
 /// A message of a stored topic.
 pub(crate) const PUBLISHED: &str = "+published";
 /// A [`PUBLISHED`] that has waited for its permit. It never leaves the node.

@@ -5,6 +5,7 @@ mod io;
 mod permit;
 mod published;
 mod read;
+mod series;
 #[cfg(feature = "serde")]
 mod snapshots;
 mod turns;

@@ -173,7 +173,8 @@ impl Entry {
             let StoredCall { kind, name, method, message, id, traceparent, trace, sender, metadata, job, .. } = call;
             let call = StoredCall { kind, name, method, message, id, sender, metadata, job, ..StoredCall::default() };
             changes.remove(self);
-            changes.send(&StoredCall { sent: now, traceparent, trace, job_depth: self.call.job_depth, ..call });
+            let StoredCall { due, job_depth, .. } = self.call;
+            changes.send(&StoredCall { sent: now, traceparent, trace, due, job_depth, ..call });
         } else if call.paused_until > 0 {
             changes.rewrite(self, StoredCall { paused_until: 0, ..call });
         } else if self.is_scheduled() && call.next > now {
@@ -305,6 +306,9 @@ impl Changes {
 
     /// A later change of the same call keeps the first change's knowledge of the stored row.
     fn change_schedule(&mut self, key: Bytes, change: ScheduleChange) {
+        if change.ends_series(self.schedule.get(&key).and_then(|earlier| earlier.new.as_ref())) {
+            self.cancel(keys::paired(&key), None);
+        }
         match self.schedule.entry(key) {
             MapEntry::Vacant(place) => {
                 place.insert(change);
@@ -319,6 +323,12 @@ impl Changes {
 }
 
 impl ScheduleChange {
+    /// Whether a turn cancels a series, or replaces it by a single call. Its pending run is then cancelled too.
+    pub(super) fn ends_series(&self, replaced: Option<&StoredCall>) -> bool {
+        let is_series = self.new.as_ref().is_some_and(StoredCall::is_series);
+        self.stored == Stored::Unknown && replaced.is_some_and(StoredCall::is_series) && !is_series
+    }
+
     fn write(&self, key: &Bytes, rows: &mut BTreeMap<Bytes, RowChange>) {
         let (time, removal) = match self.stored {
             Stored::Taken(time) => (Some(time), RowChange::Remove),

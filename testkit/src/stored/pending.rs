@@ -11,7 +11,8 @@ use gristmill::storage::{GrainStorage, Order, StorageError};
 use gristmill_core::topic::log::{self, RESUME, SubscriberKeys, Subscription};
 use gristmill_core::transaction::job::{JobId, Jobs, Step};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
-use gristmill_core::transaction::{Entry, Rows};
+use gristmill_core::transaction::series::Series;
+use gristmill_core::transaction::{Entry, Rows, StoredCall};
 use prost::Message;
 
 use super::text::{counted, describe_call, topic_name};
@@ -83,8 +84,10 @@ pub async fn pending_work(database: &dyn GrainStorage) -> Result<Vec<PendingWork
     let schedule = Entry::all(scan(database, Table::Schedule.all()).await?);
     let (wake_ups, schedule): (Vec<_>, Vec<_>) = schedule.partition(Entry::is_wake_up);
 
-    let mut work: Vec<_> = inbox.chain(schedule).filter_map(|entry| call(&entry)).collect();
-    work.extend(jobs(&scan(database, keys::all_jobs()).await?, &wake_ups)?);
+    let series: Vec<_> = schedule.iter().filter_map(|entry| Series::of(&entry.call)).collect();
+
+    let mut work: Vec<_> = inbox.chain(schedule).filter_map(|entry| call(&entry, &series)).collect();
+    work.extend(jobs(&scan(database, keys::all_jobs()).await?, &wake_ups, &series)?);
     for grain in database.grains(None, ALL).await? {
         if grain.kind == SYSTEM_KIND {
             work.extend(index_build(database, grain).await?);
@@ -98,7 +101,7 @@ pub async fn pending_work(database: &dyn GrainStorage) -> Result<Vec<PendingWork
 }
 
 /// `None` for the call that resumes a topic, which outlasts the topic's messages.
-fn call(entry: &Entry) -> Option<PendingWork> {
+fn call(entry: &Entry, series: &[Series]) -> Option<PendingWork> {
     let grain = entry.call.target();
     if topic_name(&grain).is_some() && entry.call.method == RESUME {
         return None;
@@ -107,11 +110,12 @@ fn call(entry: &Entry) -> Option<PendingWork> {
     let adjective = if entry.call.due == 0 { "durable" } else { "scheduled" };
     let text = format!("{adjective} call {}", describe_call(&entry.call, &grain));
     let error = (entry.attempts() > 0).then(|| entry.last_error().unwrap_or(CRASHED).into());
-    Some(PendingWork { due: entry.next_attempt(), error, ..PendingWork::new(grain, kind, &entry.call.method, text) })
+    let due = entry.next_attempt().or_else(|| time_of_run(&entry.call, series));
+    Some(PendingWork { due, error, ..PendingWork::new(grain, kind, &entry.call.method, text) })
 }
 
 /// `rows` are those of all jobs, so that a job is found even if it has lost its wake-up.
-fn jobs(rows: &Rows, wake_ups: &[Entry]) -> Result<Vec<PendingWork>, StorageError> {
+fn jobs(rows: &Rows, wake_ups: &[Entry], series: &[Series]) -> Result<Vec<PendingWork>, StorageError> {
     let started = rows.iter().filter_map(|(key, _)| keys::classify(key)).filter(|(_, kind)| *kind == RowKind::Job);
     let mut grains: Vec<_> = started.map(|(grain, _)| grain).collect();
     grains.dedup();
@@ -125,7 +129,7 @@ fn jobs(rows: &Rows, wake_ups: &[Entry]) -> Result<Vec<PendingWork>, StorageErro
         for job in jobs.pending(wake_up, |job, time| deadlines(job).contains(&time)) {
             let text = format!("job {}", describe_call(job.call, &grain));
             work.push(PendingWork {
-                due: job.due,
+                due: job.due.or_else(|| time_of_run(job.call, series)),
                 deadline: deadlines(&job.call.id).into_iter().min(),
                 error: job.error.map(String::from),
                 ..PendingWork::new(grain.clone(), WorkKind::Job, &job.call.method, text)
@@ -133,6 +137,11 @@ fn jobs(rows: &Rows, wake_ups: &[Entry]) -> Result<Vec<PendingWork>, StorageErro
         }
     }
     Ok(work)
+}
+
+/// A series may always have a run in progress. Its time shows that it is not the same one.
+fn time_of_run(call: &StoredCall, series: &[Series]) -> Option<u64> {
+    series.iter().any(|series| series.last_run() == Some(&call.id)).then_some(call.sent)
 }
 
 fn with_prefix(rows: &Rows, prefix: &[u8]) -> Rows {

@@ -3,6 +3,7 @@
 use gristmill::ClusterIdentity;
 use gristmill::generated::simulation::{STORED_TOPIC_KIND, json_excerpt};
 use gristmill_core::transaction::StoredCall;
+use gristmill_core::transaction::series::Series;
 
 /// The name of the topic that a grain stores, if it does.
 pub(super) fn topic_name(grain: &ClusterIdentity) -> Option<&str> {
@@ -12,6 +13,9 @@ pub(super) fn topic_name(grain: &ClusterIdentity) -> Option<&str> {
 
 /// The method and the arguments of a call, and its target unless that is `holder`.
 pub(super) fn describe_call(call: &StoredCall, holder: &ClusterIdentity) -> String {
+    if let Some(series) = Series::of(call) {
+        return format!("{} {}", describe_call(&series.call, holder), series.describe(call));
+    }
     let target = call.target();
     let method = match json_excerpt(&call.message).filter(|json| json != "{}") {
         Some(arguments) => format!("{} {arguments}", call.method),

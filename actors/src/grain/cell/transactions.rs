@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
-use crate::call::reserved::{CHANGE, JOB, PERMITTED, PUBLISHED};
+use crate::call::reserved::{CHANGE, JOB, PERMITTED, PUBLISHED, SERIES};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
@@ -35,7 +35,10 @@ impl<G: Grain> Cell<G> {
     pub(super) async fn handle_internal(&self, message: &Envelope) -> InternalStep {
         let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
         match &*message.message {
-            TICKET => self.handle_ticket(driver).await,
+            TICKET => match self.handle_ticket(driver).await {
+                InternalStep::Call(call, _) if call.message == SERIES => Box::pin(self.handle_series(driver)).await,
+                step => step,
+            },
             KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
             PUBLISHED | PERMITTED | JOB if self.yield_to_callers(message) => InternalStep::Done,
             PUBLISHED | PERMITTED => {
@@ -59,7 +62,7 @@ impl<G: Grain> Cell<G> {
         }
     }
 
-    /// Ends a turn that has SQL statements or a deletion, and waits for its commit to finish.
+    /// Ends a turn that has SQL statements, a recurring call or a deletion, and waits for its commit to finish.
     pub(super) async fn end_exclusive_turn(
         &self,
         driver: &Arc<Driver>,
@@ -117,6 +120,12 @@ impl<G: Grain> Cell<G> {
             return Break(DeactivationReason::Stopped);
         }
         Continue(())
+    }
+
+    async fn handle_series(&self, driver: &Arc<Driver>) -> InternalStep {
+        let advanced = self.run("advance a series", None, &mut self.running(), || driver.advance_series()).await;
+        self.end_turn(advanced.map_err(GrainError::internal).flatten());
+        InternalStep::Done
     }
 
     async fn handle_change(&self, driver: &Driver, message: &Envelope) -> InternalStep {

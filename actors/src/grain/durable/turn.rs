@@ -11,9 +11,10 @@ use gristmill_core::transaction::{Outgoing, StoredCall, StoredTrace, Transaction
 use gristmill_storage::internal::check_sql;
 use gristmill_storage::{Sql, StorageError};
 
-use super::outgoing::{Hash, OutgoingCall};
+use super::outgoing::{Captured, Hash, OutgoingCall};
+use super::recurrence::Recurrence;
 use crate::call::trace::{Relation, Side, w3c};
-use crate::call::{GrainError, Running};
+use crate::call::{ErrorCode, GrainError, Running};
 use crate::grain::GrainContext;
 use crate::persistence::{Driver, OpenTurn};
 use crate::runtime::clock::{milliseconds, since_1970, wall_clock};
@@ -77,14 +78,20 @@ pub struct Sent<'a> {
     position: Option<usize>,
 }
 
-/// A builder for a scheduled call: see [`Turn::at`].
+/// A builder for a scheduled call: see [`Turn::at`] and [`Turn::every`].
 #[doc(alias = "scheduled call")]
 #[derive(Debug)]
 pub struct Later<'a> {
     turn: &'a Scope,
-    due: SystemTime,
+    when: When,
     /// The hash of the call's name, if it has one.
     id: Option<[u8; 16]>,
+}
+
+#[derive(Debug)]
+enum When {
+    Once(SystemTime),
+    Recurring(Recurrence),
 }
 
 impl Turn {
@@ -132,7 +139,7 @@ impl<G> Turn<G> {
     #[doc(alias = "schedule")]
     #[must_use = "nothing is scheduled until `send` is called"]
     pub const fn at(&self, due: SystemTime) -> Later<'_> {
-        Later { turn: &self.scope, due, id: None }
+        Later { turn: &self.scope, when: When::Once(due), id: None }
     }
 
     /// Schedules a call to run after a delay. See [`at`](Self::at).
@@ -141,8 +148,22 @@ impl<G> Turn<G> {
         self.at(SystemTime::UNIX_EPOCH + since_1970().saturating_add(delay).min(MAX_DUE))
     }
 
-    /// Cancels an equal call that this grain has [scheduled](Self::at) without a name, and its equal jobs. If there is
-    /// none, the miss is logged and counted in the metric `missed_cancellations`.
+    /// Schedules a recurring call, at an interval (a `Duration`) or by a calendar rule.
+    ///
+    /// Each run is a durable call with its own [`id`](Self::id) and its nominal [`due`](Self::due) time. It is sent
+    /// once the previous run has ended, in whatever way: see [`Recurrence::catch_up`]. The series lasts until it is
+    /// [cancelled](Self::cancel) or replaced, or this grain is deleted.
+    ///
+    /// It replaces an equal or equally [named](Later::named) call. If that has the same rule, the series keeps its
+    /// times, so scheduling it again is harmless. An invalid rule fails the turn with `InvalidArgument`.
+    #[doc(alias("cron", "periodic", "recurring"))]
+    #[must_use = "nothing is scheduled until `send` is called"]
+    pub fn every(&self, recurrence: impl Into<Recurrence>) -> Later<'_> {
+        Later { turn: &self.scope, when: When::Recurring(recurrence.into()), id: None }
+    }
+
+    /// Cancels an equal [scheduled](Self::at) or [recurring](Self::every) call of this grain that has no name, and its
+    /// equal jobs. If there is none, the miss is logged and counted in the metric `missed_cancellations`.
     pub fn cancel<C: OutgoingCall>(&self, call: C) {
         let checked = call.__capture().checked();
         self.scope.add(checked.map(|(call, hash)| Outgoing::Cancel(hash(&call), call.method)));
@@ -272,9 +293,31 @@ impl<'a> Later<'a> {
 
     /// Sends a durable call at the scheduled time. See [`Turn::send`].
     pub fn send<C: OutgoingCall>(self, call: C) -> Sent<'a> {
-        let due = self.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        match &self.when {
+            When::Once(due) => self.send_once(call.__capture(), *due),
+            When::Recurring(recurrence) => self.send_recurring(call.__capture(), recurrence),
+        }
+    }
+
+    fn send_once(&self, call: Captured, due: SystemTime) -> Sent<'a> {
+        let due = due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // Rounded up so that the call is never early. Zero means that a call is not scheduled.
-        let due = milliseconds(due.saturating_add(Duration::from_nanos(999_999))).max(1);
+        self.schedule(call, milliseconds(due.saturating_add(Duration::from_nanos(999_999))).max(1))
+    }
+
+    fn send_recurring(&self, call: Captured, recurrence: &Recurrence) -> Sent<'a> {
+        let timetable = match recurrence.timetable(wall_clock()) {
+            Ok(timetable) => timetable,
+            Err(error) => return self.turn.add(Err(GrainError::new(ErrorCode::InvalidArgument, error.to_string()))),
+        };
+        let sent = self.schedule(call, timetable.next());
+        if let Some(position) = sent.position {
+            sent.driver.turn(|turn| turn.transaction.set_timetable(position, timetable));
+        }
+        sent
+    }
+
+    fn schedule(&self, call: Captured, due: u64) -> Sent<'a> {
         let schedule = |(mut call, hash): (StoredCall, Hash)| {
             let id = self.id.unwrap_or_else(|| hash(&call));
             // A job can still be cancelled by this id once it has begun.
@@ -283,7 +326,7 @@ impl<'a> Later<'a> {
             }
             Outgoing::Schedule(id, self.turn.sent(StoredCall { due, ..call }))
         };
-        self.turn.add(call.__capture().checked().map(schedule))
+        self.turn.add(call.checked().map(schedule))
     }
 }
 

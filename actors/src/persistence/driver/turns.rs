@@ -209,6 +209,7 @@ impl Driver {
         let deletes = self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false);
         if !deletes {
             self.learn_version().await?;
+            self.start_series().await?;
             return Ok(Vec::new());
         }
 

@@ -12,6 +12,7 @@ use crate::transaction::outcome::CallEvent;
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
 use crate::transaction::stored::format::StoredCall;
+use crate::work::recurrence::Timetable;
 
 /// The number of calls that a turn may send, schedule or cancel.
 pub const MAX_CALLS: usize = 1_000;
@@ -28,6 +29,8 @@ pub struct Transaction<S> {
     pub(crate) rows: BTreeMap<Bytes, RowChange>,
     pub(crate) statements: Vec<S>,
     pub(crate) calls: Vec<Outgoing>,
+    /// The timetables of the scheduled calls that recur, by call id, until these have become series.
+    pub(crate) timetables: BTreeMap<Bytes, Timetable>,
     /// What happens to jobs if the turn commits.
     pub(crate) events: Vec<CallEvent>,
     /// The index entries of the stored state, if the turn deletes its grain.
@@ -46,7 +49,7 @@ pub struct Transaction<S> {
 pub enum Outgoing {
     /// Appends it to the inbox of its target.
     Send(StoredCall),
-    /// Schedules it under an id for its time `due`, in place of an earlier call with that id.
+    /// Schedules it under an id for its time `next` or else `due`, in place of an earlier call with that id.
     Schedule([u8; 16], StoredCall),
     /// Cancels the scheduled call with an id. The text names it in the report of a miss.
     Cancel([u8; 16], String),
@@ -73,6 +76,7 @@ impl<S> Default for Transaction<S> {
             rows: BTreeMap::new(),
             statements: Vec::new(),
             calls: Vec::new(),
+            timetables: BTreeMap::new(),
             events: Vec::new(),
             deletes: None,
             is_dirty: false,
@@ -181,8 +185,8 @@ impl<S> Transaction<S> {
 
     /// Whether the next turn has to wait for its commit, and the version of the record has to be known before it ends.
     #[must_use]
-    pub const fn is_exclusive(&self) -> bool {
-        !self.statements.is_empty() || self.is_deletion()
+    pub fn is_exclusive(&self) -> bool {
+        !self.statements.is_empty() || self.is_deletion() || !self.timetables.is_empty()
     }
 
     /// Whether the turn has nothing to commit.

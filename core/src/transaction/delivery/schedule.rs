@@ -176,11 +176,13 @@ impl Schedule {
         self.backlog.clear();
     }
 
-    /// Discards what was read of a call that a turn has cancelled or rescheduled.
+    /// Discards what was read of a call that a turn has cancelled or rescheduled, and of its run if it is a series.
     pub(crate) fn forget(&mut self, key: &Bytes) {
+        let run = keys::paired(key);
         self.reader.forget(key);
+        self.reader.forget(&run);
         if let ScheduleStep::Reading(positions) = &mut self.step {
-            positions.retain(|position| position.key != key);
+            positions.retain(|position| position.key != key && position.key != run);
         }
     }
 
@@ -195,14 +197,15 @@ impl Schedule {
 
     /// Takes the next page from the backlog, and returns the ranges of its rows.
     fn begin_reading<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> Vec<Range<Bytes>> {
+        let is_changed = |key: &Bytes| pipeline.batches().any(|batch| batch.changes.schedule.contains_key(key));
         let mut ranges = Vec::new();
         let mut unchanged = Vec::new();
         for _ in 0..self.reader.window() {
             let Some(position) = self.backlog.pop_first() else { break };
             ranges.push(keys::only(keys::due(&position.key, position.time)));
             ranges.push(keys::with_marker(&position.key));
-            let is_changed = pipeline.batches().any(|batch| batch.changes.schedule.contains_key(&position.key));
-            if !is_changed {
+            // The call may be the run of a series that is being cancelled.
+            if !is_changed(&position.key) && !is_changed(&keys::paired(&position.key)) {
                 unchanged.push(position);
             }
         }

@@ -214,11 +214,15 @@ impl<W, S> Batch<W, S> {
 
     /// Records the stored rows of the calls that the batch schedules or cancels.
     fn found_scheduled(&mut self, grain: &ClusterIdentity, rows: Rows) {
+        let mut cancelled_runs = Vec::new();
         for entry in Entry::all(rows) {
             if entry.has_marker {
                 self.changes.put(keys::marker(&entry.key), RowChange::Clear);
             }
             if let Some(change) = self.changes.schedule.get_mut(&entry.key) {
+                if change.ends_series(Some(&entry.call)) {
+                    cancelled_runs.push(keys::paired(&entry.key));
+                }
                 change.stored = Stored::Read(Some(entry.call.next));
             }
         }
@@ -227,6 +231,10 @@ impl<W, S> Batch<W, S> {
             if let Some(call) = change.cancels.take() {
                 self.events.push(CallEvent::CancelMissed { grain: grain.clone(), call });
             }
+        }
+        // The next scan reads their rows.
+        for key in cancelled_runs {
+            self.changes.cancel(key, None);
         }
     }
 }

@@ -281,7 +281,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             match call {
                 Outgoing::Send(call) => changes.send(&call),
                 Outgoing::Schedule(id, call) => {
-                    let call = StoredCall { next: call.due, sequence: Some(next(&mut self.sequence)), ..call };
+                    let time = if call.next == 0 { call.due } else { call.next };
+                    let call = StoredCall { next: time, sequence: Some(next(&mut self.sequence)), ..call };
                     changes.schedule(invalidate(id), Stored::Unknown, call);
                 }
                 Outgoing::Cancel(id, what) => changes.cancel(invalidate(id), Some(what)),

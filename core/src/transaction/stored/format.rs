@@ -13,6 +13,9 @@ use sha2::{Digest as _, Sha256};
 /// The name of a job's [`Message`](crate::transaction::job::Message), and the method of the wake-up.
 pub const JOB: &str = "+job";
 
+/// The method of the scheduled call that stores a [`Series`](crate::transaction::series::Series).
+pub const SERIES: &str = "+every";
+
 /// The kind of the grains that store topics.
 pub const STORED_TOPIC_KIND: &str = "gristmill/topic";
 
@@ -230,7 +233,13 @@ impl StoredCall {
     /// Whether its turn runs a method of the application. Any other call is neither limited nor blamed for a crash.
     #[must_use]
     pub fn runs_user_code(&self) -> bool {
-        self.job.is_none() && self.method != JOB && self.kind != STORED_TOPIC_KIND
+        self.job.is_none() && self.method != JOB && !self.is_series() && self.kind != STORED_TOPIC_KIND
+    }
+
+    /// Whether it stores a recurring call.
+    #[must_use]
+    pub fn is_series(&self) -> bool {
+        self.method == SERIES
     }
 
     pub(crate) fn is_for(&self, grain: &ClusterIdentity) -> bool {

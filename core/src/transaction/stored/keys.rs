@@ -212,6 +212,17 @@ pub fn parse_inbox(key: &[u8]) -> Option<(&[u8], u64)> {
     Some((key.get(..key.len() - rest.len())?, u64::from_be_bytes(*rest.first_chunk()?)))
 }
 
+/// The id under which a series with this id schedules its runs, and the reverse.
+#[must_use]
+pub fn paired_id(id: [u8; 16]) -> [u8; 16] {
+    id.map(|byte| !byte)
+}
+
+/// Like [`paired_id`], for an `S` key.
+pub(crate) fn paired(key: &[u8]) -> Bytes {
+    key.split_last_chunk().map(|(prefix, id)| [prefix, &paired_id(*id)].concat().into()).unwrap_or_default()
+}
+
 /// The key to which a call of an inbox moves when it is rewritten. It keeps its position, and no key is used twice.
 pub(crate) fn next_revision(key: &[u8]) -> Bytes {
     let (call, revision) = match (parse(key), key.split_last_chunk::<5>()) {

@@ -54,7 +54,7 @@ async fn returns<G: GrainState>(activation: &Activation<G>, call: &StoredCall, r
     let Some(method) = Method::find::<G>(&envelope).filter(|method| method.shape == Shape::Job) else { return false };
     let Ok(view) = View::new(context, driver) else { return false };
 
-    let job = Job { view, run: Arc::clone(run), method: method.name };
+    let job = Job { view, run: Arc::clone(run), method: method.name, due: call.due };
     let mut function = pin!(G::__job(method.id, Call::new(&envelope), &job, services));
     // Out of budget, the function would seem to wait for a step that is recorded.
     unconstrained(poll_fn(|cx| match run.poll_function(function.as_mut(), cx) {

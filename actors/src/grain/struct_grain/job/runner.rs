@@ -124,7 +124,7 @@ async fn run_function<G: GrainState>(
         return Some(ending(&GrainError::unknown_call(context.identity(), member, &call.method)));
     };
 
-    let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name };
+    let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name, due: call.due };
     let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
     let mut stalled = pin!(run.stalled());
     poll_fn(|cx| match run.poll_function(function.as_mut(), cx) {

@@ -4,7 +4,7 @@ use std::any::type_name;
 use std::fmt::{self, Display};
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::{
@@ -220,6 +220,12 @@ impl<G: GrainState> Job<G> {
     #[must_use]
     pub fn __is_dry_run(&self) -> bool {
         self.run.lock().dry_run.is_some()
+    }
+
+    /// The time for which this job was scheduled, if it was. It is the same in every attempt.
+    #[must_use]
+    pub fn due(&self) -> Option<SystemTime> {
+        (self.due != 0).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(self.due))
     }
 
     async fn await_state<T>(&self, step: &Step, limit: Duration, condition: impl Fn(&G) -> Option<T>) -> Option<T> {

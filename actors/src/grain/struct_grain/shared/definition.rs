@@ -282,4 +282,6 @@ pub struct Job<G> {
     pub(crate) view: View<G>,
     pub(crate) run: Arc<Run<G>>,
     pub(crate) method: &'static str,
+    /// The time for which its call was scheduled; 0 if it was not.
+    pub(crate) due: u64,
 }
