@@ -15,6 +15,7 @@ mod random;
 mod recorder;
 mod regressions;
 mod runner;
+mod series;
 mod setup;
 mod workload;
 

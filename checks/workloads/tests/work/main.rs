@@ -12,4 +12,5 @@ mod poison;
 mod priority;
 mod races;
 mod recovery;
+mod recurrence;
 mod retries;

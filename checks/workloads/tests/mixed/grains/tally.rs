@@ -71,6 +71,7 @@ impl Tally for StoredTally {
         drop(self.apply(change, turn).await);
     }
 
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn set_reminder(&mut self, milliseconds: u64, context: &GrainContext) -> Result<(), GrainError> {
         context.remind(Self::RING, Duration::from_millis(milliseconds)).await?;
         Ok(())

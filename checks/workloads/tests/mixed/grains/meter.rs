@@ -1,0 +1,57 @@
+//! The grain with recurring calls. All runs of a series have one message, so they cannot be changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use gristmill::Turn;
+use gristmill::durable::Recurrence;
+use serde::{Deserialize, Serialize};
+
+/// The meter that schedules all series.
+pub(crate) const HOLDER: &str = "holder";
+
+pub(crate) const PERIOD: Duration = Duration::from_secs(1);
+
+/// The number of runs after which a series is cancelled.
+const RUNS: usize = 3;
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Meter {
+    /// The start of each series of this grain, by name.
+    pub(crate) started: BTreeMap<String, SystemTime>,
+    pub(crate) cancelled: BTreeSet<String>,
+    /// The runs that this grain has received.
+    pub(crate) runs: BTreeMap<String, Vec<Run>>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Run {
+    pub(crate) due: SystemTime,
+    pub(crate) is_after_cancellation: bool,
+}
+
+#[gristmill::grain]
+impl Meter {
+    /// Another `revision` makes it a different call with the same rule.
+    pub fn schedule(&mut self, turn: &Turn<Self>, series: String, target: String, revision: usize) {
+        if self.cancelled.contains(&series) {
+            return;
+        }
+        let start = *self.started.entry(series.clone()).or_insert_with(|| turn.now());
+        let rule = Recurrence::interval(PERIOD).starting(start).catch_up(true);
+        turn.every(rule).named(&series).send(MeterClient::new(turn, target).measure(series.clone(), revision));
+    }
+
+    pub fn cancel(&mut self, turn: &Turn<Self>, series: String) {
+        turn.cancel_named(&series);
+        self.cancelled.insert(series);
+    }
+
+    fn measure(&mut self, turn: &Turn<Self>, series: String, _revision: usize) {
+        let runs = self.runs.entry(series.clone()).or_default();
+        runs.push(Run { due: turn.due(), is_after_cancellation: self.cancelled.contains(&series) });
+        if runs.len() == RUNS {
+            turn.send(MeterClient::new(turn, HOLDER).cancel(series));
+        }
+    }
+}
