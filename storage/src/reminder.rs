@@ -6,7 +6,7 @@ use crate::clock::since_1970;
 
 /// A persistent timer that calls a method of a grain. The method may take the reminder as its message.
 ///
-/// Reminders (`GrainContext::remind`) are a legacy API. Use scheduled calls in new programs.
+/// Reminders (`GrainContext::remind`) are deprecated. This type is not, because timers and backends use it too.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Reminder {
     /// The method to call.

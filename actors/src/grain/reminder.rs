@@ -13,9 +13,6 @@ use crate::runtime::clock::{milliseconds, since_1970};
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 
 impl GrainContext {
-    /// Legacy API: use a scheduled call ([`Turn::after`](crate::Turn::after)) instead, which commits with the grain's
-    /// state and takes effect exactly once.
-    ///
     /// Sets a reminder that calls a method of this grain once, within about a second of when `after` has elapsed. The
     /// reminder is persistent: it fires even if the grain is inactive, and survives a restart of the whole cluster. It
     /// replaces any previous reminder for this method.
@@ -30,44 +27,39 @@ impl GrainContext {
     ///
     /// # Errors
     /// See [`StorageError`].
+    #[deprecated(since = "0.1.3", note = "use `turn.after(delay).send(call)`, which commits with the turn")]
     pub async fn remind(&self, method: &str, after: Duration) -> Result<Reminder, StorageError> {
         let reminder = new_reminder(method, after, Duration::ZERO);
         self.replace_reminder(method, Some(reminder.clone())).await?;
         Ok(reminder)
     }
 
-    /// Legacy API: use scheduled calls ([`Turn::after`](crate::Turn::after)) instead, and have each run schedule the
-    /// next.
-    ///
     /// Like [`remind`](Self::remind), but periodic, at most once a second. Periods that were missed during an outage
     /// result in a single call. An existing reminder with the same period keeps its schedule, so you can call this in
     /// `on_activate`.
     ///
     /// # Errors
     /// See [`StorageError`].
+    #[deprecated(since = "0.1.3", note = "use `turn.every(period).send(call)`, which commits with the turn")]
     pub async fn remind_every(&self, method: &str, period: Duration) -> Result<(), StorageError> {
         let period = period.max(MIN_PERIOD);
         self.replace_reminder(method, Some(new_reminder(method, period, period))).await
     }
 
-    /// Legacy API: for scheduled calls ([`Turn::after`](crate::Turn::after)), use
-    /// [`Turn::cancel`](crate::Turn::cancel).
-    ///
     /// Cancels the reminder for this method, if there is one. A call that is already in flight still arrives.
     ///
     /// # Errors
     /// See [`StorageError`].
+    #[deprecated(since = "0.1.3", note = "use scheduled calls, and `turn.cancel` or `turn.cancel_named`")]
     pub async fn cancel_reminder(&self, method: &str) -> Result<(), StorageError> {
         self.replace_reminder(method, None).await
     }
 
-    /// Legacy API: for scheduled calls ([`Turn::after`](crate::Turn::after)), use
-    /// [`durable_calls`](crate::ClusterContext::durable_calls).
-    ///
     /// Lists the reminders of this grain, in no particular order.
     ///
     /// # Errors
     /// See [`StorageError`].
+    #[deprecated(since = "0.1.3", note = "use scheduled calls, which `ClusterContext::durable_calls` lists")]
     pub async fn reminders(&self) -> Result<Vec<Reminder>, StorageError> {
         let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?;
         self.stored(storage.reminders(&self.identity).await)
@@ -82,7 +74,8 @@ impl GrainContext {
     async fn replace_reminder(&self, method: &str, new: Option<Reminder>) -> Result<(), StorageError> {
         let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?;
         loop {
-            let old = self.reminders().await?.into_iter().find(|old| old.method == method);
+            let old =
+                self.stored(storage.reminders(&self.identity).await)?.into_iter().find(|old| old.method == method);
             match (&old, &new) {
                 (None, None) => return Ok(()),
                 // An existing reminder that is due later than the new one was set by a wrong clock, so it is replaced.

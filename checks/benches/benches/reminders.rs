@@ -23,6 +23,7 @@ trait Alarm {
 struct Clock;
 
 impl Alarm for Clock {
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn set(&mut self, milliseconds: u64, context: &GrainContext) -> Result<(), GrainError> {
         context.remind(Self::RING, Duration::from_millis(milliseconds)).await?;
         Ok(())

@@ -62,6 +62,7 @@ impl Front for Desk {
 struct Store;
 
 impl Back for Store {
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn ask(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         context.timer(Self::TICK, Duration::from_millis(200));
         context.remind(Self::RING, Duration::ZERO).await?;

@@ -39,6 +39,7 @@ trait Job {
 struct Worker;
 
 impl Job for Worker {
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn run(&mut self, left: u32, turn: &Turn) -> Result<(), GrainError> {
         let Some(left) = left.checked_sub(1) else { return Ok(()) };
         let job = |name| JobClient::new(turn.cluster(), name);

@@ -58,6 +58,7 @@ pub(crate) fn missed(directory: &Path) -> usize {
 struct Alarm(PathBuf);
 
 impl Grain for Alarm {
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
         if call.is::<String>() {
             context.remind(&call.decode::<String>()?, DELAY).await?;

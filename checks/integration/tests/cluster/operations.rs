@@ -111,6 +111,7 @@ trait Planner {
 struct Diary;
 
 impl Planner for Diary {
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn plan(&mut self, turn: &Turn) -> Result<(), GrainError> {
         turn.after(Duration::from_secs(900)).send(PlannerClient::new(turn.cluster(), "other").plan());
         Ok(turn.remind_every(Self::PLAN, Duration::from_secs(600)).await?)

@@ -18,6 +18,7 @@ trait Alarm {
 struct Bell;
 
 impl Alarm for Bell {
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn tomorrow(&mut self, method: String, context: &GrainContext) -> Result<(), GrainError> {
         Ok(context.remind(&method, DAY).await.map(drop)?)
     }

@@ -113,6 +113,7 @@ impl Customer for Account {
         self.add("recurred").await
     }
 
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn subscribe(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         context.remind_every("renew", HOUR).await?;
         context.remind("texts", 100 * HOUR).await?;

@@ -1,4 +1,5 @@
 //! Timers, and reminders that outlive activations, members and the whole cluster.
+#![allow(deprecated, reason = "reminders are still supported")]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

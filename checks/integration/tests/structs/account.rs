@@ -187,6 +187,7 @@ impl Account {
         Ok(())
     }
 
+    #[allow(deprecated, reason = "reminders are still supported")]
     pub(crate) async fn remind_to_visit(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
         Ok(turn.remind("visit", Duration::from_secs(1)).await.map(drop)?)
     }

@@ -88,6 +88,7 @@ impl Racer {
         turn.timer(if is_self_only { "secret" } else { "tick" }, SECOND);
     }
 
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn start_reminder(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
         Ok(turn.remind("tick", SECOND).await.map(drop)?)
     }

@@ -112,6 +112,7 @@ impl Alarm for Bell {
         Ok(())
     }
 
+    #[allow(deprecated, reason = "reminders are still supported")]
     async fn set(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         context.remind("ring", SECOND).await?;
         Ok(())

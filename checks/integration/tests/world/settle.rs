@@ -73,6 +73,7 @@ pub(crate) struct Worker {
 impl Worker {
     const APPROVED: Index<WorkerClient, Self, u64> = Index::new("approved", |worker| worker.is_approved.then_some(1));
 
+    #[allow(deprecated, reason = "reminders are still supported")]
     pub(crate) async fn start(&mut self, turn: &Turn<Self>, work: Work) -> Result<(), CallError> {
         let me = turn.me();
         match work {
