@@ -56,6 +56,7 @@ pub use self::delivery::reader::MAX_WINDOW;
 pub use self::interface::{CommitError, Effect, Environment, Event, Input, Load, Scan};
 pub use self::machine::{Machine, Out};
 pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
+pub(crate) use self::retry::truncated;
 pub use self::slot::sweeper::{Request, Response, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::snapshot::Snapshot;
@@ -65,5 +66,5 @@ pub use self::stored::format::{
     Due, DueCall, OriginalHashes, STORED_TOPIC_KIND, StoredAnswer, StoredCall, StoredJob, StoredTrace,
 };
 pub use self::stored::index_scan::IndexScan;
-pub use self::stored::keys;
+pub use self::stored::{keys, subscription};
 pub use crate::work::poison::MAX_DEATHS;

@@ -28,7 +28,10 @@ pub(crate) const PERMITTED: &str = "+permitted";
 /// The names of the replies to [`PUBLISHED`] whose handler has not run.
 pub(crate) const PASSED: &str = "+passed";
 pub(crate) const EARLY: &str = "+early";
+pub(crate) const DEFER: &str = "+defer";
 pub(crate) const UNSUBSCRIBED: &str = "+unsubscribed";
+/// The durable call by which a subscriber retries a message of a topic.
+pub(crate) const DEFERRED: &str = gristmill_core::transaction::subscription::DEFERRED;
 /// Prompts the grain to scan for durable calls.
 pub(crate) const WAKE: &str = "+wake";
 /// Gives a turn to durable calls that have already been read.
@@ -74,11 +77,15 @@ pub(crate) const INDEXES: &str = gristmill_storage::internal::INDEX_PREFIX;
 /// The kind by which a member advertises that it uses the witness.
 pub(crate) const WITNESS_KIND: &str = gristmill_core::membership::witness::KIND;
 
+/// The kind by which a host of stored topics advertises that it knows storage format 8.
+pub(crate) const FORMAT_8: &str = "gristmill:8";
+
 /// The only kind of a drained member, apart from [`WITNESS_KIND`].
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
 pub(crate) fn is_reserved(kind: &str) -> bool {
-    [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
+    [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, FORMAT_8, DRAINED].contains(&kind)
+        || kind.starts_with(INDEXES)
 }
 
 #[cfg(test)]
@@ -89,5 +96,6 @@ mod tests {
     fn reserved_kinds_never_change() {
         let golden = ["topic", "gristmill/topic", "gristmill/watcher", "gristmill/index/", "gristmill/drained"];
         assert_eq!([TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, INDEXES, DRAINED], golden);
+        assert_eq!(FORMAT_8, "gristmill:8");
     }
 }

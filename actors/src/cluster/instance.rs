@@ -3,6 +3,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gristmill_core::membership::JoinError;
+use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
 use gristmill_storage::internal::{random, system_time};
@@ -12,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::{DRAINED, WITNESS_KIND};
+use crate::call::reserved::{DRAINED, FORMAT_8, STORED_TOPIC_KIND, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
@@ -119,6 +120,9 @@ impl Instance {
         let mut kinds: Vec<_> = if hosts { config.kind_names().collect() } else { vec![DRAINED.into()] };
         if config.settings.witness {
             kinds.push(WITNESS_KIND.into());
+        }
+        if kinds.iter().any(|kind| kind.as_str() == STORED_TOPIC_KIND) && kinds.len() < Topology::MAX_KINDS {
+            kinds.push(FORMAT_8.into());
         }
         let mut me = Member::new(id, address.clone().unwrap_or_else(|| "".into()), kinds);
         me.weight = config.weight;

@@ -14,16 +14,27 @@
 //! # Guarantees
 //! - A subscriber commits each durable message once, in order, either with its handler's turn or as a dead letter.
 //! - The handler of any other message runs at most once, in the same order.
-//! - Each subscriber has its own position, window and backoff, so none waits for another.
+//! - Each subscriber has its own position, window and retries, so none waits for another.
 //! - A message is stored once, and removed when all subscribers have passed it.
 //!
-//! The [`Log`] stores no positions. A new activation begins at the oldest stored message, and a subscriber that is
-//! further ahead says so. While messages are stored, a scheduled call reactivates the topic after a crash.
+//! The [`Log`] stores no positions of healthy subscribers. A new activation begins at the oldest stored message, and a
+//! subscriber that is further ahead says so. While messages are stored, a scheduled call reactivates the topic after a
+//! crash.
+//!
+//! # Deferred messages
+//! A durable message that fails, gets no answer or may have crashed a process is *deferred*: the topic writes it to the
+//! schedule of its subscriber, and sends that grain no later message. It is then a durable call, with the same retries,
+//! attempt markers and operator commands. The commit that ends the call notifies the topic.
+//!
+//! Version 0.1.2 can neither run such a call nor notify the topic. So the topic still sends the message at growing
+//! intervals, as a *probe*, for which only that version runs the handler.
 //!
 //! # Driving
 //! Each method runs in a turn of the topic's grain, and adds to its transaction. The work of a [`Step`] may begin only
 //! once that turn and all earlier ones are stored. Times are milliseconds since 1970.
 
+mod call;
+mod cursor;
 mod delivery;
 mod format;
 mod subscriber;
@@ -33,17 +44,21 @@ mod tests;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::mem::take;
 use core::ops::Range;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::{DecodeError, Message as _};
 
-use self::delivery::Cursor;
-pub use self::delivery::{Delivery, Event, Outcome, Report, Source};
+pub use self::cursor::Event;
+use self::cursor::{Context, Cursor, Decision};
+pub use self::delivery::{Delivery, Outcome, Report, Source};
 use self::format::Head;
-pub use self::format::{Entry, Publish, Published, RESUME, Subscription, entry_rows, subscriber_rows};
-pub use self::subscriber::{Admission, SubscriberKeys};
+pub use self::format::{Attempt, Entry, Publish, Published, Subscription, entry_rows, subscriber_rows};
+pub use self::subscriber::{Admission, SubscriberState};
+use crate::transaction::subscription::DeferralEnded;
+pub use crate::transaction::subscription::{RESUME, SubscriberKeys};
 use crate::transaction::{Limit, NewData, Outgoing, RowChange, Rows, StoredCall, Transaction};
 
 /// The maximum number of subscribers.
@@ -51,9 +66,6 @@ pub const MAX_SUBSCRIBERS: usize = super::Config::lan().max_subscribers;
 
 /// The number of calls that all subscribers share. Each may have at least one in flight.
 const SHARED_WINDOW: usize = 4_096;
-
-/// The maximum number of calls in flight to one subscriber.
-const MAX_WINDOW: usize = 128;
 
 /// The limits on the latest messages in memory. Older ones are read from the log, or are lost if they are not durable.
 const MAX_TAIL: usize = if cfg!(test) { 8 } else { 16_384 };
@@ -68,8 +80,15 @@ const MAX_TRIM: u64 = 1_000;
 /// The number of reports that one step takes. Each may remove a row, and a turn has a limit on those.
 const MAX_REPORTS: usize = 4_096;
 
+/// The number of messages that one step defers or cancels. Each may have 64 KiB.
+const MAX_DEFERRALS: usize = 128;
+
 /// How soon a topic with stored messages is reactivated after a crash.
 const RESUME_INTERVAL: u64 = 2_000;
+
+/// The same if it only waits for deferred messages, whose end reactivates it anyway. While nothing
+/// changes, the interval grows with that of the probes.
+const WAITING_INTERVAL: u64 = 30_000;
 
 /// The state of one topic. See the [module](self).
 #[derive(Debug)]
@@ -89,8 +108,10 @@ pub struct Log {
     /// The last message that was passed on to streams.
     broadcast: u64,
     is_broadcasting: bool,
-    /// This activation has scheduled [`RESUME`], which has not run yet.
-    is_resume_scheduled: bool,
+    /// The time for which this activation has scheduled [`RESUME`], until that has run.
+    resume_at: Option<u64>,
+    /// The backlog has changed since [`RESUME`] last ran.
+    has_changed: bool,
 }
 
 /// The work that follows a [`step`](Log::step).
@@ -128,7 +149,7 @@ impl Log {
         let Head { last, first_stored, end_of_stored } = Head::decode(record)?;
         let stored = first_stored..end_of_stored;
         let passed = if stored.is_empty() { last } else { stored.start.saturating_sub(1) };
-        let cursor = |(key, row)| Ok((key, Cursor::new(Subscription::decode(row)?, passed)));
+        let cursor = |(key, row)| Ok((key, Cursor::new(Subscription::decode(row)?, passed, last)));
         Ok(Self {
             topic,
             last,
@@ -139,7 +160,8 @@ impl Log {
             deliveries: 0,
             broadcast: last,
             is_broadcasting: false,
-            is_resume_scheduled: false,
+            resume_at: None,
+            has_changed: false,
         })
     }
 
@@ -160,17 +182,20 @@ impl Log {
     /// See [`SubscribeError`].
     pub fn subscribe<S>(&mut self, new: Subscription, turn: &mut Transaction<S>) -> Result<(), SubscribeError> {
         let key = format::subscriber_key(&self.topic, &new.grain);
-        let is_full = self.subscribers.len() >= MAX_SUBSCRIBERS;
-        let subscription = match self.subscribers.get_mut(&key) {
-            Some(cursor) => cursor.renew(new).encode_to_vec(),
-            None if is_full => return Err(SubscribeError::Full),
-            None => {
-                let cursor = Cursor::new(Subscription { start: self.last, ..new }, self.last);
-                self.subscribers.entry(key.clone()).or_insert(cursor).subscription.encode_to_vec()
+        if let Some(cursor) = self.subscribers.get_mut(&key) {
+            if cursor.renew(new) {
+                cancel_deferred(cursor, turn)?;
             }
-        };
+            store(key, cursor, turn)?;
+        } else if self.subscribers.len() >= MAX_SUBSCRIBERS {
+            return Err(SubscribeError::Full);
+        } else {
+            let cursor = Cursor::new(Subscription { start: self.last, ..new }, self.last, self.last);
+            store(key.clone(), &cursor, turn)?;
+            self.subscribers.insert(key, cursor);
+        }
         self.save(turn);
-        Ok(turn.change_row(key, RowChange::Set(subscription.into()))?)
+        Ok(())
     }
 
     /// Removes a subscriber, with the messages that it has not handled.
@@ -178,11 +203,7 @@ impl Log {
     /// # Errors
     /// The turn is full.
     pub fn unsubscribe<S>(&mut self, grain: &ClusterIdentity, turn: &mut Transaction<S>) -> Result<(), Limit> {
-        let key = format::subscriber_key(&self.topic, grain);
-        if self.subscribers.remove(&key).is_some() {
-            turn.change_row(key, RowChange::Clear)?;
-        }
-        Ok(())
+        self.remove(format::subscriber_key(&self.topic, grain), turn)
     }
 
     /// Numbers messages, and stores those that are durable. Without subscribers, nothing is stored.
@@ -202,6 +223,7 @@ impl Log {
             if entry.is_durable && has_subscribers {
                 let first = if self.has_backlog() { self.stored.start } else { self.last };
                 self.stored = first..self.last + 1;
+                self.has_changed = true;
                 let row = RowChange::Set(entry.encode_to_vec().into());
                 turn.change_row(format::entry_key(&self.topic, self.last), row)?;
             }
@@ -218,12 +240,35 @@ impl Log {
         self.schedule_resume(now, turn)
     }
 
-    /// Handles the scheduled call [`RESUME`].
+    /// Handles the scheduled call [`RESUME`]. A step must follow if there is a backlog.
     ///
     /// # Errors
     /// The turn is full.
     pub fn resume<S>(&mut self, now: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {
-        self.is_resume_scheduled = false;
+        self.resume_at = None;
+        self.has_changed = false;
+        self.schedule_resume(now, turn)
+    }
+
+    /// Lets a subscription continue after its deferred message. A step must follow.
+    ///
+    /// # Errors
+    /// The turn is full.
+    pub fn deferral_ended<S>(
+        &mut self,
+        ended: &DeferralEnded,
+        now: u64,
+        turn: &mut Transaction<S>,
+    ) -> Result<(), Limit> {
+        let key = format::subscriber_key(&self.topic, &ended.grain);
+        if let Some(cursor) = self.subscribers.get_mut(&key)
+            && cursor.is_deferred()
+            && cursor.subscription.deferred == ended.number
+        {
+            cursor.end_deferral(ended.failures);
+            self.has_changed = true;
+            store(key, cursor, turn)?;
+        }
         self.schedule_resume(now, turn)
     }
 
@@ -238,9 +283,8 @@ impl Log {
     /// The turn is full.
     pub fn step<S>(&mut self, reports: &mut Vec<Report>, now: u64, turn: &mut Transaction<S>) -> Result<Step, Limit> {
         let mut step = Step::default();
-        for report in reports.drain(..reports.len().min(MAX_REPORTS)) {
-            self.apply_report(report, now, &mut step, turn)?;
-        }
+        self.apply_reports(reports, now, &mut step, turn)?;
+        self.schedule_resume(now, turn)?;
         self.deliver(now, &mut step);
         if !self.is_broadcasting {
             self.begin_broadcast(&mut step);
@@ -262,21 +306,57 @@ impl Log {
         Ok(step)
     }
 
-    fn apply_report<S>(
+    /// Takes as many reports as fit into the turn.
+    fn apply_reports<S>(
         &mut self,
-        report: Report,
+        reports: &mut Vec<Report>,
         now: u64,
         step: &mut Step,
         turn: &mut Transaction<S>,
     ) -> Result<(), Limit> {
+        let mut context = Context { last: self.last, now, events: &mut step.events };
+        let mut remaining = take(reports).into_iter();
+        for report in remaining.by_ref().take(MAX_REPORTS) {
+            self.apply_report(report, &mut context, turn)?;
+            if turn.calls().len() >= MAX_DEFERRALS {
+                break;
+            }
+        }
+        *reports = remaining.collect();
+        Ok(())
+    }
+
+    fn apply_report<S>(
+        &mut self,
+        report: Report,
+        context: &mut Context<'_>,
+        turn: &mut Transaction<S>,
+    ) -> Result<(), Limit> {
         let key = report.key.clone();
         let Some(cursor) = self.subscribers.get_mut(&key) else { return Ok(()) };
-        let is_subscribed = cursor.apply(report, self.last, now, &mut step.events);
-        if !is_subscribed {
-            self.subscribers.remove(&key);
-            turn.change_row(key, RowChange::Clear)?;
+        match cursor.apply(report, context) {
+            None => Ok(()),
+            Some(Decision::Unsubscribe) => self.remove(key, turn),
+            Some(Decision::Defer(entry, cause)) => {
+                turn.push(Outgoing::Defer(cursor.defer(&self.topic, *entry, cause, context)))?;
+                store(key, cursor, turn)
+            }
+            Some(Decision::EndDeferral) => {
+                cancel_deferred(cursor, turn)?;
+                store(key, cursor, turn)
+            }
         }
-        Ok(())
+    }
+
+    fn remove<S>(&mut self, key: Bytes, turn: &mut Transaction<S>) -> Result<(), Limit> {
+        let Some(cursor) = self.subscribers.remove(&key) else { return Ok(()) };
+        self.has_changed = true;
+        // The topic or an operator may have written these rows while the grain was being deleted.
+        if cursor.subscription.deferred > 0 {
+            cancel_deferred(&cursor, turn)?;
+            turn.change_row(SubscriberKeys::new(&cursor.subscription.grain, &self.topic).skipped(), RowChange::Clear)?;
+        }
+        turn.change_row(key, RowChange::Clear)
     }
 
     fn begin_broadcast(&mut self, step: &mut Step) {
@@ -286,14 +366,17 @@ impl Log {
     }
 
     fn deliver(&mut self, now: u64, step: &mut Step) {
-        let window = (SHARED_WINDOW / self.subscribers.len().max(1)).clamp(1, MAX_WINDOW);
+        let window = (SHARED_WINDOW / self.subscribers.len().max(1)).max(1);
         let first_cached = self.tail.front().map_or(self.last + 1, |oldest| oldest.number);
         for (key, cursor) in &mut self.subscribers {
             if cursor.in_flight.is_some() || cursor.position >= self.last {
                 continue;
             }
             if cursor.retry_at > now {
-                step.next = Some(step.next.map_or(cursor.retry_at, |next| next.min(cursor.retry_at)));
+                // A later probe needs no timer, because a step follows each `RESUME`.
+                if cursor.retry_at - now < WAITING_INTERVAL {
+                    step.next = Some(step.next.map_or(cursor.retry_at, |next| next.min(cursor.retry_at)));
+                }
                 continue;
             }
             let stored = self.stored.start.max(cursor.position + 1)..self.stored.end.min(first_cached);
@@ -306,7 +389,7 @@ impl Log {
             };
             if cursor.position < self.last {
                 self.deliveries += 1;
-                step.deliveries.push(cursor.begin(self.deliveries, key.clone(), source));
+                step.deliveries.push(cursor.begin(self.deliveries, key.clone(), source, now));
             }
         }
     }
@@ -335,13 +418,45 @@ impl Log {
     }
 
     fn schedule_resume<S>(&mut self, now: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {
-        if self.has_backlog() && !self.is_resume_scheduled {
-            self.is_resume_scheduled = true;
-            let id = u128::from(now) << 64 | u128::from(self.last);
-            let call = StoredCall::new(&self.topic, RESUME, Bytes::new(), id);
-            let call = StoredCall { sent: now, due: now + RESUME_INTERVAL, sender: Some(self.topic.clone()), ..call };
-            turn.push(Outgoing::Schedule(StoredCall::hash_of_name(RESUME), call))?;
+        let is_scheduled_within = |interval| self.resume_at.is_some_and(|at| at <= now + interval);
+        if !self.has_backlog() || is_scheduled_within(RESUME_INTERVAL) {
+            return Ok(());
         }
-        Ok(())
+        let interval = self.resume_interval();
+        if is_scheduled_within(interval) {
+            return Ok(());
+        }
+
+        let due = *self.resume_at.insert(now + interval);
+        let id = u128::from(now) << 64 | u128::from(self.last);
+        let call = StoredCall::new(&self.topic, RESUME, Bytes::new(), id);
+        let call = StoredCall { sent: now, due, sender: Some(self.topic.clone()), ..call };
+        turn.push(Outgoing::Schedule(StoredCall::hash_of_name(RESUME), call)).map(drop)
     }
+
+    fn resume_interval(&self) -> u64 {
+        if !self.only_waits() {
+            return RESUME_INTERVAL;
+        }
+        if self.has_changed {
+            return WAITING_INTERVAL;
+        }
+        let deferred = self.subscribers.values().filter(|cursor| cursor.is_deferred());
+        deferred.map(Cursor::probe_interval).min().unwrap_or(0).max(WAITING_INTERVAL)
+    }
+
+    /// Whether no stored message can be delivered or removed until a deferred one has ended.
+    fn only_waits(&self) -> bool {
+        let is_served = |cursor: &Cursor| cursor.is_deferred() || cursor.position >= self.stored.end - 1;
+        let needs_oldest = |cursor: &Cursor| cursor.position < self.stored.start;
+        self.subscribers.values().all(is_served) && self.subscribers.values().any(needs_oldest)
+    }
+}
+
+fn store<S>(key: Bytes, cursor: &Cursor, turn: &mut Transaction<S>) -> Result<(), Limit> {
+    turn.change_row(key, RowChange::Set(cursor.subscription.encode_to_vec().into()))
+}
+
+fn cancel_deferred<S>(cursor: &Cursor, turn: &mut Transaction<S>) -> Result<(), Limit> {
+    turn.push(Outgoing::CancelDeferred(cursor.subscription.grain.clone())).map(drop)
 }

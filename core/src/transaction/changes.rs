@@ -21,6 +21,7 @@ use prost::Message as _;
 use super::stored::commit::{Appended, RowChange, Rows};
 use super::stored::format::{Due, MAX_STEPS, StoredCall, encoded};
 use super::stored::keys::{self, Table};
+use super::stored::subscription::{self, DeferredMessage, SubscriberKeys};
 use crate::work::poison::MAX_DEATHS;
 
 /// A wake carries no larger call, so that it is never too large to send.
@@ -153,9 +154,15 @@ impl Entry {
 
     /// The changes for an operator's command to discard the call.
     #[must_use]
-    pub fn discard(&self) -> Vec<(Bytes, RowChange)> {
+    pub fn discard(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let mut changes = Changes::default();
         changes.remove(self);
+        if let Some(message) = DeferredMessage::of(&self.call) {
+            let grain = self.call.target();
+            changes
+                .put(SubscriberKeys::new(&grain, &message.topic).skipped(), subscription::set_number(message.number));
+            changes.send(&subscription::resumption(grain, &message, 0, now));
+        }
         let steps = self.call.job.as_ref().map_or(0, |job| job.steps);
         // A damaged row may claim billions of steps.
         for index in 0..steps.min(MAX_STEPS) {

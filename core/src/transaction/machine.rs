@@ -176,6 +176,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.version.has_record()
     }
 
+    /// The time of the first input.
+    #[must_use]
+    pub const fn activated(&self) -> Option<u64> {
+        self.activated
+    }
+
     /// Whether no commit is pending.
     #[must_use]
     pub fn is_settled(&self) -> bool {

@@ -9,12 +9,14 @@ use super::outcome::CallEvent;
 use super::stored::commit::RowChange;
 use super::stored::format::{Sequence, StoredCall, encoded};
 use super::stored::keys::Table;
-use crate::work::retry::{backoff, has_expired};
+use super::stored::subscription::{self, DeferredMessage, SubscriberKeys};
+use crate::work::poison::MAX_DEATHS;
+use crate::work::retry::{backoff, has_expired, has_message_expired};
 
 /// The length to which the stored error of a retried call is truncated.
 const MAX_ERROR_BYTES: usize = 1_000;
 
-pub(super) fn truncated(error: &str) -> &str {
+pub(crate) fn truncated(error: &str) -> &str {
     error.get(..error.floor_char_boundary(MAX_ERROR_BYTES)).unwrap_or_default()
 }
 
@@ -25,7 +27,8 @@ pub(super) fn is_expired(call: &StoredCall, time: u64) -> bool {
 
 /// Moves a failed call to the schedule of its target, so that it does not block later calls.
 pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64, sequence: Sequence) -> CallEvent {
-    if is_expired(&entry.call, now) {
+    let is_too_old = |message: DeferredMessage| has_message_expired(message.published, entry.call.failures, now);
+    if is_expired(&entry.call, now) || DeferredMessage::of(&entry.call).is_some_and(is_too_old) {
         return reject(changes, entry, error, now);
     }
 
@@ -40,7 +43,7 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
     let target = call.target();
     // A scheduled call keeps its key, so that it can still be cancelled.
     let key = if entry.is_scheduled() { entry.key.clone() } else { Table::Schedule.key(&target, &[&call.id]) };
-    let method = call.method.clone();
+    let method = DeferredMessage::of(&call).map_or_else(|| call.method.clone(), |message| message.method);
     changes.remove(entry);
     changes.schedule(key, Stored::Read(None), call);
     CallEvent::Retried { target, method, error, backoff }
@@ -49,12 +52,27 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
 /// Replaces a call by its fallback, or else by a dead letter.
 pub(super) fn reject(changes: &mut Changes, entry: &Entry, error: String, now: u64) -> CallEvent {
     changes.remove(entry);
-    let (replacement, event) = replace(entry.call.clone(), error, now);
+    let mut call = entry.call.clone();
+    if let Some(message) = DeferredMessage::of(&call) {
+        pass_message(changes, &call, &message, now);
+        call = message.handler_call(call);
+    }
+    let (replacement, event) = replace(call, error, now);
     match replacement {
         Replacement::Fallback(call) => changes.send(&call),
         Replacement::DeadLetter(key, row) => changes.put(key, row),
     }
     event
+}
+
+/// Lets a subscription continue after a rejected message.
+fn pass_message(changes: &mut Changes, call: &StoredCall, message: &DeferredMessage, now: u64) {
+    let grain = call.target();
+    let keys = SubscriberKeys::new(&grain, &message.topic);
+    // A poison message is rejected without a turn, which would have read the position.
+    let key = if call.deaths >= MAX_DEATHS { keys.skipped() } else { keys.position };
+    changes.put(key, subscription::set_number(message.number));
+    changes.send(&subscription::resumption(grain, message, call.failures, now));
 }
 
 /// What is stored in place of a rejected call.

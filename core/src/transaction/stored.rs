@@ -5,4 +5,5 @@ pub(super) mod commit;
 pub(super) mod format;
 pub(super) mod index_scan;
 pub mod keys;
+pub mod subscription;
 pub(super) mod version;

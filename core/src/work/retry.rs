@@ -16,6 +16,9 @@ pub const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
 /// How long work with a fallback is tried.
 pub const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
 
+/// A message of a topic may be old when it is first delivered, so it is retried at least this often.
+const MIN_MESSAGE_RETRIES: u32 = 10;
+
 /// The backoff of the work `id` after this many consecutive failures: at least half of [`longest_backoff`].
 #[must_use]
 pub fn backoff(id: &[u8], failures: u32) -> u64 {
@@ -41,6 +44,13 @@ pub fn total_backoff(id: &[u8], failures: u32) -> u64 {
 #[must_use]
 pub const fn has_expired(since: u64, now: u64) -> bool {
     now.saturating_sub(since) > FALLBACK_TIMEOUT
+}
+
+/// Whether a failing message of a topic is given up, so that those behind it can follow. `earlier_failures` are the
+/// consecutive ones of its handler before this one.
+#[must_use]
+pub const fn has_message_expired(published: u64, earlier_failures: u32, now: u64) -> bool {
+    earlier_failures >= MIN_MESSAGE_RETRIES && has_expired(published, now)
 }
 
 /// A number up to `max`, which is independent for each id and attempt.

@@ -10,6 +10,7 @@ use gristmill_core::topic::log::{RESUME, entry_rows};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::job::{JOB, Step, wake_up_id};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
+use gristmill_core::transaction::subscription::DeferredMessage;
 use prost::Message as _;
 
 use super::text::{counted, describe_call, topic_name};
@@ -111,7 +112,11 @@ impl<'a> Row<'a> {
     }
 
     fn call(&self) -> Option<StoredCall> {
-        StoredCall::decode(self.value?.clone()).ok()
+        let call = StoredCall::decode(self.value?.clone()).ok()?;
+        Some(match DeferredMessage::of(&call) {
+            Some(message) => message.handler_call(call),
+            None => call,
+        })
     }
 
     /// Whether this is the call that resumes the jobs of a grain, or a topic.

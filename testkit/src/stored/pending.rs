@@ -12,6 +12,7 @@ use gristmill_core::topic::log::{self, RESUME, SubscriberKeys, Subscription};
 use gristmill_core::transaction::job::{JobId, Jobs, Step};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
 use gristmill_core::transaction::series::Series;
+use gristmill_core::transaction::subscription::{DEFERRED, deferred_key};
 use gristmill_core::transaction::{Entry, Rows, StoredCall};
 use prost::Message;
 
@@ -36,7 +37,7 @@ pub struct PendingWork {
     pub due: Option<u64>,
     /// The first end of the waits that a job is in. It may run steps concurrently.
     pub deadline: Option<u64>,
-    /// Why its last attempt has failed. The errors of subscribers and reminders are not stored.
+    /// Why its last attempt has failed. The errors of reminders are not stored.
     pub error: Option<String>,
     /// A description, without the grain and the error.
     pub text: String,
@@ -100,18 +101,24 @@ pub async fn pending_work(database: &dyn GrainStorage) -> Result<Vec<PendingWork
     Ok(work)
 }
 
-/// `None` for the call that resumes a topic, which outlasts the topic's messages.
+/// `None` for the scheduled call of a topic, which outlasts its messages, and for a deferred message, which counts
+/// among those.
 fn call(entry: &Entry, series: &[Series]) -> Option<PendingWork> {
     let grain = entry.call.target();
-    if topic_name(&grain).is_some() && entry.call.method == RESUME {
+    let resumes_topic = topic_name(&grain).is_some() && entry.call.method == RESUME && entry.call.due > 0;
+    if resumes_topic || entry.call.method == DEFERRED {
         return None;
     }
     let kind = if Table::Inbox.has(&entry.key) { WorkKind::Call } else { WorkKind::ScheduledCall };
     let adjective = if entry.call.due == 0 { "durable" } else { "scheduled" };
     let text = format!("{adjective} call {}", describe_call(&entry.call, &grain));
-    let error = (entry.attempts() > 0).then(|| entry.last_error().unwrap_or(CRASHED).into());
+    let error = error_of(entry);
     let due = entry.next_attempt().or_else(|| time_of_run(&entry.call, series));
     Some(PendingWork { due, error, ..PendingWork::new(grain, kind, &entry.call.method, text) })
+}
+
+fn error_of(entry: &Entry) -> Option<String> {
+    (entry.attempts() > 0).then(|| entry.last_error().unwrap_or(CRASHED).into())
 }
 
 /// `rows` are those of all jobs, so that a job is found even if it has lost its wake-up.
@@ -175,7 +182,12 @@ async fn topic_messages(
         let unhandled = messages.iter().filter(|message| message.number > position.max(start)).count();
         if unhandled > 0 {
             let text = format!("{} of topic {name} for {method}", counted(unhandled, "message"));
-            work.push(PendingWork::new(grain, WorkKind::TopicMessages, &method, text));
+            let deferred = Entry::all(scan(database, keys::only(deferred_key(&grain, topic))).await?).next();
+            work.push(PendingWork {
+                due: deferred.as_ref().and_then(Entry::next_attempt),
+                error: deferred.as_ref().and_then(error_of),
+                ..PendingWork::new(grain, WorkKind::TopicMessages, &method, text)
+            });
         }
     }
     Ok(work)

@@ -1,13 +1,14 @@
-//! The step of a cell that receives a message of a stored topic.
+//! The steps of a cell that receive a message of a stored topic.
 
 use std::sync::Arc;
 
 use gristmill_core::topic::log::Published;
+use gristmill_core::transaction::subscription::DeferredMessage;
 
 use super::Cell;
 use super::transactions::InternalStep;
 use crate::call::storage_error::changed_nothing;
-use crate::call::{Call, Envelope, GrainError};
+use crate::call::{Call, Envelope, GrainError, Reply};
 use crate::grain::Grain;
 use crate::persistence::Driver;
 use crate::telemetry::activity::Source;
@@ -20,13 +21,13 @@ impl<G: Grain> Cell<G> {
         message: &Envelope,
     ) -> Result<InternalStep, GrainError> {
         let published: Published = Call::new(message).decode_unnamed()?;
-        let position =
-            self.run("read a subscription", None, &mut self.running(), || driver.position_in(&published.topic)).await;
-        let position = position.map_err(GrainError::internal)?.map_err(changed_nothing)?;
+        let state =
+            self.run("read a subscription", None, &mut self.running(), || driver.subscriber_state(&published)).await;
+        let state = state.map_err(GrainError::internal)?.map_err(changed_nothing)?;
         if !self.may_resume(message).await {
             return Ok(InternalStep::Done);
         }
-        Ok(match driver.begin_published(published, position) {
+        Ok(match driver.begin_published(published, state) {
             Ok(call) => InternalStep::Call(Box::new(call), Source::Topic),
             Err(answer) => {
                 // The answer may depend on pending commits, so it waits for them like that of any turn.
@@ -34,5 +35,29 @@ impl<G: Grain> Cell<G> {
                 InternalStep::Done
             }
         })
+    }
+
+    /// Runs the handler of a deferred message, in the turn that its durable call has begun.
+    pub(super) async fn handle_deferred(&self, driver: &Arc<Driver>, call: &Envelope) -> InternalStep {
+        let message: DeferredMessage = match Call::new(call).decode_unnamed() {
+            Ok(message) => message,
+            Err(error) => return self.end_deferred(Err(error.into())),
+        };
+        let read = || async { driver.position_in(&message.topic).await.map_err(GrainError::internal) };
+        let position = self.run("read a subscription", None, &mut self.running(), read).await;
+        self.await_lease().await;
+        if self.lock().is_discarded() {
+            return InternalStep::Done;
+        }
+        match driver.begin_deferred(&message, position.map_err(GrainError::internal).flatten()) {
+            Ok(Some(call)) => InternalStep::Call(Box::new(call), Source::Topic),
+            Ok(None) => self.end_deferred(Reply::empty()),
+            Err(error) => self.end_deferred(Err(error)),
+        }
+    }
+
+    fn end_deferred(&self, answer: Result<Reply, GrainError>) -> InternalStep {
+        self.end_turn(answer);
+        InternalStep::Done
     }
 }

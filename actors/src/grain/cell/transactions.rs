@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
-use crate::call::reserved::{CHANGE, JOB, PERMITTED, PUBLISHED, SERIES};
+use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
@@ -37,6 +37,9 @@ impl<G: Grain> Cell<G> {
         match &*message.message {
             TICKET => match self.handle_ticket(driver).await {
                 InternalStep::Call(call, _) if call.message == SERIES => Box::pin(self.handle_series(driver)).await,
+                InternalStep::Call(call, _) if call.message == DEFERRED => {
+                    Box::pin(self.handle_deferred(driver, &call)).await
+                }
                 step => step,
             },
             KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),

@@ -34,7 +34,7 @@ pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
     let hash = if call.job.is_some() { super::client::request::hash_by_value } else { hash };
     let is_equal = |outgoing: &Outgoing| match outgoing {
         Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
-        Outgoing::Cancel(..) | Outgoing::Unschedule(_) => false,
+        Outgoing::Cancel(..) | Outgoing::Unschedule(_) | Outgoing::Defer(_) | Outgoing::CancelDeferred(_) => false,
     };
     turn.scope.driver.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
 }

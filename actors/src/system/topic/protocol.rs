@@ -1,12 +1,11 @@
 //! The identities and methods of the grain that stores a topic.
 
+pub(super) use gristmill_core::transaction::subscription::{SUBSCRIBE, UNSUBSCRIBE};
 use gristmill_messages::ClusterIdentity;
 
 use crate::call::reserved::STORED_TOPIC_KIND;
 
-/// The methods of the grain. Durable calls store these names.
-pub(super) const SUBSCRIBE: &str = "subscribe";
-pub(super) const UNSUBSCRIBE: &str = "unsubscribe";
+/// The other methods of the grain. Durable calls store these names.
 pub(super) const PUBLISH: &str = "publish";
 /// A [`PUBLISH`] from outside a turn.
 pub(super) const ENQUEUE: &str = "enqueue";

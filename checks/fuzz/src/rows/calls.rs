@@ -90,7 +90,7 @@ fn check_commands(entry: &Entry) {
     assert_eq!(StoredCall::decode(encode(&entry.call)).as_ref(), Ok(&entry.call));
     assert!(Item::of_call(entry, NOW).is_some() || entry.is_wake_up(), "operators see each call");
 
-    let discarded = entry.discard();
+    let discarded = entry.discard(NOW);
     assert!(discarded.iter().any(|(key, _)| *key == entry.key));
     // The call, its marker, its `D` row and its steps.
     assert!(discarded.len() <= 3 + MAX_STEPS as usize);

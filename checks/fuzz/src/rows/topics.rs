@@ -3,7 +3,7 @@
 //! Fields: the record of the topic, a subscription, the position of that subscriber, and the rows of the log.
 
 use bytes::Bytes;
-use gristmill_core::topic::log::{Admission, Entry, Log, Outcome, Published, SubscriberKeys, Subscription};
+use gristmill_core::topic::log::{Admission, Entry, Log, Outcome, Published, SubscriberKeys, SubscriberState, Subscription};
 use gristmill_core::transaction::Transaction;
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
@@ -57,7 +57,7 @@ pub fn run(fields: &[Bytes]) {
 pub fn seeds() -> Vec<Vec<Bytes>> {
     let seed = |start: u64| {
         let head = Head { last: start + 2, first_stored: start + 1, end_of_stored: start + 3 };
-        let subscription = Subscription { grain: grain(), method: "read".into(), argument: "item".into(), start };
+        let subscription = Subscription { grain: grain(), method: "read".into(), argument: "item".into(), start, deferred: 0 };
         let position = Bytes::copy_from_slice(&start.to_be_bytes());
         vec![encode(&head), encode(&subscription), position, encode(&entry(start + 1)), encode(&entry(start + 2))]
     };
@@ -66,16 +66,18 @@ pub fn seeds() -> Vec<Vec<Bytes>> {
 
 fn receive(call: &Published, position: &mut u64) -> Outcome {
     let mut turn = Transaction::<()>::default();
-    match call.clone().admit(&grain(), Some(*position), NOW, &mut turn).expect(ROOM) {
+    let state = SubscriberState { position: Some(*position), deferred: None, activated: NOW };
+    match call.clone().admit(&grain(), state, NOW, &mut turn).expect(ROOM) {
         Admission::Run(_) => {
             assert!(call.entry.number > *position, "the message was handled before");
             *position = call.entry.number;
             let keys = SubscriberKeys::new(&grain(), &call.topic);
             assert_eq!(keys.pending_position([turn.rows()].into_iter()), Some(*position));
-            Outcome::Passed(*position)
+            Outcome::Handled
         }
         Admission::Passed(number) => Outcome::Passed(number),
         Admission::Early => Outcome::Early,
+        Admission::Defer => Outcome::Defer,
         Admission::Unsubscribed => Outcome::Unsubscribed,
     }
 }

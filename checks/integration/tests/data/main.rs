@@ -28,6 +28,7 @@ mod in_memory;
 mod key_types;
 #[cfg(unix)]
 mod killed;
+mod poison;
 mod retention;
 mod rows;
 mod tables;

@@ -1,5 +1,6 @@
 //! Typed topics, with grains that publish and subscribe.
 
+mod deferred;
 mod faults;
 mod handlers;
 mod producer;
@@ -78,6 +79,11 @@ impl Reader {
 
     pub(crate) fn follow_texts(&mut self, turn: &Turn<Self>, key: String) {
         turn.subscribe(&TEXTS.with_key(key));
+    }
+
+    pub(crate) fn follow_texts_and_vanish(&mut self, turn: &Turn<Self>) {
+        turn.subscribe(&TEXTS);
+        turn.delete_grain();
     }
 
     pub(crate) fn leave(&mut self, turn: &Turn<Self>) {
@@ -207,7 +213,7 @@ async fn failing_message_delays_only_its_own_subscriber() {
     has(&other, 0..300).await;
     cluster.eventually("it is delivered again", |_| script.runs("stuck", 2).len() >= 3).await;
     assert_eq!((stuck.numbers().await, rows(&cluster, "log").await), (Ok(vec![0, 1]), 298));
-    assert!(take_log().contains("backlog=298"));
+    cluster.eventually("the backlog is logged", |_| take_log().contains("backlog=298")).await;
     // The next activation has only the log.
     context.grain((KIND, "typed/news")).deactivate().await.unwrap();
     script.fail(None);

@@ -23,7 +23,6 @@ use crate::caller::{Deleting, Returned};
 use crate::change::{ChangeId, ExecutionId, Grain};
 use crate::counts::Counts;
 use crate::grains::Execution;
-use crate::known_bugs::KnownBug;
 use crate::recorder::{Moment, Observations, Observed, Recorder};
 
 pub(crate) struct History {
@@ -204,14 +203,6 @@ impl History {
     pub(crate) fn permits(&self, quotation: &str, applies: bool) -> bool {
         if applies {
             self.count(format!("exception: {quotation}"));
-        }
-        applies
-    }
-
-    /// Like [`permits`](Self::permits), for a known bug.
-    pub(crate) fn tolerates(&self, bug: KnownBug, applies: bool) -> bool {
-        if applies {
-            self.count(format!("known bug: {bug:?}"));
         }
         applies
     }

@@ -25,7 +25,7 @@ pub(crate) const FEATURE: Feature = Feature {
     ],
     final_operations: &[operation!(read_problems)],
     rules: rules::RULES,
-    expected_counts: &["problem: failing call", "problem: dead letter", "known bug: StuckSubscriberIsNotReported"],
+    expected_counts: &["problem: failing call", "problem: dead letter", "problem: stuck subscriber"],
 };
 
 const ALWAYS_FAILS: Option<PlannedError> = Some(PlannedError { kind: ErrorKind::Failure, executions: None });

@@ -10,7 +10,6 @@ mod counts;
 mod feature;
 mod grains;
 mod history;
-mod known_bugs;
 mod random;
 mod recorder;
 mod regressions;

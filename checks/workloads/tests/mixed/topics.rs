@@ -29,6 +29,8 @@ pub(crate) const FEATURE: Feature = Feature {
         "topic: Durable",
         "topic: AtMostOnce",
         "topic: dead letter",
+        "topic: deferred",
+        "topic: deleted subscriber",
         "topic: item of a stream",
         "topic: removed from the log",
     ],

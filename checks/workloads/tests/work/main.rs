@@ -7,6 +7,7 @@ mod harness;
 mod deletion;
 mod divergence;
 mod fallback;
+mod ids;
 mod limits;
 mod poison;
 mod priority;

@@ -5,8 +5,8 @@
 //! | topic | its record | [`Head`] |
 //! | topic | `subscribers`: kind, 0, name | [`Subscription`] |
 //! | topic | `log`: number | [`Entry`] |
-//! | subscriber | without a name: topic, 0, `S` | one byte, while it is subscribed |
-//! | subscriber | without a name: topic, 0, `P` | the number of the last message that it has handled |
+//!
+//! [`subscription`](crate::transaction::subscription) has the rows of a subscriber.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -19,9 +19,6 @@ use prost::Message;
 
 use crate::transaction::keys;
 
-/// The scheduled call by which a topic reactivates itself.
-pub const RESUME: &str = "resume";
-
 /// The record of a topic.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Head {
@@ -33,7 +30,7 @@ pub(super) struct Head {
     pub(super) end_of_stored: u64,
 }
 
-/// A subscribed grain. It is also the request to subscribe or unsubscribe.
+/// A subscribed grain. It is also the request to subscribe.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Subscription {
     /// The subscriber.
@@ -45,9 +42,12 @@ pub struct Subscription {
     /// The key of the message in the method's arguments.
     #[prost(string, tag = "3")]
     pub argument: String,
-    /// The number of the last message before it subscribed.
+    /// The number of the last message that it does not need. At first, that is the last before it subscribed.
     #[prost(uint64, tag = "4")]
     pub start: u64,
+    /// The number of its latest deferred message, or 0. The topic waits for that while it is above `start`.
+    #[prost(uint64, tag = "5")]
+    pub deferred: u64,
 }
 
 /// The request to publish.
@@ -82,6 +82,10 @@ pub struct Entry {
     /// The trace context of the publisher; may be empty.
     #[prost(string, tag = "6")]
     pub trace: String,
+    /// 16 bytes, from which the ids of its turns are derived. Without them the number is used, which a restore from a
+    /// backup gives to another message.
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub id: Option<Bytes>,
 }
 
 /// The call that delivers a message to a subscriber.
@@ -105,6 +109,33 @@ pub struct Published {
     /// If set, the handler does not run, and the message becomes a dead letter with this reason.
     #[prost(string, optional, tag = "6")]
     pub rejection: Option<String>,
+    /// Version 0.1.2 ignores it, and runs the handler.
+    #[prost(enumeration = "Attempt", tag = "7")]
+    pub attempt: i32,
+}
+
+/// What the topic knows about earlier deliveries of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Attempt {
+    /// None of them is suspected of a crash.
+    First = 0,
+    /// One may have run without an answer.
+    Repeated = 1,
+    /// The message is deferred, and the topic checks that its durable call still exists.
+    Probe = 2,
+}
+
+impl Published {
+    pub(super) fn new(topic: &ClusterIdentity, subscription: &Subscription, entry: Entry) -> Self {
+        Self {
+            topic: topic.clone(),
+            entry,
+            method: subscription.method.clone(),
+            argument: subscription.argument.clone(),
+            ..Self::default()
+        }
+    }
 }
 
 /// The rows of a topic that hold its [`Subscription`]s.

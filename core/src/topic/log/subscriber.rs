@@ -1,27 +1,23 @@
-//! The subscriber's side: its rows, and which message it may handle next.
+//! The subscriber's side: which message it may handle next.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::ops::Range;
-
-use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::format::Published;
-use crate::transaction::keys::{self, Table};
-use crate::transaction::{CallEvent, Limit, RowChange, StoredCall, Transaction};
+use super::format::{Attempt, Published};
+use crate::transaction::keys::Table;
+use crate::transaction::subscription::{DeferredMessage, SubscriberKeys, deferred_id, set_number};
+use crate::transaction::{CallEvent, Limit, Outgoing, RowChange, StoredCall, Transaction};
+use crate::work::poison;
 
-/// The rows of a grain for one topic. They form a collection that no user can name, so they are deleted with the grain.
-///
-/// They are separate because a turn subscribes without reading. The position outlives the subscription, so that a late
-/// delivery is still recognised if the grain subscribes again.
-#[derive(Debug, Clone)]
-pub struct SubscriberKeys {
-    /// Exists while the grain is subscribed.
-    pub subscribed: Bytes,
-    /// The number of the last message that the grain has handled.
-    pub position: Bytes,
+/// What a grain knows when a message arrives.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SubscriberState {
+    /// The number of the last message that it has passed. `None` if it is not subscribed.
+    pub position: Option<u64>,
+    /// The number of its deferred message. Only an [`Attempt::Probe`] needs it, and it is read before the position.
+    pub deferred: Option<u64>,
+    /// When its activation began.
+    pub activated: u64,
 }
 
 /// What a subscriber does with a [`Published`].
@@ -32,92 +28,93 @@ pub enum Admission {
     Run(StoredCall),
     /// Commits the turn, and answers that it has passed all messages up to this one.
     Passed(u64),
-    /// Answers that an earlier message is missing.
+    /// Answers that the message has to wait.
     Early,
+    /// Answers that the topic must defer the message.
+    Defer,
     /// Answers that it is not subscribed.
     Unsubscribed,
 }
 
 impl SubscriberKeys {
-    /// The keys of a grain for a topic.
-    #[must_use]
-    pub fn new(grain: &ClusterIdentity, topic: &ClusterIdentity) -> Self {
-        let key = |row| [&*keys::collection(grain, ""), topic.identity.as_bytes(), &[0, row]].concat().into();
-        Self { subscribed: key(b'S'), position: key(b'P') }
-    }
-
-    /// The range of both rows.
-    #[must_use]
-    pub fn range(&self) -> Range<Bytes> {
-        self.position.clone()..keys::after(&self.subscribed)
-    }
-
     /// Records that the grain subscribes or unsubscribes.
     ///
     /// # Errors
     /// The turn is full.
     pub fn set_subscribed<S>(self, is_subscribed: bool, turn: &mut Transaction<S>) -> Result<(), Limit> {
-        let change = if is_subscribed { RowChange::Set(Bytes::from_static(&[1])) } else { RowChange::Clear };
+        let change = if is_subscribed { RowChange::Set([1].as_slice().into()) } else { RowChange::Clear };
         turn.change_row(self.subscribed, change)
     }
-
-    /// Finds the position in the rows of the [`range`](Self::range). `None` if the grain is not subscribed.
-    #[must_use]
-    pub fn position_in(&self, rows: &[(Bytes, Bytes)]) -> Option<u64> {
-        let row = |wanted| rows.iter().find(|(key, _)| key == wanted).map(|(_, value)| &**value);
-        row(&self.subscribed)?;
-        Some(row(&self.position).map_or(0, number))
-    }
-
-    /// Like [`position_in`](Self::position_in), from the changes that are not stored yet, oldest first. `None` if the
-    /// rows have to be read.
-    pub fn pending_position<'a>(&self, batches: impl Iterator<Item = &'a BTreeMap<Bytes, RowChange>>) -> Option<u64> {
-        // A turn that has moved the position has found the grain subscribed.
-        batches.fold(None, |known, rows| match [rows.get(&self.subscribed), rows.get(&self.position)] {
-            [Some(RowChange::Clear), _] => None,
-            [_, Some(RowChange::Set(position))] => Some(number(position)),
-            _ => known,
-        })
-    }
-}
-
-fn number(value: &[u8]) -> u64 {
-    value.first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 impl Published {
-    /// Decides whether `grain`, at this position, handles the message. If so, the turn moves the position.
+    /// Decides whether `grain` handles the message. If so, the turn moves its position.
     ///
     /// # Errors
     /// The turn is full.
     pub fn admit<S>(
-        self,
+        mut self,
         grain: &ClusterIdentity,
-        position: Option<u64>,
+        state: SubscriberState,
         now: u64,
         turn: &mut Transaction<S>,
     ) -> Result<Admission, Limit> {
-        let Self { topic, entry, after, method, argument, rejection } = self;
-        match position {
-            None => return Ok(Admission::Unsubscribed),
-            Some(position) if entry.number <= position => return Ok(Admission::Passed(position)),
-            Some(position) if position < after => return Ok(Admission::Early),
-            Some(_) => {}
+        let Some(position) = state.position else { return Ok(Admission::Unsubscribed) };
+        let number = self.entry.number;
+        let is_deferred = state.deferred == Some(number);
+        if number <= position {
+            if is_deferred {
+                // If the topic removed the call instead, a commit of this grain could conflict with that.
+                turn.push(Outgoing::Unschedule(deferred_id(&self.topic)))?;
+            }
+            return Ok(Admission::Passed(position));
+        }
+        if position < self.after || is_deferred {
+            return Ok(Admission::Early);
+        }
+        if self.needs_deferral(state.activated, now) {
+            return Ok(Admission::Defer);
         }
 
-        let key = SubscriberKeys::new(grain, &topic).position;
-        let number = entry.number.to_be_bytes();
-        turn.change_row(key, RowChange::Set(number.to_vec().into()))?;
-
-        let id = u128::from_be_bytes(StoredCall::new(grain, &topic.identity, number.to_vec().into(), 0).hash());
-        let arguments: Vec<u8> = [b"{\"", argument.as_bytes(), b"\":", &entry.message, b"}"].concat();
-        let call = StoredCall::new(grain, &method, arguments.into(), id);
-        let call = StoredCall { sent: entry.published, metadata: entry.metadata, sender: Some(topic), ..call };
+        turn.change_row(SubscriberKeys::new(grain, &self.topic).position, set_number(number))?;
+        let rejection = self.rejection.take();
+        let call = self.into_handler_call(grain);
         let Some(error) = rejection else { return Ok(Admission::Run(call)) };
 
         let call = StoredCall { refusal: error.clone(), refused: now, ..call };
         turn.change_row(Table::DeadLetters.key(grain, &[&call.id]), RowChange::Set(call.encode_to_vec().into()))?;
-        turn.events.push(CallEvent::DeadLettered { target: grain.clone(), sender: call.sender, method, error });
-        Ok(Admission::Passed(entry.number))
+        let StoredCall { sender, method, .. } = call;
+        turn.events.push(CallEvent::DeadLettered { target: grain.clone(), sender, method, error });
+        Ok(Admission::Passed(number))
+    }
+
+    fn needs_deferral(&self, activated: u64, now: u64) -> bool {
+        let published = self.entry.published;
+        match self.attempt() {
+            Attempt::First => false,
+            // It may have crashed the process of an earlier activation, so it needs an attempt marker.
+            Attempt::Repeated => published <= activated && poison::is_overdue(published, now),
+            // An older member has discarded the call.
+            Attempt::Probe => true,
+        }
+    }
+}
+
+impl DeferredMessage {
+    /// Decides whether `grain`, at this position, still has to handle the message. If so, the turn moves the position.
+    ///
+    /// # Errors
+    /// The turn is full.
+    pub fn admit<S>(
+        &self,
+        grain: &ClusterIdentity,
+        position: Option<u64>,
+        turn: &mut Transaction<S>,
+    ) -> Result<bool, Limit> {
+        let is_next = position.is_some_and(|position| position < self.number);
+        if is_next {
+            turn.change_row(SubscriberKeys::new(grain, &self.topic).position, set_number(self.number))?;
+        }
+        Ok(is_next)
     }
 }

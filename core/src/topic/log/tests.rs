@@ -8,6 +8,7 @@ use gristmill_messages::StableHasher;
 
 use super::*;
 use crate::transaction::keys::Table;
+use crate::transaction::subscription::{DeferredMessage, deferred_key, unsubscription};
 
 const GRAINS: usize = 3;
 const DAY: u64 = 24 * 60 * 60 * 1_000;
@@ -45,6 +46,12 @@ struct World {
     /// Calls with their flight, their index in it, and their grain.
     network: Vec<(u64, usize, usize, Published)>,
     reports: Vec<Report>,
+    /// The deferred message of each grain.
+    deferred: [Option<DeferredMessage>; GRAINS],
+    /// The inbox of the topic.
+    notifications: VecDeque<DeferralEnded>,
+    /// The grain 0 runs on version 0.1.2.
+    has_old_member: bool,
     /// Whether each committed message is durable, by its value.
     published: BTreeMap<u64, bool>,
     /// For each grain: the first value that it has to handle, if it has subscribed.
@@ -64,8 +71,12 @@ fn grain(number: usize) -> ClusterIdentity {
     ClusterIdentity::new("reader", number.to_string())
 }
 
+fn index(grain: &ClusterIdentity) -> usize {
+    grain.identity.parse().unwrap()
+}
+
 fn subscription(number: usize) -> Subscription {
-    Subscription { grain: grain(number), method: "read".into(), argument: "news".into(), start: 0 }
+    Subscription { grain: grain(number), method: "read".into(), argument: "news".into(), ..Subscription::default() }
 }
 
 fn entry(value: u64, is_durable: bool) -> Entry {
@@ -85,6 +96,9 @@ impl World {
             flights: BTreeMap::new(),
             network: Vec::new(),
             reports: Vec::new(),
+            deferred: Default::default(),
+            notifications: VecDeque::new(),
+            has_old_member: false,
             published: BTreeMap::new(),
             starts: [None; GRAINS],
             committed: Default::default(),
@@ -113,6 +127,13 @@ impl World {
     fn commit(&mut self, turn: Transaction<()>) {
         if let Some(NewData::Saved { data, .. }) = turn.state {
             self.record = data;
+        }
+        for call in turn.calls {
+            match call {
+                Outgoing::Defer(call) => self.deferred[index(&call.target())] = DeferredMessage::of(&call),
+                Outgoing::CancelDeferred(grain) => self.deferred[index(&grain)] = None,
+                _ => {}
+            }
         }
         for (key, change) in turn.rows {
             match (change, self.defect.filter(|_| self.log_rows().contains(&key))) {
@@ -159,6 +180,11 @@ impl World {
     fn step(&mut self) -> bool {
         let mut turn = Transaction::default();
         self.log.broadcast_ended();
+        while !self.fails(3)
+            && let Some(ended) = self.notifications.pop_front()
+        {
+            self.log.deferral_ended(&ended, self.now, &mut turn).unwrap();
+        }
         let step = self.log.step(&mut self.reports, self.now, &mut turn).unwrap();
         self.commit(turn);
         self.send(step.deliveries);
@@ -176,7 +202,7 @@ impl World {
                 Source::Cached(_) => Vec::new(),
             };
             let calls = delivery.calls(&topic(), rows).unwrap();
-            let to = delivery.subscription.grain.identity.parse().unwrap();
+            let to = index(&delivery.subscription.grain);
             self.random += 1;
             let id = self.random;
             self.network.extend(calls.iter().enumerate().map(|(index, call)| (id, index, to, call.clone())));
@@ -192,7 +218,7 @@ impl World {
             let (flight, index, to, call) = self.network.remove(at);
             let silence = match self.defect {
                 Some(Defect::TrustsSilence) => Outcome::Passed(call.entry.number),
-                _ => Outcome::Unreached("timeout".into()),
+                _ => Outcome::Unanswered("timeout".into()),
             };
             let outcome = if self.fails(15) {
                 silence
@@ -213,15 +239,18 @@ impl World {
     }
 
     fn receive(&mut self, to: usize, mut call: Published) -> Outcome {
-        let keys = SubscriberKeys::new(&grain(to), &topic());
         let mut turn = Transaction::default();
-        let number = call.entry.number;
         let value = str::from_utf8(&call.entry.message).unwrap().parse().unwrap();
         if self.defect == Some(Defect::IgnoresOrder) {
             call.after = 0;
         }
-        let position = keys.position_in(&self.scan(keys.range(), 2));
-        let outcome = match call.admit(&grain(to), position, self.now, &mut turn).unwrap() {
+        if to == 0 && self.has_old_member {
+            call.set_attempt(Attempt::First);
+        }
+        let deferred = self.deferred[to].as_ref().filter(|_| call.attempt() == Attempt::Probe).map(|it| it.number);
+        let activated = if self.fails(2) { self.now } else { 0 };
+        let state = SubscriberState { position: self.position(to), deferred, activated };
+        let outcome = match call.admit(&grain(to), state, self.now, &mut turn).unwrap() {
             Admission::Run(call) => {
                 assert_eq!(call.message, format!("{{\"news\":{value}}}"));
                 *self.runs.entry((to, value)).or_default() += 1;
@@ -231,10 +260,11 @@ impl World {
                     return Outcome::Refused("refusal".into());
                 }
                 self.committed[to].push(value);
-                Outcome::Passed(number)
+                Outcome::Handled
             }
             Admission::Passed(position) => Outcome::Passed(position),
             Admission::Early => Outcome::Early,
+            Admission::Defer => Outcome::Defer,
             Admission::Unsubscribed => Outcome::Unsubscribed,
         };
         if turn.rows.keys().any(|key| Table::DeadLetters.has(key)) {
@@ -246,11 +276,37 @@ impl World {
         outcome
     }
 
+    fn position(&self, of: usize) -> Option<u64> {
+        let keys = SubscriberKeys::new(&grain(of), &topic());
+        keys.position_in(&self.scan(keys.range(), SubscriberKeys::ROWS))
+    }
+
+    fn run_deferred(&mut self, of: usize) {
+        if of == 0 && self.has_old_member || self.fails(3) {
+            return;
+        }
+        let Some(message) = self.deferred[of].take() else { return };
+        // An operator on version 0.1.2 discards it.
+        if self.fails(10) {
+            return;
+        }
+        let mut turn = Transaction::default();
+        if message.admit(&grain(of), self.position(of), &mut turn).unwrap() {
+            let value = str::from_utf8(&message.arguments).unwrap().trim_matches(|it: char| !it.is_ascii_digit());
+            self.committed[of].push(value.parse().unwrap());
+        }
+        self.commit(turn);
+        self.notifications.push_back(DeferralEnded { grain: grain(of), number: message.number, failures: 0 });
+    }
+
     /// Runs without further faults until the topic is idle.
     fn settle(&mut self) -> Result<(), String> {
         self.is_healed = true;
         for _ in 0..1_000 {
             self.now += 60_000;
+            for grain in 0..GRAINS {
+                self.run_deferred(grain);
+            }
             let is_idle = self.step();
             self.transmit();
             while !self.network.is_empty() {
@@ -278,6 +334,8 @@ impl World {
                 }
                 8..=14 => self.now += 1 << self.below(14),
                 15..=34 => _ = self.step(),
+                35 => self.has_old_member = !self.has_old_member,
+                number @ 36..=44 => self.run_deferred(number % GRAINS),
                 _ => self.transmit(),
             }
         }
@@ -340,21 +398,22 @@ fn answer(log: &mut Log, delivery: &Delivery, outcome: Outcome, now: u64) -> Ste
 
 // proves PS-4
 #[test]
-fn message_that_fails_for_a_day_becomes_a_dead_letter() {
+fn probes_that_fail_for_a_day_end_in_a_dead_letter() {
     let (mut log, mut delivery) = delivering(2);
     let mut now = 0;
     let mut waits = Vec::new();
     let rejection = |delivery: &Delivery| delivery.calls(&topic(), Vec::new()).unwrap().remove(0).rejection;
     while rejection(&delivery).is_none() {
         let mut step = answer(&mut log, &delivery, Outcome::Failed("broken".into()), now);
-        if let Some(next) = step.next {
+        if step.deliveries.is_empty() {
+            let next = log.subscribers.values().next().unwrap().retry_at;
             waits.push(next - now);
             now = next;
             step = log.step(&mut Vec::new(), now, &mut Transaction::<()>::default()).unwrap();
         }
         delivery = step.deliveries.remove(0);
     }
-    assert_eq!((&waits[..3], waits.last()), (&[1_000, 2_000, 4_000][..], Some(&600_000)));
+    assert!(matches!(waits[..], [2_000..=4_000, 4_000..=8_000, 8_000..=16_000, .., 300_000..=600_000]), "{waits:?}");
     assert!((DAY..DAY + 600_000).contains(&now), "{now}");
     // The next message is as old, and gets one attempt.
     let next = answer(&mut log, &delivery, Outcome::Passed(1), now).deliveries.remove(0);
@@ -366,7 +425,108 @@ fn message_that_fails_for_a_day_becomes_a_dead_letter() {
 #[test]
 fn old_message_survives_a_few_failures() {
     let (mut log, delivery) = delivering(1);
-    assert_eq!(answer(&mut log, &delivery, Outcome::Failed("once".into()), 2 * DAY).next, Some(2 * DAY + 1_000));
+    let call = deferral(&mut log, &delivery, Outcome::Failed("once".into()), 2 * DAY).unwrap();
+    assert_eq!((call.next, call.failures, &*call.last_error), (2 * DAY + 1_000, 1, "once"));
+}
+
+/// Like [`answer`], but returns the call if the message is deferred.
+fn deferral(log: &mut Log, delivery: &Delivery, outcome: Outcome, now: u64) -> Option<StoredCall> {
+    let report = delivery.report(&delivery.calls(&topic(), Vec::new()).unwrap(), vec![outcome]);
+    let mut turn = Transaction::<()>::default();
+    log.step(&mut vec![report], now, &mut turn).unwrap();
+    turn.calls.into_iter().find_map(|call| if let Outgoing::Defer(call) = call { Some(call) } else { None })
+}
+
+#[test]
+fn only_a_long_silence_defers_a_message() {
+    for outcome in [Outcome::Unreached("down".into()), Outcome::Unanswered("late".into())] {
+        for (now, failures) in [(9_999, None), (10_000, Some(0))] {
+            let (mut log, delivery) = delivering(1);
+            assert_eq!(deferral(&mut log, &delivery, outcome.clone(), now).map(|call| call.failures), failures);
+        }
+    }
+}
+
+#[test]
+fn early_first_message_is_sent_again_without_an_event() {
+    let (mut log, delivery) = delivering(1);
+    let step = answer(&mut log, &delivery, Outcome::Early, 20_000);
+    assert_eq!((step.next, step.events), (Some(20_100), Vec::new()));
+}
+
+#[test]
+fn new_handler_takes_over_a_deferred_message() {
+    let (mut log, delivery) = delivering(1);
+    deferral(&mut log, &delivery, Outcome::Failed("no such method".into()), 0).unwrap();
+    let mut turn = Transaction::<()>::default();
+    log.subscribe(Subscription { method: "renamed".into(), ..subscription(0) }, &mut turn).unwrap();
+    assert!(matches!(turn.calls(), [Outgoing::CancelDeferred(_)]));
+
+    let delivery = log.step(&mut Vec::new(), 0, &mut turn).unwrap().deliveries.remove(0);
+    let call = delivery.calls(&topic(), Vec::new()).unwrap().remove(0);
+    assert_eq!((&*call.method, call.entry.number, call.attempt()), ("renamed", 1, Attempt::First));
+}
+
+#[test]
+fn waiting_topic_resumes_rarely_until_it_has_work() {
+    let due = |turn: &Transaction<()>| match turn.calls() {
+        [.., Outgoing::Schedule(_, call)] => call.due,
+        calls => panic!("{calls:?}"),
+    };
+    let (mut log, delivery) = delivering(1);
+    deferral(&mut log, &delivery, Outcome::Defer, 0).unwrap();
+    let turn = &mut Transaction::default();
+    log.resume(2_000, turn).unwrap();
+    log.publish([entry(2, true)], 3_000, turn).unwrap();
+    assert_eq!(due(turn), 32_000);
+
+    log.subscribe(subscription(1), turn).unwrap();
+    log.publish([entry(3, true)], 4_000, turn).unwrap();
+    assert_eq!(due(turn), 6_000);
+}
+
+#[test]
+fn discard_stops_a_late_delivery_and_keeps_a_later_position() {
+    let (mut log, delivery) = delivering(1);
+    let late = delivery.calls(&topic(), Vec::new()).unwrap().remove(0);
+    let call = deferral(&mut log, &delivery, Outcome::Defer, 0).unwrap();
+    let row = (deferred_key(&grain(0), &topic()), call.encode_to_vec().into());
+    let stored = crate::transaction::Entry::all(vec![row]).next().unwrap();
+    let discard = |world: &mut World| {
+        let mut turn = Transaction::default();
+        turn.rows.extend(stored.discard(0));
+        world.commit(turn);
+    };
+
+    let mut world = World { is_healed: true, ..World::new(0, None) };
+    world.subscribe(0);
+    discard(&mut world);
+    assert_eq!(world.receive(0, late.clone()), Outcome::Passed(1));
+    world.receive(0, Published { entry: Entry { number: 2, ..entry(2, true) }, ..late });
+    discard(&mut world);
+    assert_eq!(world.position(0), Some(2));
+}
+
+#[test]
+fn rows_of_a_deferred_message_never_change() {
+    let (mut log, delivery) = delivering(1);
+    let call = deferral(&mut log, &delivery, Outcome::Defer, 0).unwrap();
+    let message = b"\x0a\x1d\x0a\x0atyped/news\x12\x0fgristmill/topic\x10\x01\x1a\x04read\x22\x0a{\"news\":1}";
+    assert_eq!((&*call.method, &*call.message), ("+deferred", &message[..]));
+    // A message without an id has the turn id that version 0.1.2 computes.
+    assert_eq!(*call.id, StoredCall::new(&grain(0), "typed/news", "\0\0\0\0\0\0\0\x01".into(), 0).hash());
+    assert_eq!(deferred_key(&grain(0), &topic()), b"S\rreader\x000\x00\x9dW\xf9\xaf\x9e.^\x02bc\xb0\xea5\xd3a\x06"[..]);
+    assert_eq!(SubscriberKeys::new(&grain(0), &topic()).skipped(), "Creader\x000\0\0typed/news\0T");
+}
+
+#[test]
+fn older_topic_understands_the_call_of_a_deletion() {
+    let keys = SubscriberKeys::new(&grain(0), &topic());
+    let call = unsubscription(&keys.subscribed, 0).unwrap();
+    assert_eq!((call.target(), &*call.method), (topic(), "unsubscribe"));
+    assert_eq!(Subscription::decode(call.message).unwrap().grain, grain(0));
+    assert_eq!(unsubscription(&keys.position, 0), None);
+    assert_eq!(unsubscription(b"Creader\x000\0notes\0key\0S", 0), None);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry;
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::keys::{self, Table};
+use crate::transaction::stored::subscription;
 
 /// The number of rows that are read from one range at a time.
 pub(crate) const PAGE: usize = 1_000;
@@ -56,6 +57,10 @@ impl Deletion {
             // The call that deletes the grain is already removed.
             if is_foreign || changes.rows.contains_key(&key) || changes.schedule.contains_key(&key) {
                 continue;
+            }
+
+            if let Some(call) = subscription::unsubscription(&key, now) {
+                changes.send(&call);
             }
 
             // The commit must fail if a call is concurrently moved to a key that was not read.

@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
 
 use super::pipeline::MAX_BYTES;
 use crate::transaction::outcome::CallEvent;
@@ -55,6 +56,10 @@ pub enum Outgoing {
     Cancel([u8; 16], String),
     /// Like `Cancel`, but a miss is expected.
     Unschedule([u8; 16]),
+    /// In a topic: writes a deferred message to the schedule of its subscriber, for its time `next`.
+    Defer(StoredCall),
+    /// In a topic: removes the deferred message of a subscriber, if there is one.
+    CancelDeferred(ClusterIdentity),
 }
 
 /// A turn has exceeded a limit. It must fail.

@@ -70,7 +70,7 @@ impl Command {
     pub fn write<S>(&self, version: Option<u64>, rows: Rows, now: u64) -> (Write<S>, u64) {
         let is_unchanged = |entry: &Entry| self.calls.contains(&Listed::new(entry));
         let unchanged = Vec::from_iter(Entry::all(rows).filter(is_unchanged));
-        let rows = unchanged.iter().flat_map(|entry| if self.discards { entry.discard() } else { entry.retry(now) });
+        let rows = unchanged.iter().flat_map(|entry| if self.discards { entry.discard(now) } else { entry.retry(now) });
         let new = version.map_or(NewState::Nothing, NewState::Version);
         let state = self.guarded().map(|grain| StateChange { grain, old: version, new });
         (Write { state, ..Write::of_rows(rows.collect()) }, unchanged.len() as u64)

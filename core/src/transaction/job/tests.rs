@@ -64,7 +64,7 @@ impl Grain {
                 Outgoing::Schedule(_, call) => self.wake_up = Some(call.due),
                 Outgoing::Unschedule(id) if id != LABEL => self.wake_up = None,
                 Outgoing::Send(call) => self.sent.push(call),
-                Outgoing::Unschedule(_) | Outgoing::Cancel(..) => {}
+                Outgoing::Unschedule(_) | Outgoing::Cancel(..) | Outgoing::Defer(_) | Outgoing::CancelDeferred(_) => {}
             }
         }
     }
@@ -391,7 +391,7 @@ fn dead_letter_keeps_its_steps_and_counts_them_in_its_key() {
     assert_eq!([grain.request(OLD, 0, record()), grain.request(OLD, 1, Request::Rejected("no".into()))], [New, New]);
     let letter = grain.dead_letter();
     assert_eq!(letter.key.slice(2..), "chat\0alice\x000123456789abcdef\0\0\0\x01");
-    assert!(letter.discard().iter().map(|(key, _)| key).eq(grain.rows.keys()));
+    assert!(letter.discard(0).iter().map(|(key, _)| key).eq(grain.rows.keys()));
     assert_eq!(Grain::with(letter.call).jobs.get(&ID).unwrap().1, Position { steps: 1, failures: 0 });
 }
 
@@ -422,7 +422,7 @@ fn damaged_step_count_is_discarded_in_a_bounded_commit() {
 
     let mut rejected = Grain::with(damaged.clone());
     rejected.request(OLD, 2 * MAX_STEPS, Request::Rejected("no".into()));
-    assert_eq!(rejected.dead_letter().discard().len(), 1 + MAX_STEPS as usize);
+    assert_eq!(rejected.dead_letter().discard(0).len(), 1 + MAX_STEPS as usize);
 
     Grain::with(damaged).turn(|jobs, turn| {
         jobs.apply(Message { job: ID, request: Some(Request::Discard(())), ..Message::default() }, turn);

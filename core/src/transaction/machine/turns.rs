@@ -19,6 +19,7 @@ use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewData, RowChange};
 use crate::transaction::stored::format::{Sequence, StoredCall};
 use crate::transaction::stored::keys::{self, Table};
+use crate::transaction::stored::subscription::{self, DeferredMessage, SUBSCRIBE, UNSUBSCRIBE};
 
 impl<C, S, E: Clone> Machine<C, S, E> {
     pub(super) fn take_ticket(&mut self, now: u64, out: &mut Out<C, S, E>) {
@@ -234,7 +235,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 events.push(retry::reject(changes, entry, alloc::format!("{rejection}"), now))
             }
             Outcome::Failed(error) => events.push(retry::fail(changes, entry, error, now, next(&mut self.sequence))),
-            Outcome::Returned { .. } | Outcome::Interrupted => changes.remove(entry),
+            Outcome::Returned { .. } | Outcome::Interrupted => {
+                changes.remove(entry);
+                if let Some(message) = DeferredMessage::of(&entry.call) {
+                    changes.send(&subscription::resumption(entry.call.target(), &message, 0, now));
+                }
+            }
         }
         if let Some(calls) = &mut self.calls {
             let reader = if entry.is_scheduled() { &mut calls.schedule.reader } else { &mut calls.inbox.reader };
@@ -268,7 +274,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     /// Adds the calls that a turn has sent, scheduled or cancelled to the last batch.
     fn record_outgoing(&mut self, outgoing: Vec<Outgoing>) {
-        let Some(Batch { changes, .. }) = self.pipeline.last() else { return };
+        let Some(Batch { changes, deletion, .. }) = self.pipeline.last() else { return };
         // Forgets what was read of the scheduled call with this id, and returns its key.
         let mut invalidate = |id: [u8; 16]| {
             let key = Table::Schedule.key(&self.grain, &[&id]);
@@ -279,7 +285,20 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         };
         for call in outgoing {
             match call {
+                // The topic would keep the name of the deleted grain.
+                Outgoing::Send(call) if deletion.is_some() && call.calls_topic(SUBSCRIBE) => {}
+                Outgoing::Send(call) if deletion.is_none() && call.calls_topic(UNSUBSCRIBE) => {
+                    // If only the topic removed it, a commit of this grain could conflict with that.
+                    changes.cancel(invalidate(subscription::deferred_id(&call.target())), None);
+                    changes.send(&call);
+                }
                 Outgoing::Send(call) => changes.send(&call),
+                Outgoing::Defer(call) => {
+                    changes.schedule(subscription::deferred_key(&call.target(), &self.grain), Stored::Unknown, call);
+                }
+                Outgoing::CancelDeferred(grain) => {
+                    changes.cancel(subscription::deferred_key(&grain, &self.grain), None)
+                }
                 Outgoing::Schedule(id, call) => {
                     let time = if call.next == 0 { call.due } else { call.next };
                     let call = StoredCall { next: time, sequence: Some(next(&mut self.sequence)), ..call };

@@ -62,7 +62,7 @@ impl<S> Transaction<S> {
                         self.calls.push(Outgoing::Unschedule(keys::paired_id(*label)));
                     }
                 }
-                Outgoing::Send(_) => {}
+                Outgoing::Send(_) | Outgoing::Defer(_) | Outgoing::CancelDeferred(_) => {}
             }
             self.calls.push(outgoing);
         }

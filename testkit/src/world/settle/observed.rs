@@ -6,15 +6,14 @@ use std::time::Duration;
 use gristmill::ClusterIdentity;
 use gristmill::generated::simulation::{Activity, ActivityKind};
 use gristmill::storage::StorageError;
+use gristmill_core::work::retry;
 
 use crate::stored::{PendingWork, WorkKind};
 use crate::world::history::{CommitOutcome, Event, Version};
 use crate::world::host::{Host, ProcessId};
 use crate::world::state::State;
 
-/// The backoffs of subscribers and reminders are not stored. These estimates only decide how much time is skipped.
-const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(10 * 60);
+/// The shortest backoff of a reminder. The estimate only decides how much time is skipped.
 const REMINDER_LEASE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -43,7 +42,8 @@ struct TurnFailure {
     error: String,
     /// By the wall clock.
     at: Duration,
-    backoff: Duration,
+    /// The number of consecutive failures.
+    count: u32,
 }
 
 impl Observed {
@@ -91,16 +91,14 @@ impl Observed {
         self.grain(grain).is_some_and(|grain| !grain.steps.is_empty())
     }
 
-    /// Adds the error and the backoff of a subscriber or a reminder whose last turn has failed.
+    /// Adds the error and the backoff of a reminder whose last turn has failed.
     pub(super) fn add_turn_failure(&self, work: &mut PendingWork) {
-        let min_backoff = match work.kind {
-            WorkKind::TopicMessages => FIRST_BACKOFF,
-            WorkKind::Reminder => REMINDER_LEASE,
-            _ => return,
-        };
-        if let Some(failure) = self.grain(&work.grain).and_then(|grain| grain.failures.get(&work.method)) {
+        if work.kind == WorkKind::Reminder
+            && let Some(failure) = self.grain(&work.grain).and_then(|grain| grain.failures.get(&work.method))
+        {
+            let backoff = Duration::from_millis(retry::longest_backoff(failure.count)).max(REMINDER_LEASE);
             work.error = Some(failure.error.clone());
-            work.due = (failure.at + failure.backoff.max(min_backoff)).as_millis().try_into().ok();
+            work.due = (failure.at + backoff).as_millis().try_into().ok();
         }
     }
 
@@ -132,8 +130,8 @@ impl ObservedGrain {
             ActivityKind::TurnEnded { method, error } => {
                 let last = self.failures.remove(method);
                 if let Some(error) = error {
-                    let backoff = last.map_or(FIRST_BACKOFF, |last| MAX_BACKOFF.min(last.backoff * 2));
-                    self.failures.insert(method.clone(), TurnFailure { error: error.clone(), at, backoff });
+                    let count = last.map_or(1, |last| last.count + 1);
+                    self.failures.insert(method.clone(), TurnFailure { error: error.clone(), at, count });
                 }
             }
             ActivityKind::TurnBegan { .. } | ActivityKind::Read { .. } | ActivityKind::JobDiverged { .. } => {}

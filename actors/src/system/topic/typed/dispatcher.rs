@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::JSON;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::{EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
+use crate::call::reserved::{DEFER, EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
 use crate::call::{Envelope, Origin, Reply, ReplyTo};
 use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
@@ -163,6 +163,9 @@ impl Dispatcher {
                     "a message of a topic will be delivered again"
                 );
             }
+            Event::Blocked { grain, backlog } => {
+                warn_throttled!(node, topic, %grain, backlog, "messages of a topic are waiting for a subscriber");
+            }
             Event::Missed { grain, error, count } => {
                 warn_throttled!(node, topic, %grain, error, count, "a subscriber has missed messages of a topic");
             }
@@ -191,25 +194,25 @@ async fn deliver(cluster: &ClusterContext, topic: &ClusterIdentity, delivery: &D
     let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
     let answers = join_all(calls.iter().map(call)).await;
     let is_reached = answers.first().is_some_and(Result::is_ok);
-    let outcomes = calls.iter().zip(answers).map(|(published, answer)| outcome(published, answer, is_reached));
+    let outcomes = answers.into_iter().map(|answer| outcome(answer, is_reached));
     delivery.report(&calls, outcomes.collect())
 }
 
 /// `is_reached` is set if the first call of the delivery has succeeded.
-fn outcome(published: &Published, answer: Result<Reply, RequestError>, is_reached: bool) -> Outcome {
+fn outcome(answer: Result<Reply, RequestError>, is_reached: bool) -> Outcome {
     match answer {
         Ok(reply) => match reply.name() {
             EARLY => Outcome::Early,
+            DEFER => Outcome::Defer,
             UNSUBSCRIBED => Outcome::Unsubscribed,
             PASSED => reply.data.decode().map_or_else(|error| Outcome::Failed(error.to_string()), Outcome::Passed),
-            _ => Outcome::Passed(published.entry.number),
+            _ => Outcome::Handled,
         },
         Err(RequestError::Rejected(error)) if error.is_final() => Outcome::Refused(error.to_string()),
         Err(RequestError::Rejected(error)) => Outcome::Failed(error.to_string()),
         // The window was longer than the mailbox. The message is sent again, even if it is not durable.
         Err(error) if is_reached && !error.may_have_run() => Outcome::Early,
-        // A handler that never answers in time needs the backoff of one that fails. Later calls only waited for it.
-        Err(error) if published.after == 0 && error.may_have_run() => Outcome::Failed(error.to_string()),
+        Err(error) if error.may_have_run() => Outcome::Unanswered(error.to_string()),
         Err(error) => Outcome::Unreached(error.to_string()),
     }
 }

@@ -5,7 +5,8 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use gristmill_core::topic::log::{self, Entry, Log, MAX_SUBSCRIBERS, Publish, RESUME, SubscribeError, Subscription};
+use gristmill_core::topic::log::{self, Entry, Log, MAX_SUBSCRIBERS, Publish, RESUME, SubscribeError};
+use gristmill_core::transaction::subscription::Unsubscribe;
 use gristmill_core::transaction::{Due, Outgoing, StoredCall, Transaction};
 use gristmill_messages::ClusterIdentity;
 use gristmill_messages::cluster::Subscribers;
@@ -14,7 +15,7 @@ use gristmill_storage::{Order, Sql, StorageError};
 use prost::Message as _;
 
 use super::dispatcher::{Dispatcher, Exchange, STEP, Shared};
-use crate::call::reserved::STORED_TOPIC_KIND;
+use crate::call::reserved::{FORMAT_8, STORED_TOPIC_KIND};
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
 use crate::call::{Call, ErrorCode, GrainError, Reply, Running};
@@ -72,7 +73,11 @@ impl Grain for StoredTopic {
         driver.begin_turn();
         let next = driver.turn(|turn| match call.name() {
             ENQUEUE => enqueue(context.identity(), &call, entry, &mut turn.transaction),
-            _ => apply(log, &call, entry, exchange, &mut turn.transaction),
+            PUBLISH => {
+                let id = may_assign_ids(context).then(|| turn.id());
+                publish(log, &call, &entry, id, &mut turn.transaction)
+            }
+            _ => apply(log, &call, exchange, &mut turn.transaction),
         });
         match next.transpose()?.flatten() {
             Some(Next::Nothing) => {}
@@ -132,38 +137,61 @@ fn enqueue(
     Ok(Some(Next::Nothing))
 }
 
-/// Applies a call to the log. `None` if the method is unknown. `publisher` has what a message takes from the call.
+/// Version 0.1.2 ignores the id of a message, so a retry there would have another `turn.id()`.
+fn may_assign_ids(context: &GrainContext) -> bool {
+    let topology = context.cluster().topology();
+    topology.members().iter().all(|member| member.kinds.contains(FORMAT_8) || !member.kinds.contains(STORED_TOPIC_KIND))
+}
+
+/// `publisher` has what a message takes from the call. The ids of the messages follow from `id`, that of the durable
+/// call, so they are the same if a restored backup still has that call.
+fn publish(
+    log: &mut Log,
+    call: &Call<'_>,
+    publisher: &Entry,
+    id: Option<u128>,
+    turn: &mut Transaction<Sql>,
+) -> Result<Option<Next>, GrainError> {
+    let Publish { messages, is_durable } = call.decode_unnamed()?;
+    let entries = messages.iter().zip(0..).map(|(message, index)| Entry {
+        // A copy, so that a message in memory does not keep the buffer of a connection alive.
+        message: Bytes::copy_from_slice(message),
+        id: id.map(|id| Bytes::copy_from_slice(&id.wrapping_add(index).to_be_bytes())),
+        is_durable,
+        ..publisher.clone()
+    });
+    log.publish(entries, wall_clock(), turn).map_err(GrainError::internal)?;
+    Ok(Some(Next::Dispatch))
+}
+
+/// Applies any other call to the log. `None` if the method is unknown.
 ///
 /// A durable call must not fail here, because later ones would overtake it. So nothing is read from storage.
 fn apply(
     log: &mut Log,
     call: &Call<'_>,
-    publisher: Entry,
     exchange: Option<&Mutex<Exchange>>,
     turn: &mut Transaction<Sql>,
 ) -> Result<Option<Next>, GrainError> {
     let now = wall_clock();
+    // The dispatcher runs while any message is left, and these calls may let it deliver or remove some.
+    let step = if exchange.is_some() { Next::Dispatch } else { Next::Nothing };
     let next = match (call.name(), exchange) {
-        (PUBLISH, _) => {
-            let Publish { messages, is_durable } = call.decode_unnamed()?;
-            // A copy, so that a message in memory does not keep the buffer of a connection alive.
-            let entry =
-                |message: Bytes| Entry { message: Bytes::copy_from_slice(&message), is_durable, ..publisher.clone() };
-            log.publish(messages.into_iter().map(entry), now, turn).map_err(GrainError::internal)?;
-            Next::Dispatch
-        }
         (SUBSCRIBE, _) => {
             log.subscribe(call.decode_unnamed()?, turn).map_err(subscribe_error)?;
-            Next::Nothing
+            step
         }
         (UNSUBSCRIBE, _) => {
-            log.unsubscribe(&call.decode_unnamed::<Subscription>()?.grain, turn).map_err(GrainError::internal)?;
-            // The subscriber may have been the last one to need some messages.
-            if exchange.is_some() { Next::Dispatch } else { Next::Nothing }
+            log.unsubscribe(&call.decode_unnamed::<Unsubscribe>()?.grain, turn).map_err(GrainError::internal)?;
+            step
+        }
+        (RESUME, _) if call.data().is_empty() => {
+            log.resume(now, turn).map_err(GrainError::internal)?;
+            step
         }
         (RESUME, _) => {
-            log.resume(now, turn).map_err(GrainError::internal)?;
-            Next::Nothing
+            log.deferral_ended(&call.decode_unnamed()?, now, turn).map_err(GrainError::internal)?;
+            step
         }
         (STEP, Some(exchange)) => {
             let mut exchange = lock(exchange);

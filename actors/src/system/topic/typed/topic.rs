@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use gristmill_core::topic::log::{self, Publish, SubscriberKeys};
 use gristmill_core::transaction::StoredCall;
+use gristmill_core::transaction::subscription::Unsubscribe;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::random;
 use prost::Message;
@@ -78,8 +79,9 @@ impl<M: Value> Topic<M> {
     /// once, and all in the same order.
     ///
     /// Only what the handler's turn commits happens exactly once. The handler itself may run again after a failure: see
-    /// [`Turn::id`]. It is retried with a backoff, and the later messages for that grain wait. A message becomes a
-    /// [dead letter](ClusterContext::durable_calls) if the handler refuses it, or still fails after a day.
+    /// [`Turn::id`]. It is retried as a [durable call](ClusterContext::durable_calls), and the later messages for that
+    /// grain wait. A message becomes a dead letter if the handler refuses it, still fails after a day, or has crashed
+    /// its process eight times.
     #[must_use]
     pub const fn durable(name: &'static str) -> Self {
         Self { name: Cow::Borrowed(name), is_durable: true, message: PhantomData }
@@ -124,7 +126,7 @@ impl<M: Value> Topic<M> {
     }
 
     /// Removes a subscriber that cannot [unsubscribe](Turn::unsubscribe) itself, for example because its kind no longer
-    /// exists. The topic then no longer keeps messages for it.
+    /// exists. The topic then no longer keeps messages for it, and a message that is being retried is discarded.
     ///
     /// # Errors
     /// See [`RequestError`]. It is safe to retry.
@@ -133,7 +135,7 @@ impl<M: Value> Topic<M> {
         cluster: &ClusterContext,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let request = log::Subscription { grain: grain.into(), ..log::Subscription::default() }.encode_to_vec();
+        let request = Unsubscribe { grain: grain.into() }.encode_to_vec();
         cluster.grain(self.grain()).idempotent().request_encoded(UNSUBSCRIBE, request.into()).await.map(drop)
     }
 }
@@ -211,7 +213,7 @@ impl<G: GrainState> Turn<G> {
             grain: self.identity().clone(),
             method: G::METHOD.into(),
             argument: G::ARGUMENT.into(),
-            start: 0,
+            ..log::Subscription::default()
         };
         self.change_subscription(topic, SubscriptionChange::Subscribe, request);
     }
@@ -219,11 +221,11 @@ impl<G: GrainState> Turn<G> {
     /// Ends a subscription when this turn commits. The grain handles no further message of the topic, not even one that
     /// was published before.
     pub fn unsubscribe<M>(&self, topic: &Topic<M>) {
-        let request = log::Subscription { grain: self.identity().clone(), ..log::Subscription::default() };
+        let request = Unsubscribe { grain: self.identity().clone() };
         self.change_subscription(topic, SubscriptionChange::Unsubscribe, request);
     }
 
-    fn change_subscription<M>(&self, topic: &Topic<M>, change: SubscriptionChange, request: log::Subscription) {
+    fn change_subscription<M>(&self, topic: &Topic<M>, change: SubscriptionChange, request: impl Message) {
         let keys = SubscriberKeys::new(self.identity(), &topic.grain());
         let is_subscribed = change == SubscriptionChange::Subscribe;
         self.change(|transaction| keys.set_subscribed(is_subscribed, transaction).map_err(GrainError::internal));

@@ -18,6 +18,8 @@ pub(crate) enum Duty {
     /// Takes so many seconds for the number 1, and then fails.
     Hang(u32),
     Dawdle,
+    /// Takes so many seconds for each number.
+    Take(u32),
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -49,6 +51,7 @@ impl Clerk {
                 return Err(CallError::failed("the service did not answer"));
             }
             Duty::Dawdle => sleep(SECOND / 10).await,
+            Duty::Take(seconds) => sleep(seconds * SECOND).await,
             _ => {}
         }
         Ok(())
@@ -120,6 +123,21 @@ async fn burst_larger_than_the_mailbox_is_not_lost() {
         let (cluster, _) = start_with(|kind| kind.mailbox(NonZeroUsize::new(4).unwrap())).await;
         let clerk = employ(&cluster, is_durable, Duty::Dawdle, (0..100).collect()).await;
         becomes(async || clerk.progress().await.ok(), Some(((0..100).collect(), 0))).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_handler_neither_fails_nor_misses_a_message() {
+    for (is_durable, seconds, messages) in [(true, 40, 2), (true, 1, 70), (false, 1, 70)] {
+        let (cluster, script) = start_with(|kind| kind.turn_timeout(None)).await;
+        let clerk = employ(&cluster, is_durable, Duty::Take(seconds), (0..messages).collect()).await;
+        let deadline = Instant::now() + (seconds * messages + 3) * SECOND;
+        while clerk.progress().await != Ok(((0..messages).collect(), 0)) {
+            assert!(Instant::now() < deadline, "{:?}", clerk.progress().await);
+            sleep(SECOND).await;
+        }
+        assert_eq!(script.runs.lock().unwrap().len(), messages as usize);
+        assert_eq!(cluster.member(0).context().metrics().unwrap().failed_stored_calls, 0);
     }
 }
 

@@ -256,7 +256,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "subscriber_misses_no_durable_message",
         file: "actors/src/system/topic/typed/dispatcher.rs",
         text: "Err(error) if is_reached &&",
-        replacement: "Err(_) if $ON => Outcome::Passed(published.entry.number), $0",
+        replacement: "Err(_) if $ON => Outcome::Handled, $0",
     },
     // A subscriber does not recognize a message that it has handled.
     Defect {
@@ -264,7 +264,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "subscriber_commits_a_message_at_most_once",
         file: "actors/src/grain/cell/published.rs",
         text: "Ok(match driver.begin_published(",
-        replacement: "let position = position.map(|at| if $ON { at.min(published.entry.number - 1) } else { at }); $0",
+        replacement: "let mut state = state; \
+            if $ON { state.position = state.position.map(|at| at.min(published.entry.number - 1)); } $0",
     },
     // A grain handles messages after it has unsubscribed.
     Defect {
@@ -272,7 +273,15 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "only_a_subscriber_handles_messages",
         file: "actors/src/grain/cell/published.rs",
         text: "if !self.may_resume(message).await",
-        replacement: "let position = position.or($ON.then_some(published.after)); $0",
+        replacement: "let mut state = state; state.position = state.position.or($ON.then_some(published.after)); $0",
+    },
+    // A deletion does not notify the grain's topics.
+    Defect {
+        name: "LeftSubscriber",
+        rule: "topic_stores_exactly_its_subscribers",
+        file: "core/src/transaction/batch/deletion.rs",
+        text: "subscription::unsubscription(&key, now)",
+        replacement: "$0.filter(|_| !$ON)",
     },
     // An interrupted stream ends like a complete one.
     Defect {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::Table;
+use gristmill_core::transaction::subscription::DeferredMessage;
 use prost::Message as _;
 use serde::Deserialize;
 
@@ -22,6 +23,8 @@ pub(crate) struct StoredChange {
     pub(crate) id: Bytes,
     pub(crate) target: Grain,
     pub(crate) change: Change,
+    /// It is a message of a topic that its subscriber retries.
+    pub(crate) is_deferred: bool,
 }
 
 #[derive(Deserialize)]
@@ -36,13 +39,25 @@ impl StoredChange {
 
     pub(super) fn of(row: &RowVersion) -> Option<Self> {
         let table = TABLES.into_iter().find(|table| table.has(&row.key))?;
-        let call = StoredCall::decode(row.value.clone()).ok()?;
+        let mut call = StoredCall::decode(row.value.clone()).ok()?;
+        let deferred = DeferredMessage::of(&call);
+        if let Some(message) = &deferred {
+            call = message.handler_call(call);
+        }
         let target = Grain::of(&call.target())?;
         let change = match (target, &*call.method) {
             (Grain::Tally, "apply") => serde_json::from_str(&String::decode(call.message).unwrap()).unwrap(),
             (_, "apply" | "receive") => serde_json::from_slice::<Arguments>(&call.message).unwrap().change,
             _ => return None,
         };
-        Some(Self { at: row.written, removed: row.removed, table, id: call.id, target, change })
+        Some(Self {
+            at: row.written,
+            removed: row.removed,
+            table,
+            id: call.id,
+            target,
+            change,
+            is_deferred: deferred.is_some(),
+        })
     }
 }

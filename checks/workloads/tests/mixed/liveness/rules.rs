@@ -11,7 +11,6 @@ use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::History;
-use crate::known_bugs::KnownBug;
 use crate::topics::blocking_message;
 
 pub(super) const RULES: &[Rule] =
@@ -53,7 +52,8 @@ fn is_retrying(history: &History, grain: &ClusterIdentity) -> bool {
 fn has_only_failing_calls(history: &History, grain: &ClusterIdentity) -> bool {
     let work = history.unfinished.work.iter().filter(|work| work.grain == *grain);
     let unfinished = work.filter(|work| matches!(work.kind, WorkKind::Call | WorkKind::ScheduledCall));
-    let pending = history.stored_calls.iter().filter(|call| call.is_pending_at(history.settled_at()));
+    let pending =
+        history.stored_calls.iter().filter(|call| !call.is_deferred && call.is_pending_at(history.settled_at()));
     let failing = pending.filter(|call| call.target.identity() == *grain && call.change.always_fails());
     unfinished.count() <= failing.count()
 }
@@ -66,11 +66,9 @@ fn is_blocked_subscription(history: &History, work: &PendingWork) -> bool {
 fn unfinished_work_is_reported(history: &History) -> Verdict {
     let report = history.observed::<Report>().next();
     for work in &history.unfinished.work {
-        if history.tolerates(KnownBug::StuckSubscriberIsNotReported, is_blocked_subscription(history, work)) {
-            continue;
-        }
         ensure!(report.is_some_and(|it| it.has("failing_calls", &work.grain)), "{work}, is not in {report:?}");
-        history.count("problem: failing call");
+        let is_subscriber = work.kind == WorkKind::TopicMessages;
+        history.count(if is_subscriber { "problem: stuck subscriber" } else { "problem: failing call" });
     }
     Ok(())
 }

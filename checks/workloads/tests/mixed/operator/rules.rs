@@ -27,8 +27,12 @@ fn drained_member_hosts_no_grain(history: &History) -> Verdict {
 
 fn discarded_call_has_no_effect(history: &History) -> Verdict {
     for commanded in history.observed::<Commanded>().filter(|it| it.command == Command::Discard) {
-        let StoredChange { change, target, .. } = stored_call(history, commanded)?;
-        let is_committed = history.commits_of(change.id).any(|commit| commit.grain == *target);
+        let StoredChange { change, target, at, is_deferred, .. } = stored_call(history, commanded)?;
+        let mut commits = history.commits_of(change.id).filter(|commit| commit.grain == *target);
+        let is_committed = commits.any(|commit| {
+            let has_begun = *is_deferred && commit.execution.at < *at;
+            !history.permits("does not undo a delivery that began before", has_begun)
+        });
         let is_stored = history.remaining_calls().any(|it| it.change.id == change.id && it.target == *target);
         ensure!(!is_committed && !is_stored, "{:?} has survived {commanded:?}", change.id);
     }

@@ -4,12 +4,13 @@ use std::ops::Range;
 
 use gristmill::generated::simulation::STORED_TOPIC_KIND;
 use gristmill::monitoring::ClusterEvent;
-use gristmill_core::topic::log::Entry;
+use gristmill_core::topic::log::{Entry, Subscription, subscriber_rows};
 use gristmill_core::transaction::keys::{self, RowKind};
 use gristmill_testkit::internal::Event;
 use prost::Message as _;
 
-use crate::change::{Change, ChangeId};
+use crate::change::{Change, ChangeId, Delivery, Grain};
+use crate::grains::topic;
 use crate::history::{History, RowVersion};
 use crate::recorder::Moment;
 
@@ -32,6 +33,14 @@ pub(super) fn stored_messages(history: &History) -> Vec<StoredMessage<'_>> {
     }
     messages.sort_by_key(|message| &message.row.key);
     messages
+}
+
+/// The subscribers that a topic stores at the end.
+pub(super) fn stored_subscribers(history: &History, delivery: Delivery) -> Vec<Grain> {
+    let owner = (STORED_TOPIC_KIND, format!("typed/{}", topic(delivery).name())).into();
+    let keys = subscriber_rows(&owner);
+    let rows = history.rows.iter().filter(|row| row.removed.is_none() && keys.contains(&row.key));
+    rows.filter_map(|row| Grain::of(&Subscription::decode(row.value.clone()).unwrap().grain)).collect()
 }
 
 pub(super) fn is_topic_deactivated(history: &History, period: &Range<Moment>) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::stored::WorkKind;
 
-use super::log::{StoredMessage, is_topic_deactivated, stored_messages};
+use super::log::{StoredMessage, is_topic_deactivated, stored_messages, stored_subscribers};
 use super::subscriptions::{Subscription, subscribing_turn};
 use super::{Published, Publishing, Received};
 use crate::caller::TIMEOUT;
@@ -13,6 +13,7 @@ use crate::change::{ChangeId, Delivery, Effect, ErrorKind, Grain};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::{Committed, History, ordered_pairs};
+use crate::operator::{Command, is_commanded};
 use crate::recorder::{Moment, Observed};
 
 pub(super) const RULES: &[Rule] = rules![
@@ -23,6 +24,7 @@ pub(super) const RULES: &[Rule] = rules![
     at_most_once_message_is_not_lost_without_a_cause,
     handled_message_leaves_the_log,
     only_a_subscriber_handles_messages,
+    topic_stores_exactly_its_subscribers,
     topic_has_one_order,
 ];
 
@@ -91,13 +93,22 @@ fn subscriber_misses_no_durable_message(history: &History) -> Verdict {
                 let is_refused =
                     history.executions_of(message).any(|it| it.grain == grain && it.error == Some(ErrorKind::Refusal));
                 ensure!(is_refused, "{message:?} is a dead letter of {grain:?}, but was not refused");
-            } else {
+            } else if !is_discarded(history, grain, message) {
                 let is_handled = history.commits_of(message).any(|commit| commit.grain == grain);
                 ensure!(is_handled, "{grain:?} has subscribed at {began:?}, but misses {message:?}");
             }
         }
     }
     Ok(())
+}
+
+fn is_discarded(history: &History, grain: Grain, message: ChangeId) -> bool {
+    let mut deferred = history.stored_calls.iter().filter(|stored| stored.is_deferred);
+    let was_deferred = deferred.any(|stored| stored.target == grain && stored.change.id == message);
+    if was_deferred {
+        history.count("topic: deferred");
+    }
+    was_deferred && is_commanded(history, Command::Discard, message)
 }
 
 /// A subscription that has ended or is blocked needs only the messages before the last one that it has reached.
@@ -179,6 +190,26 @@ fn has_unstored_subscription(history: &History, execution: &Observed<Execution>,
     let Some(turn) = subscribing_turn(history, execution, delivery) else { return false };
     let Some(stored_at) = history.committed_at(turn).filter(|at| *at < execution.at) else { return true };
     history.permits("An abandoned commit may still be applied", history.has_faults(&(stored_at..execution.at)))
+}
+
+fn topic_stores_exactly_its_subscribers(history: &History) -> Verdict {
+    for delivery in TOPICS {
+        let stored = stored_subscribers(history, delivery);
+        let subscriptions = Subscription::all(history, delivery);
+        for grain in Grain::LEDGERS {
+            let Some(last) = subscriptions.iter().rfind(|it| it.grain == grain) else { continue };
+            if history.deletions(grain).any(|at| last.ended == Some(at)) {
+                history.count("topic: deleted subscriber");
+            }
+            let ended = last.ended;
+            let is_recent = ended.is_some_and(|at| at > history.settled_at());
+            ensure!(
+                is_recent || stored.contains(&grain) == ended.is_none(),
+                "{delivery:?} stores {stored:?}, but the subscription of {grain:?} has ended at {ended:?}"
+            );
+        }
+    }
+    Ok(())
 }
 
 fn topic_has_one_order(history: &History) -> Verdict {
