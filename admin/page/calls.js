@@ -45,6 +45,8 @@ function nextAttemptText({ status, since, next_attempt: next }) {
 
 const callTarget = call => [tag('bdi.strong', call.method), call.job && dim(' job'), dim(' to '), grainLink(call)];
 
+const origin = ({ topic, sender }) => (topic ? ['the topic ', isolated(topic)] : grainLink(sender));
+
 function callItem(call) {
   const { id, kind, name, status, sender, sent, attempts, error, steps, message, metadata } = call;
   const action = (command, label) => button('.action', label, () => confirmCalls(command, { id, kind, name }),
@@ -52,12 +54,13 @@ function callItem(call) {
   const notes = [
     attempts > 0 && count(attempts, 'failed attempt'),
     steps > 0 && count(steps, 'recorded step'),
+    call.behind > 0 && `${count(call.behind, 'message')} behind it`,
     call.has_fallback && 'has a fallback',
   ].filter(Boolean);
   const pairs = Object.entries(metadata ?? {}).map(([key, value]) => `${key}: ${value}`);
   return tag('li.call', { key: callKey(call) },
     tag('div', tag('p', callTarget(call)),
-      tag('p.dim', sender && ['from ', grainLink(sender)], sender && sent && ', ', sent && ago(sent))),
+      tag('p.dim', sender && ['from ', origin(call)], sender && sent && ', ', sent && ago(sent))),
     tag('div', tag('p', badge(status), ' ', dim(nextAttemptText(call))), tag('p.dim', notes.join(', '))),
     tag('div.details', error && tag('p.error', { dir: 'auto' }, error),
       message && tag('p.code', { dir: 'auto' }, compactValue(message)),

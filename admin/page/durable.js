@@ -33,6 +33,14 @@ const BACKLOG_COLUMNS = [
   },
 ];
 
+const TOPIC_COLUMNS = [{
+  label: 'Topic and slowest subscriber',
+  class: 'member',
+  cell: it => [mark('warn'), tag('bdi.strong', it.topic), dim(' to '), grainLink(it)],
+},
+{ label: 'Oldest', cell: oldest },
+{ label: 'Count', cell: it => integer(it.count) }];
+
 function durableView(counts) {
   if (!counts) return null;
   const tile = status => {
@@ -54,6 +62,7 @@ function durableView(counts) {
     tag('div.tiles', STATUSES.map(tile)),
     shown.length > 0 && plainTable('groups', shown, GROUP_COLUMNS, keyOf),
     backlogs.length > 0 && plainTable('backlogs', backlogs, BACKLOG_COLUMNS, grainKey),
+    counts.topics?.length > 0 && plainTable('topics', counts.topics, TOPIC_COLUMNS, it => it.topic),
   ];
 }
 

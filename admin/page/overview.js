@@ -69,6 +69,12 @@ function problemAction(problem) {
   return subject && tag('a.action', { href: `#${queryOf(subject)}` }, label);
 }
 
+function consequencesView({ consequences = [] }) {
+  const item = (it, index) => [index > 0 && '; ', subjectLink(it), ' ',
+    it.filter ? tag('a', { href: callsUrl(it.filter) }, isolated(it.text)) : isolated(it.text)];
+  return consequences.length > 0 && tag('p.dim.clamped', 'Also: ', consequences.map(item), '.');
+}
+
 function problemsView(problems) {
   const [shown, more] = fold('problems', stableOrder('#problems', problems, problemKey), 6);
   const items = shown.map(problem => tag('li.problem', { key: problemKey(problem) },
@@ -77,7 +83,8 @@ function problemsView(problems) {
       tag('p', subjectLink(problem), ' ', tag('bdi.strong', problem.text),
         problem.since && dim(' since\xa0', timeTag(problem.since)),
         problem.see && problem.about !== 'grain' && dim(', for example in ', grainLink(problem.see))),
-      tag('p.dim.clamped', isolated(problem.effect))),
+      tag('p.dim.clamped', isolated(problem.effect)),
+      consequencesView(problem)),
     problemAction(problem)));
   return [items, more && tag('li', more)];
 }

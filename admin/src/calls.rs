@@ -7,7 +7,9 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::{Extension, Json};
 use gristmill::monitoring::Operation;
-use gristmill::report::internal::{self, CallCommand, CallQuery, Filter, InspectError, Inspector, Item, Status, hex};
+use gristmill::report::internal::{
+    self, CallCommand, CallQuery, Filter, InspectError, Inspector, Item, Refusal, Status, hex, wall_clock,
+};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -18,7 +20,6 @@ use crate::document::{self, time};
 use crate::error::ApiError;
 use crate::query::{self, Parameters};
 use crate::state::SharedState;
-use crate::view::now;
 
 /// How long a dry run counts.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,7 +51,7 @@ pub(crate) async fn list(
     log_messages(&user, &filter, &page.items);
     let calls = page.items.iter().map(document::call).collect::<Value>();
     let next = page.next.as_deref().map(hex);
-    Ok(Json(json!({ "at": time(now()), "calls": calls, "next": next })))
+    Ok(Json(json!({ "at": time(wall_clock()), "calls": calls, "next": next })))
 }
 
 pub(crate) async fn plan(
@@ -63,22 +64,27 @@ pub(crate) async fn plan(
     let inspector = Inspector(state.context()?);
     // A call that is named by its id must match even if its sender's clock is ahead.
     if filter.until.is_none() && filter.id.is_none() {
-        filter.until = Some(now());
+        filter.until = Some(wall_clock());
     }
 
-    let Matches { count, examples, is_partial } = count_matches(&inspector, &filter, &user).await?;
+    let Matches { count, examples, is_partial, refusal } = count_matches(&inspector, &filter, action, &user).await?;
     log_messages(&user, &filter, &examples);
 
     let matches = describe(&filter, Some(count));
-    let text = match (examples.first(), is_partial) {
+    let mut text = match (examples.first(), is_partial) {
+        (None, false) if refusal.is_some() => "Nothing to do.".into(),
         (None, false) => format!("There are no {}. Nothing to do.", describe(&filter, None)),
         (None, true) => format!("No {} were found so far. The command searches further.", describe(&filter, None)),
         (Some(first), true) => format!("At least {matches} {}", action.effect(first)),
         (Some(first), false) => format!("{matches} {}", action.effect(first)),
     };
-    let until = filter.until.unwrap_or_else(|| examples.iter().map(|it| it.since.max(it.sent)).fold(now(), u64::max));
+    if let Some(refusal) = refusal {
+        text += &format!(" Some matches are left as they are, because {refusal}.");
+    }
+    let until =
+        filter.until.unwrap_or_else(|| examples.iter().map(|it| it.since.max(it.sent)).fold(wall_clock(), u64::max));
     Ok(Json(json!({
-        "at": time(now()),
+        "at": time(wall_clock()),
         "text": text,
         "seconds": count / CALLS_PER_SECOND,
         "count": count,
@@ -89,33 +95,58 @@ pub(crate) async fn plan(
 }
 
 /// The calls that a dry run has found.
+#[derive(Default)]
 struct Matches {
     count: u64,
     examples: Vec<Item>,
     /// The count was stopped after [`COUNT_TIMEOUT`].
     is_partial: bool,
+    /// Why one of the matches is not counted.
+    refusal: Option<Refusal>,
 }
 
-async fn count_matches(inspector: &Inspector, filter: &Filter, user: &User) -> Result<Matches, InspectError> {
+impl Matches {
+    fn add(&mut self, item: Item, action: Action) {
+        let checked = match action {
+            Action::Retry => item.check_retry(),
+            Action::Discard => item.check_discard(),
+        };
+        if let Err(refusal) = checked {
+            self.refusal = Some(refusal);
+            return;
+        }
+        self.count += 1;
+        if self.examples.len() < EXAMPLES as usize {
+            self.examples.push(item);
+        }
+    }
+}
+
+async fn count_matches(
+    inspector: &Inspector,
+    filter: &Filter,
+    action: Action,
+    user: &User,
+) -> Result<Matches, InspectError> {
     let deadline = Instant::now() + COUNT_TIMEOUT;
-    let mut count = 0;
-    let mut examples = Vec::new();
+    let mut matches = Matches::default();
     let mut next = Some(Bytes::new());
     while let Some(after) = next {
         if Instant::now() >= deadline {
-            return Ok(Matches { count, examples, is_partial: true });
+            return Ok(Matches { is_partial: true, ..matches });
         }
 
-        let missing = EXAMPLES - examples.len() as u32;
+        let missing = EXAMPLES - matches.examples.len() as u32;
         let limit = if missing > 0 { missing } else { COUNT_PAGE };
         let with_data = missing > 0 && user.has_data_access;
         let page = inspector.calls(CallQuery { filter: filter.clone(), after, limit, with_data }).await?;
 
-        count += page.items.len() as u64;
-        examples.extend(page.items.into_iter().take(missing as usize));
+        for item in page.items {
+            matches.add(item, action);
+        }
         next = page.next;
     }
-    Ok(Matches { count, examples, is_partial: false })
+    Ok(matches)
 }
 
 pub(crate) async fn execute(
@@ -134,15 +165,19 @@ pub(crate) async fn execute(
 
     internal::record_command(&context, action.operation(describe(&filter, None)), &user.name, &options.why);
     detached(async move {
-        let Progress { count, skipped, error } = change_all(&Inspector(context.clone()), &filter, action).await;
+        let Progress { count, skipped, refusal, error } =
+            change_all(&Inspector(context.clone()), &filter, action).await;
         let done = format!("{} {}", action.past_participle(), describe(&filter, Some(count)));
         let why = error.as_ref().map(ToString::to_string);
         internal::record_result(&context, &format!("has {done}, for {}", user.name), why.as_deref());
         state.invalidate().await;
 
         let mut text = format!("{}.", document::capitalized(&done));
-        if skipped > 0 {
-            text += &format!(" Skipped {skipped} that had changed in the meantime, or that resume jobs.");
+        match refusal {
+            Some(refusal) if filter.id.is_some() && count == 0 => return Err(InspectError::Unsupported(refusal).into()),
+            Some(refusal) => text += &format!(" Skipped {skipped}, at least one of them because {refusal}."),
+            None if skipped > 0 => text += &format!(" Skipped {skipped} that had changed in the meantime."),
+            None => {}
         }
         match error {
             Some(error) if count > 0 => Err(ApiError::partial(&text, &error)),
@@ -159,6 +194,7 @@ struct Progress {
     /// The number of changed calls.
     count: u64,
     skipped: u64,
+    refusal: Option<String>,
     /// The first error.
     error: Option<InspectError>,
 }
@@ -179,6 +215,7 @@ async fn change_all(inspector: &Inspector, filter: &Filter, action: Action) -> P
 
         progress.count += batch.count;
         progress.skipped += batch.skipped;
+        progress.refusal = progress.refusal.or(batch.refusal);
         if let Some(error) = batch.error {
             progress.error.get_or_insert(error);
             if batch.count == 0 {
@@ -222,6 +259,10 @@ impl Action {
             (Self::Retry, Status::Waiting) => "will stay in order. The grains are told to check for calls.",
             (Self::Retry, Status::Running) => {
                 "will continue. Nothing changes, unless another job of the grain is failing."
+            }
+            (Self::Discard, _) if call.behind.is_some() => {
+                "will be deleted without running again, and no fallback is sent. A subscriber misses the message of \
+                 its topic, and continues with the next. This cannot be undone."
             }
             (Self::Discard, Status::Refused) => "will be deleted without running. This cannot be undone.",
             (Self::Discard, Status::Failing | Status::Scheduled) => {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::report::internal::event_text;
+use gristmill::report::internal::{event_text, wall_clock};
 use gristmill::report::{CallCounts, Sighting, kinds};
 use gristmill::{ClusterContext, MemberStatus, Topology};
 use tokio::time::{Instant, sleep};
@@ -51,7 +51,7 @@ impl ClusterView {
         if self.fresh_until.is_some_and(|until| Instant::now() < until) {
             return;
         }
-        if now().abs_diff(self.at) > node::STALE_AFTER {
+        if wall_clock().abs_diff(self.at) > node::STALE_AFTER {
             tokio::join!(self.poll(context), sleep(FIRST_WINDOW));
         }
         self.poll(context).await;
@@ -113,7 +113,7 @@ impl ClusterView {
         let Responses { own, mut others } = poll::fetch_reports(context, &topology, &self.nodes).await;
 
         let previous = self.at;
-        self.at = now();
+        self.at = wall_clock();
         self.topology = topology;
         self.seen_by = own.target.name.clone();
         for node in self.nodes.values_mut() {
@@ -167,8 +167,4 @@ impl ClusterView {
             outage.since = if known <= previous + node::STALE_AFTER { known.min(outage.since) } else { known };
         }
     }
-}
-
-pub(crate) fn now() -> u64 {
-    jiff::Timestamp::now().as_millisecond().unsigned_abs()
 }

@@ -121,12 +121,19 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} durable calls are queued for one grain"
 
+      - alert: GristmillTopicHasBacklog
+        expr: max by (job) (gristmill_topic_backlog_age_seconds) > 60
+        for: 30s
+        labels: { severity: ticket }
+        annotations:
+          summary: "A message of a topic has waited for a subscriber for {{ $value | humanizeDuration }}"
+
       - alert: GristmillDurableCallsFail
         expr: sum by (job) (gristmill_durable_calls_failing) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value | humanize }} durable calls or jobs have failed and are being retried"
+          summary: "{{ $value | humanize }} durable calls, jobs or topic messages have failed and are being retried"
 
       - alert: GristmillTooManyScheduledCalls
         expr: sum by (job) (gristmill_durable_calls_scheduled) > 1000000

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use gristmill_core::transaction::inspection::{Command, Listed};
+use gristmill_core::transaction::inspection::{Command, Item, Listed, Refusal};
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{Due, DurableCallStatus, Entry};
 use gristmill_messages::ClusterIdentity;
@@ -43,6 +43,7 @@ pub struct DurableCallPage {
 #[derive(Clone)]
 pub struct DurableCall {
     entry: Entry,
+    item: Item,
     status: DurableCallStatus,
     cluster: ClusterContext,
 }
@@ -127,7 +128,8 @@ impl DurableCalls {
                     if calls.len() == limit {
                         return Ok(DurableCallPage { calls, next: Some(hex(&entry.key)) });
                     }
-                    calls.push(DurableCall { entry, status: *status, cluster: cluster.clone() });
+                    let item = Item::of_entry(&entry, now);
+                    calls.push(DurableCall { entry, item, status: *status, cluster: cluster.clone() });
                 }
             }
         }
@@ -160,22 +162,25 @@ impl DurableCall {
         self.entry.call.sender.as_ref()
     }
 
-    /// The method that is called.
+    /// The method that is called. For the message of a topic, this is its handler.
     #[must_use]
     pub fn method(&self) -> &str {
-        &self.entry.call.method
+        &self.item.method
     }
 
     /// The encoded message.
     #[must_use]
     pub const fn message(&self) -> &Bytes {
-        &self.entry.call.message
+        match &self.item.message {
+            Some(message) => &message.data,
+            None => &self.entry.call.message,
+        }
     }
 
     /// The time at which the call was sent, by the sender's clock. Failed attempts do not change it.
     #[must_use]
     pub fn sent_at(&self) -> SystemTime {
-        time(self.entry.call.sent)
+        time(self.item.sent)
     }
 
     /// The time at which the call became a dead letter, if it is one.
@@ -210,9 +215,11 @@ impl DurableCall {
     ///
     /// # Errors
     /// [`StorageError::StaleWriter`] if the call has been handled or has changed since it was listed: list it again.
+    /// [`StorageError::Invalid`] for the dead letter of a topic's `unsubscribe`, which could end a later subscription.
     /// Otherwise see [`StorageError`].
     #[doc(alias = "retry")]
     pub async fn run_now(&self) -> Result<(), StorageError> {
+        self.item.check_retry().map_err(invalid)?;
         self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: false }).await?;
         wake(self.cluster.clone(), self.target(), &Due::default()).await;
         Ok(())
@@ -222,12 +229,10 @@ impl DurableCall {
     /// grain's commit fails: the activation ends, and the other callers in that commit receive `ABORTED`.
     ///
     /// # Errors
-    /// As for [`run_now`](Self::run_now). [`StorageError::Invalid`] for the call `+job`, which resumes the jobs of its
-    /// grain.
+    /// As for [`run_now`](Self::run_now). [`StorageError::Invalid`] for a call on which other work depends: `+job`,
+    /// which resumes the jobs of its grain, and a topic's `resume`, `subscribe` and `unsubscribe`.
     pub async fn remove(&self) -> Result<(), StorageError> {
-        if self.entry.is_wake_up() {
-            return Err(StorageError::Invalid("this call resumes jobs: cancel them, or delete their grain".into()));
-        }
+        self.item.check_discard().map_err(invalid)?;
         self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: true }).await
     }
 
@@ -298,6 +303,10 @@ impl RefusedCall {
     pub async fn remove(self) -> Result<(), StorageError> {
         self.0.remove().await
     }
+}
+
+fn invalid(refusal: Refusal) -> StorageError {
+    StorageError::Invalid(refusal.to_string())
 }
 
 fn time(milliseconds: u64) -> SystemTime {

@@ -25,7 +25,7 @@ pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
 pub(crate) use self::failures::Failures;
 pub use self::histogram::{CallCounts, Minute};
-pub use self::running::RunningCall;
+pub use self::running::{BETWEEN_STEPS, RunningCall};
 pub(crate) use self::running::{LONG_RUNNING, LongRunning, Registration, RunningWork};
 pub use self::served::MethodCalls;
 pub(crate) use self::served::{Begun, KindSlot, Served};

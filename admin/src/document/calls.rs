@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 
 use gristmill::report::internal::{
-    Backlog, CountedCalls, Group, Item, LARGE_BACKLOG, LONG_WAIT, Status, Summary, has_storage, hex,
+    Backlog, CountedCalls, Group, Item, LARGE_BACKLOG, LONG_WAIT, Status, Summary, TopicBacklog, has_storage, hex,
+    topic_name,
 };
 use serde_json::{Map, Value, json};
 
@@ -54,6 +55,7 @@ impl DurableCalls {
 
         summary.groups.sort_by_key(|group| (group.status(), Reverse(group.count), group.since));
         summary.backlogs.retain(|it| it.count >= LARGE_BACKLOG || it.waited >= LONG_WAIT);
+        summary.topics.retain(|it| it.waited >= LONG_WAIT);
         Some(Self { summary, at: (slots == CountedCalls::ALL_SLOTS).then_some(at) })
     }
 
@@ -63,6 +65,7 @@ impl DurableCalls {
             "at": self.at.map(time),
             "groups": self.summary.groups.iter().map(group).collect::<Value>(),
             "backlogs": self.summary.backlogs.iter().map(backlog).collect::<Value>(),
+            "topics": self.summary.topics.iter().map(topic_backlog).collect::<Value>(),
         });
         extended(counts.collect(), details)
     }
@@ -92,6 +95,8 @@ pub(crate) fn call(item: &Item) -> Value {
         "name": item.grain.identity,
         "method": item.method,
         "sender": item.sender.as_ref().map(|grain| json!({ "kind": grain.kind, "name": grain.identity })),
+        "topic": item.sender.as_ref().filter(|sender| **sender != item.grain).and_then(topic_name),
+        "behind": item.behind,
         "sent": time(item.sent),
         "since": time(item.since),
         "next_attempt": item.next_attempt.filter(|_| item.status() != Status::Refused).map(time),
@@ -142,6 +147,17 @@ fn backlog(backlog: &Backlog) -> Value {
         "since": time(backlog.since),
         "trend": trend(backlog),
         "change": backlog.change(),
+    })
+}
+
+fn topic_backlog(backlog: &TopicBacklog) -> Value {
+    json!({
+        "topic": backlog.topic,
+        "kind": backlog.subscriber.kind,
+        "name": backlog.subscriber.identity,
+        "method": backlog.method,
+        "count": backlog.count,
+        "since": time(backlog.since),
     })
 }
 

@@ -1,17 +1,16 @@
 //! The stored data of a grain.
 
 use gristmill::ClusterIdentity;
-use gristmill::report::internal::{CallPage, CollectionData, GrainData, RowData, hex};
+use gristmill::report::internal::{CallPage, CollectionData, GrainData, RowData, hex, wall_clock};
 use serde_json::{Value, json};
 
 use super::calls::call;
 use super::format::{extended, time};
 use super::value::{key_text, value};
-use crate::view::now;
 
 pub(crate) fn data(grain: &ClusterIdentity, data: &GrainData, calls: &CallPage) -> Value {
     json!({
-        "at": time(now()),
+        "at": time(wall_clock()),
         "kind": grain.kind,
         "name": grain.identity,
         "state": data.state.as_ref().map(|state| extended(value(state), json!({ "schema": data.schema }))),

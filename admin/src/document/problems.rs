@@ -1,13 +1,17 @@
 //! Detects problems and describes their impact.
 
 mod calls;
+mod causes;
 mod grains;
 mod jobs;
 mod members;
+mod obstacle;
 mod problem;
 mod storage;
+mod symptom;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 use std::cmp::Reverse;
 
@@ -24,16 +28,23 @@ const MAX_HEADLINE_ITEMS: usize = 3;
 const MAX_COUNT_AGE: u64 = 5 * MINUTE;
 
 impl Facts<'_> {
-    /// Returns all problems, most severe first. Among those of one level, a cause comes before its effects.
+    /// Returns all problems, one for each cause and the most severe first.
     pub(super) fn problems(&self) -> Vec<Problem> {
+        // A problem can only be the cause of later ones.
         let mut all = Vec::from_iter(storage::problem(self));
         all.extend(members::outages(self));
-        all.extend(grains::problems(self));
+        all.extend(grains::failing_versions(self));
+        all.extend(grains::stuck_methods(self));
         all.extend(jobs::problems(self));
         all.extend(calls::problems(self));
+        all.extend(topics::problems(self));
+        all.extend(grains::failing_kinds(self));
+        all.extend(grains::hot_grains(self));
         all.extend(members::warnings(self));
-        all.sort_by_key(|problem| Reverse(problem.level));
-        all
+
+        let mut rows = causes::merged(all);
+        rows.sort_by_key(|problem| Reverse(problem.level));
+        rows
     }
 
     /// Returns what could not be checked, one sentence each.

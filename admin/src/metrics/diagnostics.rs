@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use gristmill::report::internal::{Diagnostics, MethodCalls, StorageReport};
+use gristmill::report::internal::{Diagnostics, MethodCalls, StorageReport, TopicBacklog};
 use gristmill::report::{NodeReport, Outcome};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
@@ -23,11 +23,22 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     single(out, "durable_calls_largest_backlog", Gauge, help, largest as f64)?;
     let help = "Time since the durable calls in the slots of this member were last counted.";
     single(out, "durable_calls_count_age_seconds", Gauge, help, age(calls.at))?;
+    topics(out, &calls.summary.topics)?;
 
     if let Some(report) = &diagnostics.storage {
         storage(out, report, age)?;
     }
     Ok(())
+}
+
+fn topics(out: &mut DescriptorEncoder<'_>, backlogs: &[TopicBacklog]) -> fmt::Result {
+    let largest = backlogs.iter().map(|backlog| backlog.count).max().unwrap_or_default();
+    let help = "Messages of a durable topic that wait for its slowest subscriber, in the slots of this member.";
+    single(out, "topic_largest_backlog", Gauge, help, largest as f64)?;
+
+    let longest = backlogs.iter().map(|backlog| backlog.waited).max().unwrap_or_default();
+    let help = "Age of the oldest message that waits for a subscriber, in the slots of this member.";
+    single(out, "topic_backlog_age_seconds", Gauge, help, longest as f64 / 1e3)
 }
 
 fn served(out: &mut DescriptorEncoder<'_>, methods: &[MethodCalls]) -> fmt::Result {

@@ -23,6 +23,7 @@ pub(crate) fn call_counts(buffer: &mut TextBuffer, document: &Value) {
     }
     groups(buffer, counts, now);
     backlogs(buffer, counts, now);
+    topics(buffer, counts, now);
     if let [first, ..] = list(&counts["groups"]) {
         let filter = shell::filter(&first["filter"]);
         buffer.paragraph(Plain, &format!("To list the first group: gristmill calls {filter}"));
@@ -57,6 +58,15 @@ fn backlogs(buffer: &mut TextBuffer, counts: &Value, now: &Value) {
     };
     let columns = [Left("BACKLOG OF"), Right("WAITING"), Left("OLDEST"), Left("TREND"), Right("CHANGE/S")];
     buffer.table(columns, list(&counts["backlogs"]).iter().map(row));
+}
+
+fn topics(buffer: &mut TextBuffer, counts: &Value, now: &Value) {
+    let row = |it: &Value| {
+        let [topic, method, count] = texts(it, ["topic", "method", "count"]);
+        (Warning, [topic, shell::grain(it), method, count, relative(&it["since"], now)])
+    };
+    let columns = [Left("TOPIC"), Left("SLOWEST SUBSCRIBER"), Left("METHOD"), Right("WAITING"), Left("OLDEST")];
+    buffer.table(columns, list(&counts["topics"]).iter().map(row));
 }
 
 pub(crate) fn calls(buffer: &mut TextBuffer, page: &Value) {
@@ -101,7 +111,7 @@ pub(super) fn call(buffer: &mut TextBuffer, call: &Value, now: &Value) {
     if call["attempts"].as_u64() > Some(0) {
         field(buffer, "attempts", &attempts);
     }
-    for name in ["steps", "error"].into_iter().filter(|name| !call[name].is_null()) {
+    for name in ["topic", "behind", "steps", "error"].into_iter().filter(|name| !call[name].is_null()) {
         field(buffer, name, &text(&call[name]));
     }
     if call["has_fallback"] == true {

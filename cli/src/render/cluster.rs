@@ -42,6 +42,9 @@ fn problems(buffer: &mut TextBuffer, cluster: &Value) {
         buffer.paragraph(style(&problem["level"]), &texts(problem, ["who", "text"]).join(" "));
         time_field(buffer, "since", &problem["since"], &cluster["at"]);
         field(buffer, "impact", &text(&problem["effect"]));
+        for consequence in list(&problem["consequences"]) {
+            field(buffer, "also", &texts(consequence, ["who", "text"]).join(" "));
+        }
         for command in next_commands(problem) {
             field(buffer, "see", &format!("gristmill {command}"));
         }

@@ -33,6 +33,7 @@
 //! Each method runs in a turn of the topic's grain, and adds to its transaction. The work of a [`Step`] may begin only
 //! once that turn and all earlier ones are stored. Times are milliseconds since 1970.
 
+mod backlog;
 mod call;
 mod cursor;
 mod delivery;
@@ -51,6 +52,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::{DecodeError, Message as _};
 
+pub use self::backlog::messages_after;
 pub use self::cursor::Event;
 use self::cursor::{Context, Cursor, Decision};
 pub use self::delivery::{Delivery, Outcome, Report, Source};
@@ -351,6 +353,8 @@ impl Log {
     fn remove<S>(&mut self, key: Bytes, turn: &mut Transaction<S>) -> Result<(), Limit> {
         let Some(cursor) = self.subscribers.remove(&key) else { return Ok(()) };
         self.has_changed = true;
+        // The next step replaces the call, whose backlog may name this grain.
+        self.resume_at = None;
         // The topic or an operator may have written these rows while the grain was being deleted.
         if cursor.subscription.deferred > 0 {
             cancel_deferred(&cursor, turn)?;
@@ -430,7 +434,8 @@ impl Log {
         let due = *self.resume_at.insert(now + interval);
         let id = u128::from(now) << 64 | u128::from(self.last);
         let call = StoredCall::new(&self.topic, RESUME, Bytes::new(), id);
-        let call = StoredCall { sent: now, due, sender: Some(self.topic.clone()), ..call };
+        let topic_backlog = backlog::of_slowest(&self.topic, self.subscribers.values(), &self.tail, self.last, now);
+        let call = StoredCall { sent: now, due, sender: Some(self.topic.clone()), topic_backlog, ..call };
         turn.push(Outgoing::Schedule(StoredCall::hash_of_name(RESUME), call)).map(drop)
     }
 

@@ -5,6 +5,7 @@
 mod command;
 mod filter;
 mod item;
+mod refusal;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -12,4 +13,7 @@ mod tests;
 pub use self::command::{Command, Listed};
 pub use self::filter::Filter;
 pub use self::item::{Excerpt, Item, Status};
+pub use self::refusal::Refusal;
 pub use self::summary::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Summary};
+pub use super::stored::subscription::topic_name;
+pub use super::stored::topic_backlog::TopicBacklog;

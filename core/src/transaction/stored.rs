@@ -6,4 +6,5 @@ pub(super) mod format;
 pub(super) mod index_scan;
 pub mod keys;
 pub mod subscription;
+pub(super) mod topic_backlog;
 pub(super) mod version;

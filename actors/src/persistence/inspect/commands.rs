@@ -48,7 +48,7 @@ pub struct Changed {
     /// The number of calls and jobs that were retried or discarded.
     #[prost(uint64, tag = "4")]
     pub count: u64,
-    /// The number of those that were handled or changed in the meantime.
+    /// The number of those that were handled or changed in the meantime, or for which the command is refused.
     #[prost(uint64, tag = "5")]
     pub skipped: u64,
     /// `None` after the last batch.
@@ -57,25 +57,46 @@ pub struct Changed {
     /// The first error. The rest of the batch was still attempted.
     #[prost(oneof = "InspectError", tags = "1, 2, 3")]
     pub error: Option<InspectError>,
+    /// Why the command is refused for one of the skipped calls.
+    #[prost(string, optional, tag = "7")]
+    pub refusal: Option<String>,
 }
 
 impl CallCommand {
     pub(super) async fn execute(self, cluster: &ClusterContext, storage: &Store) -> Result<Changed, InspectError> {
         let deadline = Instant::now() + BATCH_TIMEOUT;
-        let (mut matches, next) = search(storage, &self.filter, self.after.clone(), BATCH).await?;
+        let (matches, next) = search(storage, &self.filter, self.after.clone(), BATCH).await?;
+        let mut all = Changed { next, ..Changed::default() };
+        let mut matches = self.permitted(matches, &mut all);
+
         // Dead letters are stored by id. Sorting restores their order as far as their times tell it.
         matches.sort_by_cached_key(|it| (it.entry.holder().map(|grain| (grain.kind, grain.identity)), it.item.sent));
         let grains = matches.chunk_by(|one, other| one.entry.holder() == other.entry.holder());
         let grains: Vec<_> = grains.map(|matches| self.change_grain(cluster, storage, matches, deadline)).collect();
         let results: Vec<_> = stream::iter(grains).buffer_unordered(CONCURRENT_GRAINS).collect().await;
 
-        let mut all = Changed { next, ..Changed::default() };
         for changed in results {
             all.count += changed.count;
             all.skipped += changed.skipped;
             all.error = all.error.or(changed.error);
         }
         Ok(all)
+    }
+
+    /// Skips the matches for which the command would strand work.
+    fn permitted(&self, matches: Vec<Match>, changed: &mut Changed) -> Vec<Match> {
+        let mut permitted = Vec::new();
+        for found in matches {
+            let checked = if self.discards { found.item.check_discard() } else { found.item.check_retry() };
+            match checked {
+                Ok(()) => permitted.push(found),
+                Err(refusal) => {
+                    changed.skipped += 1;
+                    changed.refusal = Some(refusal.to_string());
+                }
+            }
+        }
+        permitted
     }
 
     /// The matches are stored by one grain.
@@ -115,7 +136,7 @@ impl CallCommand {
         changed
     }
 
-    /// The matches are jobs of one grain, or its wake-up.
+    /// The matches are jobs of one grain.
     async fn discard_jobs(
         &self,
         cluster: &ClusterContext,
@@ -125,12 +146,6 @@ impl CallCommand {
         let Some(Match { item, .. }) = jobs.first() else { return Ok(()) };
         let grain = cluster.grain(item.grain.clone()).idempotent();
         for job in jobs {
-            // Without the wake-up, the remaining jobs would never resume.
-            if !job.is_started_job() {
-                changed.skipped += 1;
-                continue;
-            }
-
             // A job that was selected because it fails is spared if it has recovered.
             let failures = if self.filter.status.is_some() { job.item.attempts } else { 0 };
             let message = job::Message {

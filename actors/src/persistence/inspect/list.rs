@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use gristmill_core::topic::log::messages_after;
 use gristmill_core::transaction::inspection::{Filter, Item};
 use gristmill_core::transaction::job::Jobs;
+use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_core::transaction::{Entry, keys};
 use prost::Message;
 use tokio::time::Instant;
@@ -107,7 +109,7 @@ impl CallQuery {
 
 impl Match {
     /// Whether this is a job that has started. Only its grain can change it.
-    pub(super) fn is_started_job(&self) -> bool {
+    fn is_started_job(&self) -> bool {
         self.item.id != self.entry.call.id
     }
 
@@ -216,5 +218,11 @@ async fn matches_of(
         items.extend(Item::of_jobs(&jobs).into_iter().filter(|job| first_job.is_none_or(|first| job.id >= *first)));
     }
     items.retain(|item| filter.matches(item));
+    if let [item] = &mut *items
+        && let Some(message) = DeferredMessage::of(&entry.call)
+    {
+        let topic = storage.load(&message.topic).await?;
+        item.behind = topic.and_then(|record| messages_after(record.data, message.number));
+    }
     Ok(items.into_iter().map(|item| Match { item, entry: entry.clone() }).collect())
 }

@@ -16,6 +16,9 @@ use crate::runtime::sync::lock;
 /// No call or step is reported before it has run for this long.
 pub(crate) const LONG_RUNNING: Duration = Duration::from_secs(1);
 
+/// The name of the step under which a job is listed while it is in no step, update or wait.
+pub const BETWEEN_STEPS: &str = "(between steps)";
+
 /// The number of calls in a report, and likewise of steps.
 const REPORTED: usize = 10;
 
@@ -42,6 +45,8 @@ pub(crate) struct LongRunning {
 pub(crate) struct Registration {
     table: Table,
     key: CallKey,
+    /// Its entry while that is not in the table.
+    paused: Option<Box<RunningCall>>,
 }
 
 /// A call or a step that has not ended.
@@ -93,7 +98,7 @@ impl LongRunning {
         let key = CallKey { since, id: self.next_id.fetch_add(1, Ordering::Relaxed) };
         let call = RunningCall::new(grain, method, work, since);
         lock(table).insert(key, call);
-        Registration { table: Arc::clone(table), key }
+        Registration { table: Arc::clone(table), key, paused: None }
     }
 
     /// The oldest calls and the oldest steps.
@@ -108,6 +113,24 @@ impl LongRunning {
             }
         }
         oldest
+    }
+}
+
+#[cfg_attr(not(feature = "serde"), allow(dead_code))] // only struct grains have jobs
+impl Registration {
+    /// Leaves the call out of reports until it is restarted.
+    pub(crate) fn pause(&mut self) {
+        if self.paused.is_none() {
+            self.paused = lock(&self.table).remove(&self.key).map(Box::new);
+        }
+    }
+
+    /// Registers a paused call as if it began now.
+    pub(crate) fn restart(&mut self) {
+        if let Some(call) = self.paused.take() {
+            self.key.since = Instant::now();
+            lock(&self.table).insert(self.key, *call);
+        }
     }
 }
 

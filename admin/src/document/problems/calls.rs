@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use gristmill::ClusterIdentity;
 use gristmill::report::Level;
-use gristmill::report::internal::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Status, Summary};
+use gristmill::report::internal::{Backlog, Group, JOB, LARGE_BACKLOG, LONG_WAIT, Status, Summary};
 use serde_json::json;
 
+use super::obstacle::obstacle;
 use super::problem::{About, Facts, Problem};
+use super::symptom::Symptom;
 use crate::document::calls::{error_text, status_name};
 use crate::document::format::{count, duration};
 
@@ -23,11 +25,11 @@ const MIN_BACKLOG_SHARE: f64 = 0.25;
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let Some(summary) = facts.calls.map(|calls| &calls.summary) else { return Vec::new() };
     let mut all = Vec::from_iter(by_kind(summary, Status::Refused).filter_map(|groups| dead_letters(&groups)));
-    all.extend(by_kind(summary, Status::Failing).filter_map(|groups| failing(&groups)));
+    all.extend(by_kind(summary, Status::Failing).filter_map(|groups| failing(facts, &groups)));
 
     let backlogs = Vec::from_iter(summary.backlogs.iter().filter(|it| has_large_share(summary, it)).take(MAX_BACKLOGS));
-    all.extend(backlogs.iter().map(|it| backlog(facts, it)));
     all.extend(by_kind(summary, Status::Waiting).filter_map(|groups| delayed(facts, &groups, &backlogs)));
+    all.extend(backlogs.iter().map(|it| backlog(facts, it)));
 
     if !summary.groups.iter().any(|group| matches!(group.status(), Status::Waiting | Status::Failing)) {
         all.extend(uncounted(facts));
@@ -64,15 +66,36 @@ fn dead_letters(groups: &[&Group]) -> Option<Problem> {
     Some(of_kind(Level::Error, "dead_letters", groups, "dead letter")?.effect(effect))
 }
 
-fn failing(groups: &[&Group]) -> Option<Problem> {
+fn failing(facts: &Facts<'_>, groups: &[&Group]) -> Option<Problem> {
     if !groups.iter().any(|group| group.attempts >= MAX_ATTEMPTS || group.waited >= LONG_WAIT) {
         return None;
     }
 
     let noun = if groups.iter().all(|group| group.is_job) { "failing job" } else { "failing durable call" };
     let attempts = count(groups.iter().map(|group| group.attempts).max()?.into(), "time");
-    let effect = format!("They have failed up to {attempts}, and are retried with a backoff. {}", main_error(groups)?);
-    Some(of_kind(Level::Warning, "failing_calls", groups, noun)?.effect(effect))
+    let error = main_error(groups)?;
+    let grain = &groups.first()?.grain;
+    let cause = obstacle(facts, grain).unwrap_or_default();
+    let problem = of_kind(Level::Warning, "failing_calls", groups, noun)?
+        .effect(format!("They have failed up to {attempts}, and are retried with a backoff. {error}{cause}"))
+        .symptoms(groups.iter().map(|group| failures_of(group)))
+        .explains(groups.iter().flat_map(|group| results_of_failures(group)))
+        .explains(obstructed(facts, grain));
+    Some(problem)
+}
+
+fn failures_of(group: &Group) -> Symptom {
+    let grains = if group.count == 1 { Symptom::of_grain(&group.grain) } else { Symptom::of_kind(&group.grain.kind) };
+    grains.method(&group.method).failing()
+}
+
+fn results_of_failures(group: &Group) -> [Symptom; 3] {
+    let kind = Symptom::of_kind(&group.grain.kind);
+    let grain = Symptom::of_grain(&group.grain);
+    // A failed commit is recorded without a method, and a failed update under that of the wake-up.
+    let commits = grain.clone().method("").failing();
+    let others = if group.is_job { kind.clone().method(JOB) } else { grain.waiting() };
+    [kind.method(&group.method), commits, others]
 }
 
 fn main_error(groups: &[&Group]) -> Option<String> {
@@ -104,7 +127,7 @@ fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) 
     let stuck = facts.running.iter().find(|it| it.call.grain == *grain && it.call.step.is_none() && !it.call.is_read);
     let cause = match stuck {
         Some(it) => format!(" The grain has been running {} for {}.", it.call.method, duration(it.call.milliseconds)),
-        None => cause(facts, &grain.kind).into(),
+        None => cause(facts, grain),
     };
 
     let text = count(backlog.count, "durable call");
@@ -113,6 +136,9 @@ fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) 
         .since(*since)
         .effect(format!("The oldest has waited for {age}. {trend}{cause}"))
         .filter(json!({ "status": "waiting", "kind": grain.kind, "name": grain.identity }))
+        .symptoms([Symptom::of_grain(grain).waiting()])
+        .explains([Symptom::of_grain(grain).waiting()])
+        .explains(obstructed(facts, grain))
 }
 
 fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<Problem> {
@@ -125,14 +151,23 @@ fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<P
     }
 
     let age = duration(facts.view.at.saturating_sub(oldest.since));
-    let cause = cause(facts, &oldest.grain.kind);
+    let cause = cause(facts, &oldest.grain);
     let effect = format!("The oldest has waited for {age}. No call is lost.{cause}");
-    Some(of_kind(Level::Warning, "delayed_calls", groups, "waiting durable call")?.effect(effect))
+    let problem = of_kind(Level::Warning, "delayed_calls", groups, "waiting durable call")?
+        .effect(effect)
+        .symptoms([Symptom::of_grain(&oldest.grain).method(&oldest.method).waiting()])
+        .explains(groups.iter().map(|group| Symptom::of_kind(&group.grain.kind).method(&group.method).waiting()))
+        .explains(obstructed(facts, &oldest.grain));
+    Some(problem)
 }
 
-fn cause(facts: &Facts<'_>, kind: &str) -> &'static str {
-    let is_hosted = facts.view.topology.members().iter().any(|member| member.kinds.contains(kind));
-    if is_hosted || kind.is_empty() { facts.storage_cause() } else { " No member hosts this kind." }
+fn cause(facts: &Facts<'_>, grain: &ClusterIdentity) -> String {
+    obstacle(facts, grain).unwrap_or_else(|| facts.storage_cause().into())
+}
+
+/// If the grain cannot run, the first problem that says so explains the others of its kind.
+fn obstructed(facts: &Facts<'_>, grain: &ClusterIdentity) -> Option<Symptom> {
+    obstacle(facts, grain).map(|_| Symptom::of_kind(&grain.kind))
 }
 
 /// The sweepers see the oldest call of each inbox even where the counts are deferred, or a member is too old to count.
@@ -151,6 +186,7 @@ fn uncounted(facts: &Facts<'_>) -> Option<Problem> {
     let problem = Problem::new(Level::Warning, "delayed_calls", About::Storage, "has delayed durable calls")
         .since(since)
         .effect("No call is lost. They run once their grains can activate and the storage backend responds.")
-        .filter(json!({ "status": "waiting" }));
+        .filter(json!({ "status": "waiting" }))
+        .symptoms([Symptom::of_cluster()]);
     Some(problem)
 }

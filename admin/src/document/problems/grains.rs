@@ -1,8 +1,11 @@
 //! Problems of the calls that grains run: errors, stuck methods and hot grains.
 
-use gristmill::report::{Failure, Level};
+use gristmill::report::Level;
+use gristmill::report::internal::BETWEEN_STEPS;
+use serde_json::json;
 
-use super::problem::{About, Facts, Problem, RECENT_WINDOW};
+use super::problem::{About, Facts, Problem};
+use super::symptom::Symptom;
 use crate::document::activity::{Hot, Running, Version};
 use crate::document::format::{ERROR_RATE_THRESHOLD, duration, error_rate, is_failing};
 use crate::document::kinds::Kind;
@@ -19,12 +22,20 @@ const HOT_RATE: f64 = 100.0;
 
 const HOT_SHARE: f64 = 0.75;
 
-pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
-    let versions = facts.versions.iter().filter_map(|version| failing_version(facts, version));
-    let stuck = facts.running.iter().filter_map(|running| stuck(facts, running));
-    let kinds = facts.kinds.iter().filter_map(|kind| failing_kind(facts, kind));
-    let hot = facts.hottest.iter().filter_map(|grain| hot(facts, grain));
-    versions.chain(stuck).chain(kinds).chain(hot).collect()
+pub(super) fn failing_versions(facts: &Facts<'_>) -> Vec<Problem> {
+    facts.versions.iter().filter_map(|version| failing_version(facts, version)).collect()
+}
+
+pub(super) fn stuck_methods(facts: &Facts<'_>) -> Vec<Problem> {
+    facts.running.iter().filter_map(|running| stuck(facts, running)).collect()
+}
+
+pub(super) fn failing_kinds(facts: &Facts<'_>) -> Vec<Problem> {
+    facts.kinds.iter().filter_map(|kind| failing_kind(facts, kind)).collect()
+}
+
+pub(super) fn hot_grains(facts: &Facts<'_>) -> Vec<Problem> {
+    facts.hottest.iter().filter_map(|grain| hot(facts, grain)).collect()
 }
 
 /// One failing grain makes its member fail too, so a member is blamed only if its version sets it apart.
@@ -39,7 +50,7 @@ fn failing_version(facts: &Facts<'_>, version: &Version<'_>) -> Option<Problem> 
 
     let is_own = |member: &str| version.members.iter().any(|(name, _)| *name == member);
     let failures = facts.kinds.iter().flat_map(|kind| &kind.failures);
-    let failures = Vec::from_iter(failures.filter(|(member, it)| is_own(member) && is_recent(facts.view, member, it)));
+    let failures = Vec::from_iter(failures.filter(|(member, it)| is_own(member) && facts.is_recent(member, it)));
     let last = failures.iter().max_by_key(|(_, it)| it.at);
 
     let text = format!("fails {:.0} % of the calls that it runs, with {}", worst_share * 100.0, named(version.name));
@@ -59,7 +70,7 @@ fn failing_version(facts: &Facts<'_>, version: &Version<'_>) -> Option<Problem> 
 fn failing_kind(facts: &Facts<'_>, kind: &Kind<'_>) -> Option<Problem> {
     let view = facts.view;
     let about = About::Kind(kind.name);
-    let recent = Vec::from_iter(kind.failures.iter().filter(|(node, it)| is_recent(view, node, it)));
+    let recent = Vec::from_iter(kind.failures.iter().filter(|(node, it)| facts.is_recent(node, it)));
     let (problem, before) = match error_rate(&kind.calls) {
         share if share >= ERROR_RATE_THRESHOLD => {
             let text = format!("fails {:.0} % of its calls", share * 100.0);
@@ -77,32 +88,45 @@ fn failing_kind(facts: &Facts<'_>, kind: &Kind<'_>) -> Option<Problem> {
     let last = last.unwrap_or_else(|| "Its callers get errors.".into());
     let effect = format!("{} {last}", facts.storage_cause());
     let since = recent.iter().map(|(_, it)| it.since).chain(before).min();
+    let problem =
+        problem.symptoms(recent.iter().map(|(_, it)| Symptom::of_grain(&it.grain).method(&it.method).failing()));
     Some(problem.since(since).effect(effect.trim_start()).see(recent.first().map(|(_, last)| &last.grain)))
 }
 
-fn stuck(facts: &Facts<'_>, Running { call, member, since }: &Running<'_>) -> Option<Problem> {
-    let method = &call.method;
-    let time = duration(call.milliseconds);
-    let (text, effect) = match &call.step {
-        None if call.milliseconds >= STUCK_CALL => (
-            format!("has been running {method} for {time}"),
-            format!(
-                "{} Deactivating the grain aborts the method at its next await; if the method blocks \
-                 its thread, restart {member}.{}",
-                if call.is_read { "It is a read, so other calls do not wait." } else { "Its other changes wait." },
-                facts.storage_cause()
-            ),
-        ),
-        Some(step) if call.milliseconds >= STUCK_STEP => (
-            format!("has been in the step {step} of its job {method} for {time}"),
-            format!(
-                "The job cannot continue until the step returns. Restarting {member} repeats the step, and discarding \
-                 the job cancels it."
-            ),
-        ),
+fn stuck(facts: &Facts<'_>, running: &Running<'_>) -> Option<Problem> {
+    let call = running.call;
+    let problem = match &call.step {
+        None if call.milliseconds >= STUCK_CALL => stuck_call(facts, running),
+        Some(step) if call.milliseconds >= STUCK_STEP => stuck_job(running, step),
         _ => return None,
     };
-    Some(Problem::new(Level::Warning, "stuck", About::Grain(&call.grain), text).since(*since).effect(effect))
+    // A method that hangs in many grains has one cause.
+    let symptom = Symptom::of_kind(&call.grain.kind).method(&call.method).waiting();
+    Some(problem.since(running.since).symptoms([symptom.clone()]).explains([symptom]))
+}
+
+fn stuck_call(facts: &Facts<'_>, Running { call, member, .. }: &Running<'_>) -> Problem {
+    let text = format!("has been running {} for {}", call.method, duration(call.milliseconds));
+    let effect = format!(
+        "{} Deactivating the grain aborts the method at its next await; if the method blocks its thread, restart \
+         {member}.{}",
+        if call.is_read { "It is a read, so other calls do not wait." } else { "Its other changes wait." },
+        facts.storage_cause()
+    );
+    let grain = Symptom::of_grain(&call.grain);
+    let blocked = if call.is_read { grain.method(&call.method) } else { grain };
+    Problem::new(Level::Warning, "stuck", About::Grain(&call.grain), text).effect(effect).explains([blocked])
+}
+
+fn stuck_job(Running { call, member, .. }: &Running<'_>, step: &str) -> Problem {
+    let place = if step == BETWEEN_STEPS { "outside the steps".into() } else { format!("in the step {step}") };
+    let text = format!("has been {place} of its job {} for {}", call.method, duration(call.milliseconds));
+    let effect = format!(
+        "The job cannot continue until this code returns. Restarting {member} repeats it, and discarding the job \
+         cancels it."
+    );
+    let filter = json!({ "job": true, "kind": call.grain.kind, "name": call.grain.identity, "method": call.method });
+    Problem::new(Level::Warning, "stuck", About::Grain(&call.grain), text).effect(effect).filter(filter)
 }
 
 /// The only grain of a kind is meant to get all its calls.
@@ -122,12 +146,6 @@ fn hot(facts: &Facts<'_>, Hot { grain, member, per_second, share }: &Hot<'_>) ->
 
 fn named(version: &str) -> String {
     if version.is_empty() { "no version".into() } else { format!("version {version}") }
-}
-
-/// Uses the clock of the reporting node.
-fn is_recent(view: &ClusterView, node: &str, failure: &Failure) -> bool {
-    let now = view.nodes.get(node).map_or(view.at, |node| node.report.at);
-    failure.outcome().is_failure() && now < failure.at + RECENT_WINDOW
 }
 
 /// Returns the first of a kind's failures that lies in its current run of minutes with a high error rate.

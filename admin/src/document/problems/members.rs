@@ -5,6 +5,7 @@ use gristmill::report::{Level, NodeReport, kinds};
 use gristmill::{Member, Unhealthy};
 
 use super::problem::{About, Facts, Problem, RECENT_WINDOW};
+use super::symptom::Symptom;
 use crate::document::format::count;
 use crate::document::members::{NodeState, Row, withdrawal};
 use crate::document::storage::StorageState;
@@ -28,7 +29,9 @@ pub(super) fn outages(facts: &Facts<'_>) -> Vec<Problem> {
         let problem =
             Problem::new(Level::Error, "no_hosts", About::Member(&view.seen_by), "finds no member that hosts grains");
         let effect = "All calls fail. Start a member, or resume hosting on a drained one.";
-        all.push(problem.since(own.and_then(|own| own.topology_since)).effect(effect));
+        all.push(
+            problem.since(own.and_then(|own| own.topology_since)).effect(effect).explains([Symptom::of_cluster()]),
+        );
     }
     all
 }
@@ -150,9 +153,6 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
         let as_warning = Unhealthy::Withdrawn(reason.clone()).to_string();
         warnings.retain(|warning| *warning != as_warning);
     }
-    if !warnings.is_empty() {
-        add(Level::Warning, "configuration", "has a configuration warning", None, &warnings.join("; "));
-    }
 
     if report.held > 0 {
         let effect = format!("{} cannot activate until the previous owner has finished.", count(report.held, "grain"));
@@ -171,5 +171,15 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
             effect,
         );
     }
+    all.extend(configuration(who, report, &warnings));
     all
+}
+
+fn configuration(who: &str, report: &NodeReport, warnings: &[String]) -> Option<Problem> {
+    if warnings.is_empty() {
+        return None;
+    }
+    let lacks_only_witness = warnings.len() == 1 && report.diagnostics.as_ref().is_some_and(|it| it.lacks_witness);
+    let problem = Problem::new(Level::Warning, "configuration", About::Member(who), "has a configuration warning");
+    Some(problem.effect(warnings.join("; ")).symptoms(lacks_only_witness.then(Symptom::of_cluster)))
 }

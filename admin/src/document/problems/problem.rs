@@ -1,9 +1,10 @@
 //! A problem, and the facts from which it is detected.
 
 use gristmill::ClusterIdentity;
-use gristmill::report::Level;
+use gristmill::report::{Failure, Level};
 use serde_json::{Value, json};
 
+use super::symptom::Symptom;
 use crate::document::activity::{Hot, Running, Version};
 use crate::document::calls::DurableCalls;
 use crate::document::format::{level, time};
@@ -33,10 +34,15 @@ pub(in crate::document) struct Problem {
     about: &'static str,
     pub(super) who: String,
     pub(super) text: String,
-    since: Option<u64>,
+    pub(super) since: Option<u64>,
     effect: String,
     see: Option<ClusterIdentity>,
     filter: Option<Value>,
+    /// What it consists of. Without symptoms, it is never a consequence.
+    pub(super) symptoms: Vec<Symptom>,
+    /// The symptoms that it causes.
+    pub(super) explained: Vec<Symptom>,
+    pub(super) consequences: Vec<Problem>,
 }
 
 /// What a problem is about.
@@ -49,6 +55,12 @@ pub(super) enum About<'a> {
 }
 
 impl Facts<'_> {
+    /// Uses the clock of the reporting node.
+    pub(super) fn is_recent(&self, node: &str, failure: &Failure) -> bool {
+        let now = self.view.nodes.get(node).map_or(self.view.at, |node| node.report.at);
+        failure.outcome().is_failure() && now < failure.at + RECENT_WINDOW
+    }
+
     /// A sentence to append to the effect of a problem that the storage backend may have caused, or nothing.
     pub(super) fn storage_cause(&self) -> &'static str {
         match self.storage.map(|storage| storage.state) {
@@ -67,7 +79,20 @@ impl Problem {
             About::Grain(grain) => ("grain", grain.to_string(), Some(grain.clone())),
             About::Storage => ("storage", "the storage backend".into(), None),
         };
-        Self { level, condition, about, who, text: text.into(), since: None, effect: String::new(), see, filter: None }
+        Self {
+            level,
+            condition,
+            about,
+            who,
+            text: text.into(),
+            since: None,
+            effect: String::new(),
+            see,
+            filter: None,
+            symptoms: Vec::new(),
+            explained: Vec::new(),
+            consequences: Vec::new(),
+        }
     }
 
     pub(super) fn since(self, since: impl Into<Option<u64>>) -> Self {
@@ -86,6 +111,16 @@ impl Problem {
         Self { filter: Some(filter), ..self }
     }
 
+    pub(super) fn symptoms(mut self, symptoms: impl IntoIterator<Item = Symptom>) -> Self {
+        self.symptoms.extend(symptoms);
+        self
+    }
+
+    pub(super) fn explains(mut self, symptoms: impl IntoIterator<Item = Symptom>) -> Self {
+        self.explained.extend(symptoms);
+        self
+    }
+
     /// Whether `who` is a name, whose case must not change at the start of a sentence.
     pub(super) fn has_name(&self) -> bool {
         self.about != "storage"
@@ -102,6 +137,7 @@ impl Problem {
             "effect": self.effect,
             "see": self.see.as_ref().map(|grain| json!({ "kind": grain.kind, "name": grain.identity })),
             "filter": self.filter,
+            "consequences": self.consequences.iter().map(Self::json).collect::<Value>(),
         })
     }
 }

@@ -3,6 +3,7 @@
 use gristmill::report::Level;
 
 use super::problem::{About, Facts, Problem};
+use super::symptom::Symptom;
 use crate::document::format::{duration, error_rate, milliseconds};
 use crate::document::storage::{Storage, StorageState};
 
@@ -23,7 +24,8 @@ pub(super) fn problem(facts: &Facts<'_>) -> Option<Problem> {
         StorageState::Failing => (new(Level::Error, "storage_failing", "has errors"), error_rates(storage)),
         StorageState::Slow => (new(Level::Warning, "storage_slow", "is slow"), latencies(storage)),
     };
-    Some(problem.effect(with_details(effect, storage)))
+    let outage = (storage.state == StorageState::Down).then(Symptom::of_cluster);
+    Some(problem.effect(with_details(effect, storage)).explains(outage))
 }
 
 fn error_rates(storage: &Storage<'_>) -> String {

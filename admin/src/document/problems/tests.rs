@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill::report::internal::{
-    CountedCalls, Diagnostics, Group, HotGrain, MethodCalls, OperationsReport, RunningCall, Status, Withdrawal,
-    event_text,
+    BETWEEN_STEPS, CountedCalls, Diagnostics, Group, HotGrain, MethodCalls, OperationsReport, RunningCall, Status,
+    TopicBacklog, Withdrawal, event_text,
 };
 use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
 use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion, Unhealthy};
@@ -115,6 +115,37 @@ impl Cluster {
         backlogs[0].since = NOW;
     }
 
+    fn topic(&mut self, name: &str, waited: u64) {
+        let backlog = TopicBacklog {
+            topic: "orders".into(),
+            subscriber: account(name),
+            method: "placed".into(),
+            count: 500,
+            since: NOW - waited,
+            waited,
+        };
+        self.diagnostics().durable_calls.summary.topics.push(backlog);
+    }
+
+    fn fail(&mut self, name: &str, method: &str, outcome: Outcome) {
+        let mut failure = Failure::default();
+        failure.grain = account(name);
+        failure.method = method.into();
+        failure.set_outcome(outcome);
+        failure.since = NOW;
+        failure.at = NOW;
+        self.report().failures.push(failure);
+    }
+
+    /// The condition of each problem, followed by those of its consequences.
+    fn rows(&self) -> Vec<String> {
+        let row = |it: &serde_json::Value| {
+            let all = [it].into_iter().chain(it["consequences"].as_array().unwrap());
+            Vec::from_iter(all.map(|it| it["condition"].as_str().unwrap())).join(" ")
+        };
+        cluster("shop", &self.0)["problems"].as_array().unwrap().iter().map(row).collect()
+    }
+
     /// One line for each problem, and for what is unchecked.
     fn findings(&self) -> Vec<String> {
         let document = cluster("shop", &self.0);
@@ -220,6 +251,7 @@ impl Cases {
         self.check(&[], |it| it.run(29_999, None, false));
         self.check(&[("stuck", "pay for 30 s Its other changes wait")], |it| it.run(30_000, None, false));
         self.check(&[("stuck", "other calls do not wait")], |it| it.run(30_000, None, true));
+        self.check(&[("stuck", "outside the steps of its job")], |it| it.run(10 * MINUTE, Some(BETWEEN_STEPS), false));
         self.check(&[], |it| it.run(10 * MINUTE - 1, Some("quote"), false));
         self.check(&[("stuck", "step quote of its job pay for 10 min")], |it| {
             it.run(10 * MINUTE, Some("quote"), false)
@@ -269,6 +301,9 @@ impl Cases {
         for (attempts, waited, expected) in [(2, 29_999, &[][..]), (3, 0, failing), (1, 30_000, failing)] {
             self.check(expected, |it| it.group(Status::Failing, account("alice"), 1, waited).attempts = attempts);
         }
+
+        self.check(&[], |it| it.topic("alice", 29_999));
+        self.check(&[("topic_backlog", "500 messages behind the topic orders")], |it| it.topic("alice", 30_000));
 
         self.check(&[], |it| it.backlog("alice", 999));
         self.check(&[("backlog", "account/alice has a backlog of 1,000")], |it| it.backlog("alice", 1_000));
@@ -330,4 +365,76 @@ fn cluster_is_healthy_only_if_everything_was_checked() {
     cases.check_in(alone(), &[("unchecked", "No member has read")], |it| {
         it.diagnostics().storage = Some(Default::default());
     });
+}
+
+#[test]
+fn failing_handler_explains_only_its_own_errors() {
+    let mut shop = Cluster::new(1, &["account", STORAGE_KIND]);
+    shop.group(Status::Failing, account("alice"), 9, MINUTE).method = "placed".into();
+    shop.topic("bob", MINUTE);
+    shop.fail("carol", "placed", Outcome::Failed);
+    shop.report().calls.insert("account".into(), counts(1, 1));
+    assert_eq!(shop.rows(), ["failing_calls topic_backlog kind_fails"]);
+    assert_eq!(cluster("shop", &shop.0)["level"], "bad");
+
+    shop.fail("carol", "close", Outcome::Failed);
+    shop.backlog("dave", 1_000);
+    assert_eq!(shop.rows(), ["kind_fails", "failing_calls topic_backlog", "backlog"]);
+}
+
+#[test]
+fn stuck_change_explains_what_waits_for_its_grain() {
+    let merged = &["stuck backlog topic_backlog recent_errors"][..];
+    for (is_read, expected) in [(false, merged), (true, &["stuck", "backlog topic_backlog", "recent_errors"])] {
+        let mut shop = Cluster::new(1, &["account", STORAGE_KIND]);
+        shop.run(MINUTE, None, is_read);
+        shop.backlog("alice", 1_000);
+        shop.topic("alice", MINUTE);
+        shop.fail("alice", "close", Outcome::DeadlineExceeded);
+        assert_eq!(shop.rows(), expected);
+    }
+}
+
+#[test]
+fn step_that_hangs_in_many_grains_is_one_problem() {
+    let mut shop = Cluster::new(1, &["account", STORAGE_KIND]);
+    for _ in 0..3 {
+        shop.run(10 * MINUTE, Some("quote"), false);
+    }
+    shop.diagnostics().running[1].grain = account("bob");
+    shop.diagnostics().running[2].method = "close".into();
+    assert_eq!(shop.rows(), ["stuck stuck", "stuck"]);
+}
+
+#[test]
+fn kind_that_cannot_run_is_one_problem() {
+    let with_backlogs = |kind| {
+        let mut shop = Cluster::new(1, &[kind, STORAGE_KIND]);
+        shop.backlog("alice", 1_000);
+        shop.backlog("bob", 1_000);
+        shop.topic("carol", MINUTE);
+        shop
+    };
+    assert_eq!(with_backlogs("cart").rows(), ["backlog backlog topic_backlog"]);
+
+    let mut shop = with_backlogs("account");
+    assert_eq!(shop.rows(), ["backlog", "backlog", "topic_backlog"]);
+    shop.fail("bob", "", Outcome::NotDelivered);
+    assert_eq!(shop.rows(), ["backlog backlog topic_backlog recent_errors"]);
+    assert!(shop.findings()[0].contains("account/bob cannot activate"));
+}
+
+#[test]
+fn outage_explains_only_what_began_with_it() {
+    let mut shop = Cluster::new(1, &["account", STORAGE_KIND]);
+    shop.writes().down_since = Some(NOW - MINUTE);
+    shop.group(Status::Failing, account("bob"), 1, 2 * MINUTE);
+    shop.backlog("alice", 1_000);
+    shop.fail("carol", "pay", Outcome::Failed);
+    shop.report().warnings.push("the witness is unavailable".into());
+    shop.diagnostics().lacks_witness = true;
+    assert_eq!(shop.rows(), ["storage_down backlog recent_errors configuration", "failing_calls"]);
+
+    shop.report().warnings.push("fsync is off".into());
+    assert_eq!(shop.rows(), ["storage_down backlog recent_errors", "failing_calls", "configuration"]);
 }

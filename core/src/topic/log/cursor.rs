@@ -79,6 +79,8 @@ pub(super) struct Cursor {
     pub(super) position: u64,
     pub(super) in_flight: Option<u64>,
     pub(super) retry_at: u64,
+    /// When the message at or just after the position was published, as of the last report.
+    pub(super) published: Option<u64>,
     /// When the latest delivery began.
     began: u64,
     window: usize,
@@ -104,6 +106,7 @@ impl Cursor {
             subscription: Arc::new(subscription),
             in_flight: None,
             retry_at: 0,
+            published: None,
             began: 0,
             window: 1,
             is_renewed: false,
@@ -257,6 +260,7 @@ impl Cursor {
     /// Applies the successful part of a report.
     fn advance(&mut self, report: &Report, context: &Context<'_>) {
         self.resize_window(report, context.now.saturating_sub(self.began));
+        self.published = report.remaining.first().map(|(entry, _)| entry.published).or(report.published);
         let Some(passed) = report.passed else { return };
         self.position = self.position.max(passed.min(context.last));
         self.silent_since = None;

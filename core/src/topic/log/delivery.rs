@@ -80,6 +80,8 @@ pub struct Report {
     pub(super) handled: usize,
     /// The messages after `passed`.
     pub(super) remaining: Vec<(Entry, Outcome)>,
+    /// When the last message of the delivery was published.
+    pub(super) published: Option<u64>,
     /// Why the messages could not be read.
     pub(super) read_error: Option<String>,
 }
@@ -134,6 +136,7 @@ impl Delivery {
                 outcome => report.remaining.push((entry.clone(), outcome)),
             }
         }
+        report.published = calls.last().map(|call| call.entry.published);
         report.remaining.retain(|(entry, _)| Some(entry.number) > report.passed);
         report
     }

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
 use crate::transaction::changes::Entry;
-use crate::transaction::stored::commit::{NewState, Rows, StateChange, Write};
+use crate::transaction::job::Jobs;
+use crate::transaction::stored::commit::{NewState, RowChange, Rows, StateChange, Write};
 use crate::transaction::stored::format::{StoredCall, encoded, hash_128};
 use crate::transaction::stored::keys;
 
@@ -45,7 +46,7 @@ impl Listed {
     #[must_use]
     pub fn new(entry @ Entry { key, call, .. }: &Entry) -> Self {
         // Another member may compare the digest, so it covers only the fields that version 0.1.2 knows.
-        let compared = StoredCall { failing_job: None, job_depth: 0, ..call.clone() };
+        let compared = StoredCall { failing_job: None, job_depth: 0, topic_backlog: None, ..call.clone() };
         let digest = hash_128(&[&encoded(&compared)]).to_vec().into();
         Self { key: key.clone(), digest, needs_version: entry.is_scheduled() && call.next == call.due }
     }
@@ -70,9 +71,19 @@ impl Command {
     pub fn write<S>(&self, version: Option<u64>, rows: Rows, now: u64) -> (Write<S>, u64) {
         let is_unchanged = |entry: &Entry| self.calls.contains(&Listed::new(entry));
         let unchanged = Vec::from_iter(Entry::all(rows).filter(is_unchanged));
-        let rows = unchanged.iter().flat_map(|entry| if self.discards { entry.discard(now) } else { entry.retry(now) });
+        let rows = unchanged.iter().flat_map(|entry| self.changes(entry, now));
         let new = version.map_or(NewState::Nothing, NewState::Version);
         let state = self.guarded().map(|grain| StateChange { grain, old: version, new });
         (Write { state, ..Write::of_rows(rows.collect()) }, unchanged.len() as u64)
+    }
+
+    fn changes(&self, entry: &Entry, now: u64) -> Vec<(Bytes, RowChange)> {
+        if self.discards {
+            entry.discard(now)
+        } else if entry.is_wake_up() && Jobs::failing_in(&entry.call).is_some() {
+            entry.end_backoffs(now)
+        } else {
+            entry.retry(now)
+        }
     }
 }

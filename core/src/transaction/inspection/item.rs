@@ -12,6 +12,7 @@ use crate::transaction::job::{JOB, Jobs, StartedJob};
 use crate::transaction::retry;
 use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::StoredCall;
+use crate::transaction::stored::subscription::DeferredMessage;
 use crate::work::retry::{MAX_BACKOFF, total_backoff};
 
 /// A wake-up that is overdue by less than this is about to run, and not of interest by itself.
@@ -80,6 +81,9 @@ pub struct Item {
     /// The metadata.
     #[prost(btree_map = "string, string", tag = "15")]
     pub metadata: BTreeMap<String, String>,
+    /// For the message of a topic, the number of later ones that wait for it.
+    #[prost(uint64, optional, tag = "16")]
+    pub behind: Option<u64>,
 }
 
 /// The beginning of a stored value, or all of it.
@@ -110,6 +114,13 @@ impl Item {
         if entry.is_wake_up() && !has_failed_itself && now < call.next.saturating_add(WAKE_UP_DELAY) {
             return None;
         }
+        Some(Self::of_entry(entry, now))
+    }
+
+    /// The call of an entry, even if it is a wake-up.
+    #[must_use]
+    pub fn of_entry(entry: &Entry, now: u64) -> Self {
+        let call = &entry.call;
         let (status, since) = match entry.status(now) {
             DurableCallStatus::Refused => (Status::Refused, call.refused),
             // An operator has run it early.
@@ -119,14 +130,14 @@ impl Item {
             DurableCallStatus::Waiting => (Status::Waiting, call.waits_since().min(now)),
             DurableCallStatus::Scheduled => (Status::Scheduled, call.sent),
         };
-        Some(Self {
+        Self {
             status: status.into(),
             since,
             next_attempt: entry.next_attempt(),
             attempts: entry.attempts(),
             error: retry::truncated(entry.last_error().unwrap_or_default()).into(),
             ..Self::new(call)
-        })
+        }
     }
 
     /// The jobs of a grain, in the order of their ids.
@@ -138,15 +149,15 @@ impl Item {
     fn of_job(job: &StartedJob) -> Self {
         let progress = job.progress;
         let item = Self { is_job: true, steps: progress.position.steps, ..Self::new(&job.call) };
-        if progress.position.failures == 0 {
+        let Some(failing) = job.failing() else {
             return Self { status: Status::Running.into(), since: job.call.waits_since(), ..item };
-        }
+        };
         Self {
             status: Status::Failing.into(),
-            since: progress.failing_since,
+            since: failing.since,
             next_attempt: Some(progress.retry_at).filter(|at| *at > 0),
-            attempts: progress.position.failures,
-            error: job.last_error().into(),
+            attempts: failing.attempts,
+            error: failing.error.into(),
             ..item
         }
     }
@@ -172,6 +183,8 @@ impl Item {
     }
 
     fn new(call: &StoredCall) -> Self {
+        let handler = DeferredMessage::of(call).map(|message| message.handler_call(call.clone()));
+        let call = handler.as_ref().unwrap_or(call);
         Self {
             id: call.id.clone(),
             is_job: call.job.is_some(),

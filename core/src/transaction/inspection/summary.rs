@@ -9,6 +9,7 @@ use gristmill_messages::ClusterIdentity;
 
 use super::item::{Item, Status};
 use crate::transaction::changes::Entry;
+use crate::transaction::stored::topic_backlog::TopicBacklog;
 
 /// A grain with this many waiting calls has a backlog, however recent they are.
 pub const LARGE_BACKLOG: u64 = 1_000;
@@ -39,6 +40,9 @@ pub struct Summary {
     /// The grain whose waiting calls are being counted.
     #[prost(message, optional, tag = "3")]
     last: Option<Backlog>,
+    /// In the same order as `backlogs`.
+    #[prost(message, repeated, tag = "4")]
+    pub topics: Vec<TopicBacklog>,
 }
 
 /// Calls that have a status, a kind, a method and an error in common.
@@ -103,6 +107,14 @@ pub struct Backlog {
 impl Summary {
     /// Counts a call. The calls of a grain in one table must follow each other.
     pub fn add(&mut self, entry: &Entry, now: u64) {
+        if let Some(backlog) = &entry.call.topic_backlog
+            && entry.is_scheduled()
+        {
+            // The backlog is current until the call is due, because a topic that makes progress replaces it.
+            let waited = now.min(entry.call.next).saturating_sub(backlog.since);
+            self.add_topic(TopicBacklog { waited, ..TopicBacklog::clone(backlog) });
+        }
+
         let item = Item::of_call(entry, now).unwrap_or_else(|| Item::of_wake_up(&entry.call));
         let Item { status, is_job, grain, method, mut error, since, attempts, .. } = item;
         let waited = now.saturating_sub(since);
@@ -129,6 +141,9 @@ impl Summary {
         }
         for backlog in other.backlogs {
             self.add_backlog(backlog);
+        }
+        for backlog in other.topics {
+            self.add_topic(backlog);
         }
     }
 
@@ -160,7 +175,7 @@ impl Summary {
         let is_newer = |group: &&Group| unfinished.count(group.status()) > self.count(group.status());
         let groups = self.groups.iter().filter(|group| !is_newer(group));
         let groups = groups.chain(unfinished.groups.iter().filter(is_newer)).cloned().collect();
-        let mut updated = Self { groups, backlogs: self.backlogs.clone(), last: None };
+        let mut updated = Self { groups, backlogs: self.backlogs.clone(), last: None, topics: self.topics.clone() };
         for backlog in unfinished.backlogs.iter().filter(|backlog| backlog.count > backlog.earlier_count) {
             updated.backlogs.retain(|earlier| earlier.grain != backlog.grain);
             updated.add_backlog(backlog.clone());
@@ -173,8 +188,16 @@ impl Summary {
             Some(known) => known.merge(backlog),
             None => self.backlogs.push(backlog),
         }
-        self.backlogs.sort_by_key(|it| (Reverse(if it.count >= LARGE_BACKLOG { it.count } else { 0 }), it.since));
+        self.backlogs.sort_by_key(|it| urgency(it.count, it.since));
         self.backlogs.truncate(MAX_BACKLOGS);
+    }
+
+    fn add_topic(&mut self, backlog: TopicBacklog) {
+        // While a slot moves, two members report it.
+        self.topics.retain(|known| known.topic != backlog.topic);
+        self.topics.push(backlog);
+        self.topics.sort_by_key(|it| urgency(it.count, it.since));
+        self.topics.truncate(MAX_BACKLOGS);
     }
 
     fn add_group(&mut self, mut group: Group) {
@@ -261,6 +284,11 @@ impl Backlog {
         self.since = self.since.min(other.since);
         self.at = other.at;
     }
+}
+
+/// Sorts large backlogs by their size, and then the others by their age.
+fn urgency(count: u64, since: u64) -> impl Ord {
+    (Reverse(if count >= LARGE_BACKLOG { count } else { 0 }), since)
 }
 
 /// The length in bytes of the common beginning of two texts, without a partial word or number at its end.

@@ -237,3 +237,41 @@ fn filter_by_target_reads_each_schedule_once() {
         }
     }
 }
+
+#[test]
+fn commands_that_would_strand_work_are_refused() {
+    let items = |kind, method: &str, deaths| {
+        [Table::Inbox, Table::Schedule, Table::DeadLetters].map(|table| {
+            let entry = entry(table, (kind, "a"), 0, |call| {
+                call.method = method.into();
+                call.deaths = deaths;
+            });
+            Item::of_entry(&entry, NOW)
+        })
+    };
+    let may_discard = |kind, method, deaths| items(kind, method, deaths).map(|item| item.check_discard().is_ok());
+    let may_retry = |kind, method| items(kind, method, 0).map(|item| item.check_retry().is_ok());
+
+    let topic = "gristmill/topic";
+    assert_eq!(may_discard("order", "+job", 0), [false; 3]);
+    assert_eq!(may_discard(topic, "resume", 0), [false; 3]);
+    assert_eq!(may_discard(topic, "subscribe", 0), [false, false, true]);
+    assert_eq!(may_discard(topic, "subscribe", 8), [false; 3]);
+    assert_eq!(may_discard(topic, "unsubscribe", 8), [false, false, true]);
+    assert_eq!(may_discard(topic, "publish", 0), [true; 3]);
+    assert_eq!(may_discard("order", "resume", 0), [true; 3]);
+    assert_eq!(may_retry(topic, "unsubscribe"), [true, true, false]);
+    assert_eq!(may_retry("order", "unsubscribe"), [true; 3]);
+}
+
+#[test]
+fn retry_of_a_due_wake_up_still_ends_the_backoffs() {
+    let wake_up = entry(Table::Schedule, ("order", "a"), 0, |call| {
+        call.method = "+job".into();
+        call.next = NOW;
+        call.failing_job = Some("ship".into());
+    });
+    let command = Command { calls: [Listed::new(&wake_up)].into(), discards: false };
+    let (write, _) = command.write::<()>(None, [(wake_up.key.clone(), encoded(&wake_up.call))].into(), NOW);
+    assert_eq!(write.rows, wake_up.end_backoffs(NOW));
+}

@@ -5,6 +5,16 @@ use alloc::string::String;
 
 use crate::transaction::retry;
 
+pub(super) const CRASHED: &str = "its member has crashed while running it";
+
+/// What operators see of a job that has failed, or has crashed its member repeatedly.
+pub(crate) struct FailingJob<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) attempts: u32,
+    pub(crate) since: u64,
+    pub(crate) error: &'a str,
+}
+
 /// The value of the row that a job has from its first failure until its end. Fields are only ever added.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Failures {

@@ -1,5 +1,6 @@
 //! Tells from stored rows alone whether a job runs or only waits.
 
+use super::failures::CRASHED;
 use super::message::JobId;
 use super::table::{Jobs, StartedJob};
 use crate::transaction::stored::format::StoredCall;
@@ -48,5 +49,5 @@ fn failure(job: &StartedJob) -> Option<&str> {
     if job.progress.position.failures > 0 {
         return Some(job.last_error());
     }
-    (job.progress.retry_at > 0).then_some("its member has crashed while running it")
+    (job.progress.retry_at > 0).then_some(CRASHED)
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::failures::Failures;
+use super::failures::{CRASHED, FailingJob, Failures};
 use super::message::{Divergence, JobId, Message, Position, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::outcome::CallEvent;
@@ -57,7 +57,7 @@ pub(crate) struct Progress {
     /// The end of the backoff.
     #[prost(uint64, tag = "3")]
     pub(crate) retry_at: u64,
-    /// The time of the first failure since the last step.
+    /// The time of the first failure or repeated crash since the last step.
     #[prost(uint64, tag = "4")]
     pub(crate) failing_since: u64,
     /// The number of its runners that have crashed since the last step.
@@ -278,7 +278,8 @@ impl Jobs {
                 return self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
             }
         };
-        self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, ..*old });
+        let failing_since = self.jobs.get(job).and_then(StartedJob::failing).map_or(turn.now, |job| job.since);
+        self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, failing_since, ..*old });
     }
 
     /// Begins the turn of a wake-up that is a scheduled call. If an operator has run it early, all backoffs end.
@@ -305,12 +306,11 @@ impl Jobs {
         call.sender = Some(turn.grain.clone());
         call.due = later.unwrap_or(turn.now + WAKE_INTERVAL);
         call.sent = self.jobs.values().map(|job| job.call.waits_since()).fold(turn.now, u64::min);
-        let failing = self.jobs.values().filter(|job| job.progress.position.failures > 0);
-        if let Some(job) = failing.max_by_key(|job| job.progress.position.failures) {
-            call.failures = job.progress.position.failures;
-            call.sent = job.progress.failing_since.min(turn.now);
-            call.failing_job = Some(job.call.method.clone());
-            call.last_error = error_prefix(&job.call.method) + job.last_error();
+        if let Some(job) = self.jobs.values().filter_map(StartedJob::failing).max_by_key(|job| job.attempts) {
+            call.failures = job.attempts;
+            call.sent = job.since.min(turn.now);
+            call.failing_job = Some(job.method.into());
+            call.last_error = error_prefix(job.method) + job.error;
         }
         turn.transaction.calls.push(Outgoing::Schedule(id, call));
     }
@@ -465,6 +465,17 @@ impl StartedJob {
         let failures = rows.get(&keys::jobs(grain, &[b"F", &call.id])).cloned().map(Failures::decode);
         let failures = failures.transpose().ok()?.map(Arc::new);
         Some(Self { call: Arc::new(call), progress, failures })
+    }
+
+    /// `None` unless it has failed since its last step. A single crash does not count, because it is rarely its fault.
+    pub(crate) fn failing(&self) -> Option<FailingJob<'_>> {
+        let Progress { position, deaths, failing_since, .. } = self.progress;
+        let crashes = if deaths > 1 { deaths } else { 0 };
+        let attempts = position.failures.saturating_add(crashes);
+        let error = if crashes > position.failures { CRASHED } else { self.last_error() };
+        // Version 0.1.2 stores no time for a crash.
+        let since = if failing_since > 0 { failing_since } else { self.call.waits_since() };
+        (attempts > 0).then_some(FailingJob { method: &self.call.method, attempts, since, error })
     }
 
     pub(crate) fn last_error(&self) -> &str {

@@ -10,6 +10,8 @@ use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
+use super::topic_backlog::TopicBacklog;
+
 /// The name of a job's [`Message`](crate::transaction::job::Message), and the method of the wake-up.
 pub const JOB: &str = "+job";
 
@@ -98,6 +100,9 @@ pub struct StoredCall {
     /// The number of jobs that have led to this call, for [the limit](crate::work::concurrency::has_room_for_job).
     #[prost(uint32, tag = "24")]
     pub job_depth: u32,
+    /// In the scheduled call `resume` of a topic, while a subscriber is behind.
+    #[prost(message, optional, boxed, tag = "28")]
+    pub topic_backlog: Option<Box<TopicBacklog>>,
 }
 
 /// The part of a [`StoredCall`] that only a job has.

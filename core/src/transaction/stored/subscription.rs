@@ -154,6 +154,12 @@ impl StoredCall {
     }
 }
 
+/// The name of a typed topic, if this is the grain of one.
+#[must_use]
+pub fn topic_name(grain: &ClusterIdentity) -> Option<&str> {
+    grain.identity.strip_prefix("typed/").filter(|_| grain.kind == STORED_TOPIC_KIND)
+}
+
 /// The id of a topic's deferred message in the schedule of a subscriber, which therefore has at most one.
 #[must_use]
 pub fn deferred_id(topic: &ClusterIdentity) -> [u8; 16] {

@@ -16,7 +16,7 @@ use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Request, Runner, Suspicion};
 use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::recovery;
 use crate::call::call_error::{CallError, Never};
@@ -33,6 +33,7 @@ use crate::grain::{GrainContext, panic_message};
 use crate::request::{GrainRef, Typed};
 use crate::runtime::sync::lock;
 use crate::telemetry::observer::struct_grain as observer;
+use crate::telemetry::statistics::{BETWEEN_STEPS, RunningWork};
 use crate::telemetry::warn_throttled;
 
 /// The backoff after the grain or its storage could not be reached.
@@ -124,6 +125,7 @@ async fn run_function<G: GrainState>(
         return Some(ending(&GrainError::unknown_call(context.identity(), member, &call.method)));
     };
 
+    run.lock().between_steps = context.register_running(method.name, RunningWork::Step(BETWEEN_STEPS), Instant::now());
     let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name, due: call.due };
     let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
     let mut stalled = pin!(run.stalled());

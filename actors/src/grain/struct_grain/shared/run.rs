@@ -21,6 +21,7 @@ use crate::grain::durable::turn::Turn;
 use crate::grain::settings::KindSettings;
 use crate::node::Permit;
 use crate::runtime::sync::lock;
+use crate::telemetry::statistics::Registration;
 
 /// How long a halted attempt waits for a sign that its function still polls a step.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,6 +62,8 @@ pub(crate) struct RunState {
     pub(crate) unfinished: BTreeSet<u64>,
     /// The steps that wait for the journal to release them, by name.
     pub(crate) parked: BTreeMap<String, Waker>,
+    /// Reports the function as running while it is in no step, update or wait.
+    pub(crate) between_steps: Option<Registration>,
     /// The number of steps that have begun and are not recorded yet.
     busy: usize,
     waits: Vec<Wait>,
@@ -155,7 +158,11 @@ impl<G> Run<G> {
 
     /// Numbers the next step with this name. Returns `None` while another one has the name.
     pub(crate) fn next<'a>(&'a self, name: &'a str, kind: StepKind) -> Option<(Step, Named<'a, G>)> {
-        let step = self.lock().journal.open(name, kind)?;
+        let mut state = self.lock();
+        let step = state.journal.open(name, kind)?;
+        if let Some(registration) = &mut state.between_steps {
+            registration.pause();
+        }
         Some((step, Named { run: self, name }))
     }
 
@@ -320,6 +327,11 @@ impl<G> Drop for Named<'_, G> {
         let mut state = self.run.lock();
         state.parked.remove(self.name);
         let closed = state.journal.close(self.name);
+        if !state.journal.order.has_open_steps()
+            && let Some(registration) = &mut state.between_steps
+        {
+            registration.restart();
+        }
         drop(state);
         if let Err(error) = closed {
             self.run.halt(Some(ending(&GrainError::internal(format_args!("step `{}`: {error}", self.name)))));

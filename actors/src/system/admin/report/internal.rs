@@ -1,8 +1,9 @@
 //! For the crate `gristmill-admin` only, which depends on this exact version. Not a stable API.
 
 pub use gristmill_core::transaction::inspection::*;
+pub use gristmill_core::transaction::job::JOB;
 use gristmill_messages::logging;
-pub use gristmill_storage::internal::{from_hex, hex};
+pub use gristmill_storage::internal::{from_hex, hex, wall_clock};
 
 use crate::call::reserved::{SWEEPER_KIND, WITNESS_KIND};
 use crate::node::context::ClusterContext;
@@ -15,7 +16,7 @@ pub use crate::telemetry::CountedCalls;
 pub use crate::telemetry::event::descriptions::event_text;
 use crate::telemetry::event::{ClusterEvent, Operation};
 pub use crate::telemetry::statistics::{
-    HotGrain, MethodCalls, OperationsReport, RunningCall, SlowCall, StorageReport, Withdrawal,
+    BETWEEN_STEPS, HotGrain, MethodCalls, OperationsReport, RunningCall, SlowCall, StorageReport, Withdrawal,
 };
 use crate::telemetry::statistics::{Level, Note, Subject, truncated};
 

@@ -50,6 +50,9 @@ pub struct Diagnostics {
     /// Set if it has withdrawn.
     #[prost(message, optional, tag = "12")]
     pub withdrawal: Option<Withdrawal>,
+    /// One of its warnings is that the witness is unavailable.
+    #[prost(bool, tag = "13")]
+    pub lacks_witness: bool,
     /// By kind and method, the jobs that have recently ended although they had diverged.
     #[prost(message, repeated, tag = "14")]
     pub diverged_jobs: Vec<Failure>,
@@ -80,6 +83,7 @@ impl Diagnostics {
             topology_since,
             failing_since: statistics.failures.failing_since(),
             withdrawal: node.withdrawal.load().as_deref().cloned(),
+            lacks_witness: node.witness_outage.load().is_some() && !node.is_withdrawn(),
             diverged_jobs: statistics.diverged_jobs.recent(),
         }
     }

@@ -4,6 +4,7 @@ use gristmill_core::placement::Rendezvous;
 use gristmill_core::topology::Topology;
 use gristmill_core::transaction::Entry;
 use gristmill_core::transaction::keys::Table;
+use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
@@ -183,9 +184,10 @@ async fn stored(storage: &Store, grain: &ClusterIdentity) -> Result<Stored, Stor
         let rows = empty_if_unsupported(storage.first_rows(table.of_grain(grain), MAX_ENTRIES).await)?;
         for Entry { call, .. } in Entry::all(rows) {
             let grain = call.target();
+            let method = DeferredMessage::of(&call).map_or(call.method, |message| message.method);
             let due = call.next.max(call.sent);
             let refusal = (call.refused > 0).then(|| truncated(&call.refusal));
-            stored.calls.push(StoredCall { grain, method: call.method, due, failures: call.failures, refusal });
+            stored.calls.push(StoredCall { grain, method, due, failures: call.failures, refusal });
         }
     }
     Ok(stored)

@@ -57,16 +57,16 @@ fn fields_keep_their_numbers() {
         fields::<internal::StorageReport>(1..=4),
         fields::<internal::OperationsReport>(1..=5),
         fields::<internal::CountedCalls>(1..=3),
-        fields::<internal::Summary>(1..=3),
+        fields::<internal::Summary>(1..=4),
         fields::<internal::Group>(1..=10),
         fields::<internal::Backlog>(1..=7),
         fields::<internal::Filter>(1..=9),
-        fields::<internal::Item>(1..=15),
+        fields::<internal::Item>(1..=16),
         fields::<internal::Excerpt>(1..=2),
         fields::<internal::CallQuery>(1..=4),
         fields::<internal::CallPage>(1..=2),
         fields::<internal::CallCommand>(1..=3),
-        fields::<internal::Changed>(1..=6),
+        fields::<internal::Changed>(1..=7),
         fields::<internal::NameQuery>(1..=3),
         fields::<internal::GrainQuery>(1..=4),
         fields::<internal::GrainData>(1..=11),
@@ -75,6 +75,7 @@ fn fields_keep_their_numbers() {
         (1..=5).map(|number| fields::<InspectRequest>([number])).collect(),
         (1..=7).map(|number| fields::<InspectResponse>([number])).collect(),
         fields::<internal::Withdrawal>(1..=3),
+        fields::<internal::TopicBacklog>(1..=6),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/system/admin/request/fields.txt");
     if std::env::var_os("BLESS").is_some() {

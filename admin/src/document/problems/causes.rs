@@ -1,0 +1,44 @@
+//! Makes one row of a cause and its consequences.
+//!
+//! The link between two problems is inferred from the grains and methods that they name, and may be wrong. So a
+//! consequence is never dropped: it stays in the row of its cause, which takes its level if that is higher.
+
+use super::problem::Problem;
+use super::symptom::Symptom;
+
+/// Work that an outage has interrupted may have begun this many milliseconds before it.
+const OUTAGE_MARGIN: u64 = 10_000;
+
+/// Moves each problem into an earlier one that explains it.
+pub(super) fn merged(problems: Vec<Problem>) -> Vec<Problem> {
+    let mut rows = Vec::<Problem>::new();
+    for problem in problems {
+        match cause_of(&problem, &mut rows) {
+            Some(cause) => {
+                cause.level = cause.level.max(problem.level);
+                cause.consequences.push(problem);
+            }
+            None => rows.push(problem),
+        }
+    }
+    rows
+}
+
+/// A problem with any symptom that no row explains has a cause of its own.
+fn cause_of<'a>(problem: &Problem, rows: &'a mut [Problem]) -> Option<&'a mut Problem> {
+    let is_explained = |symptom| rows.iter().any(|row| explains(row, symptom, problem.since));
+    if !problem.symptoms.iter().all(is_explained) {
+        return None;
+    }
+    let first = problem.symptoms.first()?;
+    rows.iter_mut().find(|row| explains(row, first, problem.since))
+}
+
+fn explains(cause: &Problem, symptom: &Symptom, since: Option<u64>) -> bool {
+    let is_outage = cause.explained.iter().any(|it| it.covers(&Symptom::of_cluster()));
+    if is_outage {
+        return since.zip(cause.since).is_none_or(|(began, outage)| began + OUTAGE_MARGIN >= outage);
+    }
+    let indirect = cause.consequences.iter().flat_map(|it| &it.explained);
+    cause.explained.iter().chain(indirect).any(|it| it.covers(symptom))
+}

@@ -1,0 +1,58 @@
+//! Refuses the commands that would strand work. The library's own calls are listed like any other, but jobs and
+//! subscriptions depend on them.
+
+use super::item::{Item, Status};
+use crate::transaction::stored::format::{JOB, STORED_TOPIC_KIND};
+use crate::transaction::stored::subscription::{RESUME, SUBSCRIBE, UNSUBSCRIBE};
+use crate::work::poison::MAX_DEATHS;
+
+/// Why an operator's command leaves a call as it is. Repeating the command does not help.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // the messages describe them
+pub enum Refusal {
+    #[error("the call `+job` resumes jobs: retry it, cancel them, or delete their grain")]
+    ResumesJobs,
+    #[error("the call `resume` delivers the stored messages of its topic, and ends with them: retry it instead")]
+    ResumesTopic,
+    #[error("a grain has already committed this change of its subscription: retry the call instead")]
+    ChangesSubscription,
+    #[error("the grain may have subscribed again since this `unsubscribe`: discard it instead")]
+    OutdatedUnsubscription,
+}
+
+impl Item {
+    /// Checks that no other work depends on this call.
+    ///
+    /// # Errors
+    /// The call must be kept.
+    pub fn check_discard(&self) -> Result<(), Refusal> {
+        if self.method == JOB {
+            return Err(Refusal::ResumesJobs);
+        }
+        if self.grain.kind != STORED_TOPIC_KIND {
+            return Ok(());
+        }
+
+        let is_dead_letter = self.status() == Status::Refused;
+        match &*self.method {
+            RESUME => Err(Refusal::ResumesTopic),
+            // A full topic has rejected it, and would do so again.
+            SUBSCRIBE if is_dead_letter && self.attempts < MAX_DEATHS => Ok(()),
+            // The topic learns of it from the answer to its next message.
+            UNSUBSCRIBE if is_dead_letter => Ok(()),
+            SUBSCRIBE | UNSUBSCRIBE => Err(Refusal::ChangesSubscription),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that this call may run out of order.
+    ///
+    /// # Errors
+    /// The call must not be sent again.
+    pub fn check_retry(&self) -> Result<(), Refusal> {
+        if self.grain.kind == STORED_TOPIC_KIND && self.method == UNSUBSCRIBE && self.status() == Status::Refused {
+            return Err(Refusal::OutdatedUnsubscription);
+        }
+        Ok(())
+    }
+}
