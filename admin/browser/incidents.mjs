@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { backlogAndStuckMethod, refusedAndFailingCalls } from './incidents/calls.mjs';
 import { customerData, hotGrainAndPanics } from './incidents/grains.mjs';
 import { databaseOutage, lostReplica } from './incidents/outages.mjs';
+import { stuckSubscriber } from './incidents/topics.mjs';
 import { run, startPostgres } from './processes.mjs';
 
 const { ONLY = '', POSTGRES_PROGRAMS } = process.env;
@@ -16,6 +17,7 @@ await run('the test of the incidents', async () => {
   const incidents = {
     backlogAndStuckMethod,
     refusedAndFailingCalls,
+    stuckSubscriber,
     hotGrainAndPanics,
     customerData,
     databaseOutage: withPostgres(databaseOutage),

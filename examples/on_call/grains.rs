@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use gristmill::durable::Job;
+use gristmill::pubsub::Topic;
 use gristmill::{CallError, Collection, GrainContext, GrainError, State, Turn};
 use serde::{Deserialize, Serialize};
+
+const RETURNS: Topic<u64> = Topic::durable("returns");
 
 /// How the application version of this member behaves.
 #[derive(Clone, Copy, PartialEq)]
@@ -45,6 +48,10 @@ impl Account {
     pub(crate) fn order_parcel(&mut self, turn: &Turn<Self>, order: u64) {
         turn.send(CarrierClient::new(turn, "post").book(order));
         turn.send(turn.me().insure(order));
+    }
+
+    pub(crate) fn return_order(&mut self, turn: &Turn<Self>, order: u64) {
+        turn.publish(&RETURNS, &order);
     }
 
     pub(crate) fn balance(&self, version: &Version) -> i64 {
@@ -123,6 +130,31 @@ impl Carrier {
 
     pub(crate) fn parcels(&self) -> usize {
         self.orders.len()
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Courier {
+    pickups: u64,
+}
+
+#[gristmill::grain]
+impl Courier {
+    pub(crate) fn start(&mut self, turn: &Turn<Self>) {
+        turn.subscribe(&RETURNS);
+    }
+
+    #[call(subscriber)]
+    fn pick_up(&mut self, order: u64) -> Result<(), CallError> {
+        if order == 1000 {
+            return Err(CallError::failed("the address cannot be found"));
+        }
+        self.pickups += 1;
+        Ok(())
+    }
+
+    pub(crate) fn pickups(&self) -> u64 {
+        self.pickups
     }
 }
 

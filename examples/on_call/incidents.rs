@@ -8,10 +8,12 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::Failure;
-use crate::grains::{AccountClient, Article, CarrierClient, MerchantClient, ProductClient, ReportClient};
+use crate::grains::{
+    AccountClient, Article, CarrierClient, CourierClient, MerchantClient, ProductClient, ReportClient,
+};
 
-const COMMANDS: &str =
-    "pay COUNT, revenue, carrier down|up, ship COUNT, parcels, print COUNT, sale on|off, export, open NAME";
+const COMMANDS: &str = "pay COUNT, revenue, carrier down|up, ship COUNT, parcels, return COUNT, pickups, print COUNT, \
+                        sale on|off, export, open NAME";
 const PRODUCTS: [&str; 5] = ["teapot", "kettle", "sencha", "assam", "rooibos"];
 const CUSTOMERS: u64 = 40;
 /// A change can send at most this many durable calls.
@@ -32,6 +34,7 @@ impl Incidents {
     pub(crate) async fn run(&mut self, line: &str) -> Result<String, Failure> {
         let context = &self.context;
         let carrier = CarrierClient::new(context, "post");
+        let courier = CourierClient::new(context, "city");
         let report = ReportClient::new(context, "daily");
         match line.trim().split_once(' ').unwrap_or((line.trim(), "")) {
             ("pay", count) => {
@@ -49,6 +52,13 @@ impl Incidents {
                 }
             }
             ("parcels", "") => return Ok(format!("{} booked", carrier.parcels().await?)),
+            ("return", count) => {
+                courier.start().await?;
+                for order in 0..count.parse()? {
+                    customer(context, order).return_order(1000 + order).await?;
+                }
+            }
+            ("pickups", "") => return Ok(format!("{} picked up", courier.pickups().await?)),
             ("print", count) => {
                 let count: u64 = count.parse()?;
                 let labels = ReportClient::new(context, "labels");

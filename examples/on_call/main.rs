@@ -16,6 +16,7 @@
 //! | --- | --- | --- |
 //! | dead letters | `pay 140`, while the members run with `VERSION=1.1` | replace them with 1.0, then retry the calls; `revenue` counts the payments |
 //! | failing calls and jobs | `carrier down`, then `ship 3` | `carrier up`, then retry them; `parcels` counts the bookings |
+//! | a stuck subscriber | `return 501` | discard the first message; `pickups` counts the others |
 //! | a backlog | `print 5000` | wait, or discard the calls |
 //! | a hot grain | `sale on` | `sale off` |
 //! | a stuck method | `export` | deactivate the grain |
@@ -41,7 +42,7 @@ use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown};
 use gristmill_admin::{Admin, Role};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
-use crate::grains::{Account, Carrier, Merchant, Printer, Product as _, Report, Shelf, Version};
+use crate::grains::{Account, Carrier, Courier, Merchant, Printer, Product as _, Report, Shelf, Version};
 use crate::incidents::Incidents;
 
 type Failure = Box<dyn std::error::Error>;
@@ -96,6 +97,7 @@ async fn configure(is_member: bool, seeds: &str) -> Result<ClusterConfig, Failur
         .kind(Kind::with::<Account>(version))
         .kind(Kind::with::<Merchant>(version))
         .kind(Kind::of::<Carrier>())
+        .kind(Kind::of::<Courier>())
         .kind(Kind::of::<Printer>())
         .kind(Kind::of::<Report>())
         .kind(Shelf::kind(Shelf::default));

@@ -43,6 +43,7 @@ struct Report {
 struct Problem {
     condition: String,
     who: String,
+    consequences: Vec<Problem>,
 }
 
 async fn send_a_call_that_always_fails(mut caller: Caller) {
@@ -73,6 +74,5 @@ async fn read_problems(mut caller: Caller) {
     let router: axum::Router = admin.login(|_| Some(User::new("workload", Role::Viewer))).router().unwrap();
     let response = router.oneshot(Request::get("/api/cluster").body(Body::empty()).unwrap()).await.unwrap();
     let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
-    // Not in the history, because other problems depend on the admin server's clock, which is the real one.
-    caller.recorder.record::<Report>(serde_json::from_slice(&body).unwrap());
+    caller.recorder.record_and_note::<Report>(serde_json::from_slice(&body).unwrap());
 }

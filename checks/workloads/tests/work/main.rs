@@ -2,8 +2,10 @@
 //! work to which they apply.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
+mod admin;
 mod harness;
 
+mod commands;
 mod deletion;
 mod divergence;
 mod fallback;
@@ -11,6 +13,7 @@ mod ids;
 mod limits;
 mod poison;
 mod priority;
+mod problems;
 mod races;
 mod recovery;
 mod recurrence;

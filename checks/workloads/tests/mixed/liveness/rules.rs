@@ -13,8 +13,12 @@ use crate::grains::Execution;
 use crate::history::History;
 use crate::topics::blocking_message;
 
-pub(super) const RULES: &[Rule] =
-    rules![work_finishes_unless_it_always_fails, unfinished_work_is_reported, dead_letters_are_reported];
+pub(super) const RULES: &[Rule] = rules![
+    work_finishes_unless_it_always_fails,
+    unfinished_work_is_reported,
+    dead_letters_are_reported,
+    only_causes_are_reported
+];
 
 /// Longer than any change of the workload takes.
 const MAX_TURN: Duration = Duration::from_millis(500);
@@ -88,8 +92,22 @@ fn dead_letters_are_reported(history: &History) -> Verdict {
     Ok(())
 }
 
+/// All work that is left fails, so whatever waits is a consequence of that.
+fn only_causes_are_reported(history: &History) -> Verdict {
+    let Some(report) = history.observed::<Report>().next() else { return Ok(()) };
+    for problem in &report.problems {
+        let is_wait = ["stuck", "backlog", "delayed_calls", "topic_backlog"].contains(&&*problem.condition);
+        ensure!(!is_wait, "{problem:?} has no cause in {report:?}");
+    }
+    Ok(())
+}
+
 impl Report {
     fn has(&self, condition: &str, grain: &ClusterIdentity) -> bool {
-        self.problems.iter().any(|problem| problem.condition == condition && problem.who == grain.kind)
+        let consequences = self.problems.iter().flat_map(|problem| &problem.consequences);
+        self.problems
+            .iter()
+            .chain(consequences)
+            .any(|problem| problem.condition == condition && problem.who == grain.kind)
     }
 }
