@@ -78,6 +78,9 @@ pub trait Internals {
     /// Ends stalls and the faults of the network and the database, as soon as the calling process yields.
     fn heal(&self);
 
+    /// Waits until the faults and deploys have ended and all nodes agree on the members, but not for any work.
+    fn await_recovery(&self) -> impl Future<Output = ()> + Send;
+
     /// Ends the downtime of a member that has crashed.
     fn start_now(&self, member: usize);
 
@@ -137,6 +140,10 @@ impl Internals for World {
 
     fn heal(&self) {
         self.shared.lock().commands.push(Command::Heal);
+    }
+
+    fn await_recovery(&self) -> impl Future<Output = ()> + Send {
+        self.await_stable_cluster()
     }
 
     fn start_now(&self, member: usize) {

@@ -187,6 +187,23 @@ fn message_of_another_sender_creates_a_new_grain() {
     });
 }
 
+matrix!(running_step_ends_with_the_deletion: job);
+async fn running_step_ends_with_the_deletion(world: &World, work: Work) {
+    let service = Service::new(world, async |world: World, _| {
+        sleep(SECOND * 3 / 4).await;
+        world.violate("the step is aborted", "it has its effect after the fallback was sent");
+        Ok(())
+    });
+    let context = world.start(1, [service.kind()]).await;
+    let worker = WorkerClient::new(&context, "alice");
+    worker.submit_with_fallback(work, 1).await.unwrap();
+    eventually(world, MINUTE, "the step runs", async || !service.attempts().is_empty()).await;
+
+    worker.as_ref().delete().await.unwrap();
+    sleep(2 * SECOND).await;
+    assert_eq!(traces_of(world, "alice"), [""; 0]);
+}
+
 matrix!(no_row_has_the_name_of_a_deleted_grain);
 async fn no_row_has_the_name_of_a_deleted_grain(world: &World, work: Work) {
     let service = Service::new(world, async |_, attempt| if attempt.task == 1 { Ok(()) } else { Err("down".into()) });

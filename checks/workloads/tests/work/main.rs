@@ -10,6 +10,7 @@ mod deletion;
 mod divergence;
 mod fallback;
 mod ids;
+mod lifecycle;
 mod limits;
 mod poison;
 mod priority;
