@@ -55,6 +55,7 @@ function callItem(call) {
     attempts > 0 && count(attempts, 'failed attempt'),
     steps > 0 && count(steps, 'recorded step'),
     call.behind > 0 && `${count(call.behind, 'message')} behind it`,
+    call.recurrence && `repeats ${call.recurrence}`,
     call.has_fallback && 'has a fallback',
   ].filter(Boolean);
   const pairs = Object.entries(metadata ?? {}).map(([key, value]) => `${key}: ${value}`);

@@ -153,7 +153,7 @@ impl DurableCall {
     /// The grain that receives the call.
     #[must_use]
     pub fn target(&self) -> ClusterIdentity {
-        self.entry.call.target()
+        self.item.grain.clone()
     }
 
     /// The grain that sent the call. `None` if a member of version 0.1.1 stored it.
@@ -175,6 +175,14 @@ impl DurableCall {
             Some(message) => &message.data,
             None => &self.entry.call.message,
         }
+    }
+
+    /// The rule of a [recurring call](crate::Turn::every), as text for people. `None` for its runs and other calls.
+    /// [`run_now`](Self::run_now) sends its next run early, and [`remove`](Self::remove) ends the series. While it is
+    /// due or failing, it is the call `+every` of its sender, which cannot be removed.
+    #[must_use]
+    pub fn recurrence(&self) -> Option<&str> {
+        self.item.recurrence.as_deref()
     }
 
     /// The time at which the call was sent, by the sender's clock. Failed attempts do not change it.

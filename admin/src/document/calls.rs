@@ -104,6 +104,7 @@ pub(crate) fn call(item: &Item) -> Value {
         "error": non_empty(&item.error),
         "steps": item.is_job.then_some(item.steps),
         "has_fallback": item.has_fallback,
+        "recurrence": item.recurrence,
         "message": item.message.as_ref().map(value),
         "metadata": item.message.as_ref().map(|_| &item.metadata),
     })

@@ -114,6 +114,9 @@ pub(super) fn call(buffer: &mut TextBuffer, call: &Value, now: &Value) {
     for name in ["topic", "behind", "steps", "error"].into_iter().filter(|name| !call[name].is_null()) {
         field(buffer, name, &text(&call[name]));
     }
+    if call["recurrence"].is_string() {
+        field(buffer, "repeats", &text(&call["recurrence"]));
+    }
     if call["has_fallback"] == true {
         field(buffer, "fallback", "yes");
     }

@@ -216,6 +216,8 @@ async fn operator_runs_it_early_and_ends_it(world: &World, route: Route) {
     let billing = Billing::start(world, healthy(world), route).await;
     billing.schedule(Period::EachHour, Behaviour::Succeed).await;
     let series = calls(world, Scheduled).await.remove(0);
+    assert_eq!(series.method(), "bill");
+    assert_eq!(series.recurrence(), Some("every 3600s"));
     let first = series.next_attempt().unwrap();
     world.spawn_on(0, async move |_| series.run_now().await).await.unwrap().unwrap();
     billing.await_runs(&[1]).await;

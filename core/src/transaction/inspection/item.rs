@@ -10,6 +10,7 @@ use gristmill_messages::ClusterIdentity;
 use crate::transaction::changes::{Changes, DurableCallStatus, Entry};
 use crate::transaction::job::{JOB, Jobs, StartedJob};
 use crate::transaction::retry;
+use crate::transaction::series::Series;
 use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::subscription::DeferredMessage;
@@ -84,6 +85,9 @@ pub struct Item {
     /// For the message of a topic, the number of later ones that wait for it.
     #[prost(uint64, optional, tag = "16")]
     pub behind: Option<u64>,
+    /// The rule of a recurring call.
+    #[prost(string, optional, tag = "18")]
+    pub recurrence: Option<String>,
 }
 
 /// The beginning of a stored value, or all of it.
@@ -130,13 +134,17 @@ impl Item {
             DurableCallStatus::Waiting => (Status::Waiting, call.waits_since().min(now)),
             DurableCallStatus::Scheduled => (Status::Scheduled, call.sent),
         };
+        let series = Series::of(call);
+        // A series that is overdue or failing keeps its own method, so that it is not mistaken for one of its runs.
+        let shown = series.as_ref().filter(|_| status == Status::Scheduled).map_or(call, |series| &series.call);
         Self {
             status: status.into(),
             since,
             next_attempt: entry.next_attempt(),
             attempts: entry.attempts(),
             error: retry::truncated(entry.last_error().unwrap_or_default()).into(),
-            ..Self::new(call)
+            recurrence: series.as_ref().map(|series| series.describe(call)),
+            ..Self::new(shown)
         }
     }
 

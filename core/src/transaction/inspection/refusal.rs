@@ -2,7 +2,7 @@
 //! subscriptions depend on them.
 
 use super::item::{Item, Status};
-use crate::transaction::stored::format::{JOB, STORED_TOPIC_KIND};
+use crate::transaction::stored::format::{JOB, SERIES, STORED_TOPIC_KIND};
 use crate::transaction::stored::subscription::{RESUME, SUBSCRIBE, UNSUBSCRIBE};
 use crate::work::poison::MAX_DEATHS;
 
@@ -12,6 +12,8 @@ use crate::work::poison::MAX_DEATHS;
 pub enum Refusal {
     #[error("the call `+job` resumes jobs: retry it, cancel them, or delete their grain")]
     ResumesJobs,
+    #[error("the call `+every` continues a recurring call: discard that while it is scheduled, or delete its grain")]
+    ContinuesSeries,
     #[error("the call `resume` delivers the stored messages of its topic, and ends with them: retry it instead")]
     ResumesTopic,
     #[error("a grain has already committed this change of its subscription: retry the call instead")]
@@ -28,6 +30,9 @@ impl Item {
     pub fn check_discard(&self) -> Result<(), Refusal> {
         if self.method == JOB {
             return Err(Refusal::ResumesJobs);
+        }
+        if self.method == SERIES && self.status() != Status::Refused {
+            return Err(Refusal::ContinuesSeries);
         }
         if self.grain.kind != STORED_TOPIC_KIND {
             return Ok(());

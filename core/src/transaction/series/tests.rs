@@ -1,5 +1,6 @@
 use super::*;
 use crate::transaction::changes::{Changes, Stored};
+use crate::transaction::inspection::{Item, Refusal};
 use crate::work::recurrence::Rule;
 
 const LABEL: [u8; 16] = [7; 16];
@@ -65,4 +66,24 @@ fn cancellation_removes_a_run_of_the_same_commit() {
     changes.schedule(key.clone(), Stored::Taken(1), series());
     changes.cancel(key, None);
     assert!(changes.schedule.values().all(|change| change.new.is_none()));
+}
+
+#[test]
+fn discard_of_failing_calls_spares_the_series() {
+    let item = |failures| {
+        let key = Table::Schedule.key(&grain("alice"), &[&LABEL]);
+        Item::of_entry(&Entry { key, call: StoredCall { failures, ..series() }, has_marker: false }, 0)
+    };
+    assert_eq!(item(0).grain, grain("bob"));
+    assert_eq!(item(0).check_discard(), Ok(()));
+    assert_eq!(item(1).grain, grain("alice"));
+    assert_eq!(item(1).check_discard(), Err(Refusal::ContinuesSeries));
+}
+
+#[test]
+fn series_says_that_it_waits_for_its_previous_run() {
+    let [run, series] = advance(&series(), Vec::new(), 1_000).try_into().unwrap();
+    let retry = (Table::Schedule.key(&grain("bob"), &[&run.id]), encoded(&run));
+    let [waiting] = advance(&series, vec![retry], 2_000).try_into().unwrap();
+    assert_eq!(Series::of(&waiting).unwrap().describe(&waiting), "every 1s; waits for its previous run");
 }

@@ -61,7 +61,7 @@ fn fields_keep_their_numbers() {
         fields::<internal::Group>(1..=10),
         fields::<internal::Backlog>(1..=7),
         fields::<internal::Filter>(1..=9),
-        fields::<internal::Item>(1..=16),
+        fields::<internal::Item>((1..=16).chain([18])),
         fields::<internal::Excerpt>(1..=2),
         fields::<internal::CallQuery>(1..=4),
         fields::<internal::CallPage>(1..=2),
