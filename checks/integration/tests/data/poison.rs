@@ -2,11 +2,12 @@
 
 use std::io::{Read as _, stdin};
 use std::process::{Command, exit};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use gristmill::durable::{DurableCall, DurableCallStatus};
 use gristmill::pubsub::Topic;
 use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Kind, PostgresStorage, Timing, Turn};
+use gristmill_core::work::poison::SUSPECT_AGE;
 use gristmill_support::postgres::free_port;
 use gristmill_support::process::Node;
 use gristmill_support::wait::{eventually, eventually_ok};
@@ -64,6 +65,10 @@ async fn message_that_exits_its_process_becomes_a_dead_letter() {
         crashes += 1;
         // Up to two crashes precede the first attempt marker, because they also lose the turns of earlier messages.
         assert!(crashes <= 10, "the message is not rejected");
+        if crashes == 1 {
+            // As for a durable call, a crash within the first second of a message raises no suspicion.
+            tokio::time::sleep(Duration::from_millis(SUSPECT_AGE)).await;
+        }
     }
     assert!(crashes > 8, "{crashes}");
 }

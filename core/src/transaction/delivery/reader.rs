@@ -19,6 +19,7 @@ use crate::transaction::changes::Entry;
 use crate::transaction::interface::Environment;
 use crate::transaction::retry;
 use crate::transaction::stored::format::StoredCall;
+use crate::transaction::stored::subscription::DEFERRED;
 use crate::work::poison::{self, AfterCrash};
 
 /// The maximum number of calls in a page.
@@ -115,7 +116,9 @@ impl Reader {
         let is_old = |call: &StoredCall| poison::is_overdue(call.next.max(call.sent), environment.now);
         let is_suspect = |(position, Entry { call, has_marker, .. }): (usize, &Entry)| {
             let has_history = *has_marker || call.deaths > 0 || !call.running_on.is_empty();
-            call.runs_user_code() && (has_history || position == 0 && !self.has_run && is_old(call))
+            // Its topic has deferred it because a delivery got no answer.
+            let is_unanswered = call.method == DEFERRED && call.failures == 0;
+            call.runs_user_code() && (has_history || is_unanswered || position == 0 && !self.has_run && is_old(call))
         };
         match page.iter().enumerate().position(is_suspect) {
             Some(0) => self.admit_suspect(&page.remove(0), member, environment, pipeline).then_some(page),
