@@ -1,8 +1,9 @@
-//! Messages that their subscriber retries as durable calls, and the end of subscriptions.
+//! Messages that their subscriber retries as durable calls, their ids, and the end of subscriptions.
 
-use gristmill::ClusterIdentity;
 use gristmill::storage::{Commit, RowChange};
+use gristmill::{Call, ClusterIdentity, GrainContext, Reply};
 use gristmill_core::topic::log::Subscription;
+use gristmill_core::topology::Topology;
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::Table;
 use gristmill_core::transaction::subscription::deferred_key;
@@ -136,4 +137,37 @@ async fn deletion_does_not_end_a_later_subscription() {
     assert_eq!(rows(&cluster, "subscribers").await, 0);
     NEWS.publish(context, &1).await.unwrap();
     has(&reader, [1]).await;
+}
+
+/// A grain of a kind that only takes up room.
+struct Filler;
+
+impl gristmill::Grain for Filler {
+    async fn receive(&mut self, _: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+        Reply::empty()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn turn_id_follows_the_number_beside_an_older_member() {
+    let first_id = async |cluster: &TestCluster, script: &Script| {
+        let context = cluster.member(0).context();
+        let reader = follower(context, "reader", true).await;
+        NEWS.publish(context, &1).await.unwrap();
+        has(&reader, [1]).await;
+        script.runs("reader", 1).pop().unwrap()
+    };
+    let number = 1_u64.to_be_bytes().to_vec();
+    let by_number = StoredCall::new(&("reader", "reader").into(), "typed/news", number.into(), 0).hash();
+    let by_number = format!("{:032x}", u128::from_be_bytes(by_number));
+    let (cluster, script) = start(1).await;
+    assert_ne!(first_id(&cluster, &script).await, by_number);
+
+    // A member without room for the marker kind looks like one of version 0.1.2.
+    let hosted = cluster.member(0).context().topology().members()[0].kinds.len();
+    let mut full = builder().members(1).kind(Kind::of::<Author>()).kind(Kind::with::<Reader>(Arc::clone(&script)));
+    for index in hosted..=Topology::MAX_KINDS {
+        full = full.kind(Kind::new(format!("filler-{index}"), || Filler));
+    }
+    assert_eq!(first_id(&full.start().await, &script).await, by_number);
 }
