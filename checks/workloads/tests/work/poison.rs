@@ -32,6 +32,7 @@ async fn only_the_culprit_becomes_a_dead_letter(world: &World, work: Work) {
     let context = world.start(1, [service.kind()]).await;
     let others = distribute(&context, work, 0..20).await;
     distribute(&context, work, [POISON]).await;
+    eventually(world, MINUTE, "a first attempt", async || !service.attempts_of(POISON).is_empty()).await;
 
     await_dead_letter(world).await;
     await_workers(world, 3 * MINUTE, &others).await;
