@@ -47,7 +47,7 @@ pub fn after_crash(id: &[u8], deaths: u32) -> AfterCrash {
 /// The upper bound of [`AfterCrash::Pause`].
 #[must_use]
 pub fn longest_pause(deaths: u32) -> u64 {
-    retry::longest_backoff(deaths)
+    retry::shortest_backoff(deaths)
 }
 
 /// Whether work that was due at this time is suspect on a new activation. The clock that has set it may be ahead.

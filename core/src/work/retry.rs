@@ -3,7 +3,8 @@
 //! The backoff is exponential with jitter, so that work which has failed together is not retried together. The jitter
 //! is a hash of the work's id and its failures, and so needs neither a random generator nor a stored field.
 //!
-//! Source: Brooker, "Exponential Backoff And Jitter" (AWS Architecture Blog, 2015), the variant *equal jitter*.
+//! Source: Brooker, "Exponential Backoff And Jitter" (AWS Architecture Blog, 2015). Deviation: the jitter only
+//! lengthens a backoff, by up to half, so that a step which gives up after a number of failures does not do so sooner.
 
 use gristmill_messages::StableHasher;
 
@@ -19,17 +20,20 @@ pub const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
 /// A message of a topic may be old when it is first delivered, so it is retried at least this often.
 const MIN_MESSAGE_RETRIES: u32 = 10;
 
-/// The backoff of the work `id` after this many consecutive failures: at least half of [`longest_backoff`].
+/// The number of failures whose backoffs have no jitter. Programs may rely on 1 s, 2 s and 4 s.
+const EXACT_BACKOFFS: u32 = 3;
+
+/// The backoff of the work `id` after this many consecutive failures.
 #[must_use]
 pub fn backoff(id: &[u8], failures: u32) -> u64 {
-    let longest = longest_backoff(failures);
-    longest - jitter(id, failures, longest - shortest_backoff(failures))
+    let shortest = shortest_backoff(failures);
+    if failures <= EXACT_BACKOFFS { shortest } else { shortest + jitter(id, failures, shortest / 2) }
 }
 
-/// The upper bound of [`backoff`]. It doubles with each failure.
+/// The lower bound of [`backoff`]. It doubles with each failure, and leaves room for the jitter.
 #[must_use]
-pub fn longest_backoff(failures: u32) -> u64 {
-    (MIN_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF)
+pub fn shortest_backoff(failures: u32) -> u64 {
+    (MIN_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF * 2 / 3)
 }
 
 /// A lower bound for the sum of the backoffs after this many failures. It is exact for the first hour.
@@ -59,10 +63,6 @@ pub(super) fn jitter(id: &[u8], attempt: u32, max: u64) -> u64 {
     StableHasher::mix(hash) % (max + 1)
 }
 
-fn shortest_backoff(failures: u32) -> u64 {
-    (longest_backoff(failures) / 2).max(MIN_BACKOFF)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,13 +74,13 @@ mod tests {
     #[test]
     fn backoff_is_between_a_second_and_ten_minutes() {
         assert!(backoffs(1).all(|backoff| backoff == 1_000));
-        assert!(backoffs(4).all(|backoff| (4_000..=8_000).contains(&backoff)));
-        assert!(backoffs(u32::MAX).all(|backoff| (300_000..=600_000).contains(&backoff)));
+        assert!(backoffs(4).all(|backoff| (8_000..=12_000).contains(&backoff)));
+        assert!(backoffs(u32::MAX).all(|backoff| (400_000..=600_000).contains(&backoff)));
     }
 
     #[test]
     fn backoffs_are_spread_evenly() {
-        for second in 4..8 {
+        for second in 8..12 {
             let count = backoffs(4).filter(|backoff| backoff / 1_000 == second).count();
             assert!((200..300).contains(&count), "{count} of 1,000 in second {second}");
         }

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use gristmill::durable::Job;
 use gristmill::{ClusterContext, Kind, Turn};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Action, Fault, Internals as _};
+use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -97,6 +97,7 @@ async fn hung_work_reaches_its_fallback(world: &World, work: Work) {
 enum Start {
     Update,
     DurableCall,
+    Call,
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -131,6 +132,7 @@ impl Batch {
         };
         match start {
             Start::Update => job.update("start", Self::start_child).await,
+            Start::Call => job.call("start", job.me().start_child()).await.unwrap(),
             Start::DurableCall => job.update("start", send).await,
         }
         job.until("a child", DAY, |batch| (batch.children > 0).then_some(())).await;
@@ -158,12 +160,17 @@ impl Batch {
     }
 }
 
-matrix!(#[ignore = "drill"] jobs_of_a_full_grain_can_start_jobs: job, durable_call);
-async fn jobs_of_a_full_grain_can_start_jobs(world: &World, work: Work) {
-    let context = world.start(1, [Kind::of::<Batch>()]).await;
-    let batch = BatchClient::new(&context, "batch");
-    batch.start(1_000, if work == Work::Job { Start::Update } else { Start::DurableCall }).await.unwrap();
-    eventually(world, MINUTE, "all jobs end", async || batch.ended().await.unwrap() == 2_000).await;
+#[test]
+#[ignore = "drill"]
+fn jobs_of_a_full_grain_can_start_jobs() {
+    for start in [Start::Update, Start::DurableCall, Start::Call] {
+        run_once(World::builder(), 0, async |world| {
+            let context = world.start(1, [Kind::of::<Batch>()]).await;
+            let batch = BatchClient::new(&context, "batch");
+            batch.start(1_000, start).await.unwrap();
+            eventually(world, MINUTE, "all jobs end", async || batch.ended().await.unwrap() == 2_000).await;
+        });
+    }
 }
 
 matrix!(steps_of_one_job_share_a_permit: job);

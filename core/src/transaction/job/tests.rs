@@ -264,7 +264,7 @@ fn own_failure_of_a_wake_up_replaces_that_of_its_job() {
 }
 
 #[test]
-fn crash_in_a_wake_up_replaces_the_failure_of_its_job() {
+fn wake_up_is_not_blamed_for_a_crash() {
     let mut entry = failing_wake_up("pay");
     entry.call.running_on = Bytes::copy_from_slice(&OLD.member().to_bytes());
     let environment = Environment { now: NOW, is_alive: &|_| false, horizon: &|| None };
@@ -272,10 +272,8 @@ fn crash_in_a_wake_up_replaces_the_failure_of_its_job() {
     let mut reader = Reader::default();
     reader.admit(vec![entry], NEXT.member(), environment, &mut pipeline);
 
-    assert_eq!(reader.begin(&mut pipeline), None, "its marker is stored first");
-    pipeline.confirm_first();
     let wake_up = reader.begin(&mut pipeline).unwrap().call;
-    assert_eq!((wake_up.deaths, Jobs::failing_in(&wake_up)), (1, None));
+    assert_eq!((wake_up.deaths, Jobs::failing_in(&wake_up)), (0, Some(("pay", "timeout"))));
 }
 
 #[test]

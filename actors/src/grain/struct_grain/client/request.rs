@@ -158,11 +158,11 @@ impl<T, E> Request<T, E> {
         self
     }
 
-    /// Checks a call that is not sent by awaiting it.
     pub(crate) fn callee(&self) -> Callee {
         Callee { grain: self.grain.identity().clone(), method: self.message.method }
     }
 
+    /// Checks a call that is not sent by awaiting it.
     fn check_arguments(&self) -> Result<(), RequestError> {
         let checked = match &self.progress {
             Progress::Unsent => Ok(()),

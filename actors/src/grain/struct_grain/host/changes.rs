@@ -69,6 +69,11 @@ impl<G: GrainState> Grain for Changes<G> {
         let needs_turn = method.has_context || method.is_async || self.jobs.is_some();
         let snapshot = if needs_turn { driver.begin_change() } else { driver.latest_snapshot() };
         let current = Current::<G>::of(snapshot.as_ref())?;
+        if let Some(jobs) = &self.jobs
+            && let Some(caller) = call.envelope().origin.metadata.calling_job()
+        {
+            jobs.act_for(&caller.id, current)?;
+        }
         let mut state = G::clone(&current.state);
         let reply = state.__change(method.id, call, &view.0, services).await?;
 

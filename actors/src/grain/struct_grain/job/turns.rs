@@ -61,7 +61,7 @@ impl<G: GrainState> JobHost<G> {
             Some(_) if admission == Admission::Duplicate => return Ok(reply(Vec::new(), is_discarded)),
             Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job], is_discarded)),
             Some(Request::Update(step)) => {
-                self.in_turn(|turn| jobs.act_for(&message.job, turn))?;
+                self.act_for(&message.job, current)?;
                 let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
                 updated = Some(self.run_update(&message.job, method, step, &current.state, view)?);
             }
@@ -78,6 +78,12 @@ impl<G: GrainState> JobHost<G> {
             None => self.end_turn(current.unchanged(), Some(jobs), None),
         }
         Ok(reply(lost, is_discarded))
+    }
+
+    /// Makes the running turn one that this job has caused.
+    pub(crate) fn act_for(&self, job: &JobId, current: &Current<G>) -> Result<(), GrainError> {
+        let Some(jobs) = &current.jobs else { return Ok(()) };
+        self.in_turn(|turn| jobs.act_for(job, turn))
     }
 
     /// Handles a wake-up, which is a scheduled call or comes from the supervisor.

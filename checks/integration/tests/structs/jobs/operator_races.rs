@@ -45,7 +45,8 @@ async fn retry_of_a_job_works_when_the_wake_up_is_due() {
     outside.world().failures.insert("flaky".into(), 8);
     worker.start(vec![step("flaky", 0)]).await.unwrap();
     worker.start(vec![step("long", 1_000)]).await.unwrap();
-    sleep(160 * SECOND).await;
+    // The eighth failure is after 127 to 187 s, and its backoff ends after 255 s at the earliest.
+    sleep(190 * SECOND).await;
     let due = StoredCall::decode(rows(&cluster, b'S').await.remove(0)).unwrap().due;
     sleep(Duration::from_millis(due.saturating_sub(now(&cluster).await + 1))).await;
     assert_eq!(command(&cluster, status(Status::Failing), false).await, (1, 0));
