@@ -18,7 +18,7 @@ use tokio_util::io::StreamReader;
 use crate::Failure;
 use crate::grains::{Message, Payment, Reply};
 
-/// For each response and each chunk. A step has no timeout of its own.
+/// For each response and each chunk. By default, a step has no timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the host provides to the jobs of a `Chat`.

@@ -158,7 +158,7 @@ impl Kind {
     }
 
     /// Sets the timeout for the work of one step of a job. When it expires, the work is dropped and the step fails, so
-    /// the job is retried and can reach its fallback. The default is `None`: there is no timeout. Waits are not limited.
+    /// the job is retried and can reach its fallback. The default is `None`: no timeout. Waits are not limited.
     ///
     /// The work may have had its effect. Code that never awaits cannot be interrupted.
     #[must_use]

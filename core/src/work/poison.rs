@@ -17,7 +17,8 @@ pub const MAX_DEATHS: u32 = 8;
 /// Work that a new activation finds overdue by this time is suspect, because it may have crashed the last process.
 pub const SUSPECT_AGE: u64 = 1_000;
 
-/// An attempt that has run for this long is cleared of its crashes if other work waits for it to end.
+/// An attempt that has run for this long gives up its permit if other work waits for it. A job then counts as
+/// recovered, whereas a call keeps its crashes.
 pub const MAX_ISOLATION: u64 = 60 * 60 * 1_000;
 
 /// What follows a crash.

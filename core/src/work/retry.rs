@@ -4,7 +4,8 @@
 //! is a hash of the work's id and its failures, and so needs neither a random generator nor a stored field.
 //!
 //! Source: Brooker, "Exponential Backoff And Jitter" (AWS Architecture Blog, 2015). Deviation: the jitter only
-//! lengthens a backoff, by up to half, so that a step which gives up after a number of failures does not do so sooner.
+//! lengthens a backoff, by up to half, so that a step which gives up after a few failures does not do so sooner.
+//! From the tenth failure on, the backoff is between two thirds of [`MAX_BACKOFF`] and all of it.
 
 use gristmill_messages::StableHasher;
 

@@ -273,7 +273,8 @@ pub struct View<G>(pub(crate) Turn<G>);
 ///
 /// After a failure, a move or a crash, the function runs from its start, and each recorded step returns its result at
 /// once. So the code between steps may depend only on the arguments and on the results of steps, and must have no
-/// effects: I/O, awaited calls, clocks, `select!` and timeouts belong inside a [`step`](Self::step).
+/// effects: I/O, awaited calls, clocks and Tokio's timers belong inside a [`step`](Self::step). A `select!` over steps
+/// and waits has the same winner in every replay.
 ///
 /// Steps are matched by name, and a name that is used again is numbered. Steps may run concurrently, as with `join!`,
 /// if each branch has its own names. A job records at most 10,000 steps and 8 MiB.
