@@ -1,5 +1,8 @@
 //! The clusters on which the workload runs.
 
+use std::num::NonZeroUsize;
+
+use gristmill::Kind;
 use gristmill::OnEviction::{self, Rejoin, Stop};
 use gristmill_testkit::{World, WorldBuilder};
 
@@ -10,15 +13,15 @@ const TABLES: &str = "CREATE TABLE seats (seat INTEGER PRIMARY KEY, execution IN
 
 /// A seed selects one by its remainder.
 pub(crate) const SETUPS: [Setup; 9] = [
-    Setup { members: 3, membership: Witness, on_eviction: Stop, database: Memory },
-    Setup { members: 2, membership: Witness, on_eviction: Rejoin, database: Sqlite },
-    Setup { members: 3, membership: Majority, on_eviction: Rejoin, database: Memory },
-    Setup { members: 2, membership: Witness, on_eviction: Stop, database: Memory },
-    Setup { members: 3, membership: Witness, on_eviction: Rejoin, database: Memory },
-    Setup { members: 1, membership: Witness, on_eviction: Stop, database: Sqlite },
-    Setup { members: 4, membership: Witness, on_eviction: Rejoin, database: Memory },
-    Setup { members: 3, membership: Majority, on_eviction: Stop, database: Memory },
-    Setup { members: 2, membership: Witness, on_eviction: Rejoin, database: Memory },
+    Setup { members: 3, membership: Witness, on_eviction: Stop, database: Memory, limit: None },
+    Setup { members: 2, membership: Witness, on_eviction: Rejoin, database: Sqlite, limit: None },
+    Setup { members: 3, membership: Majority, on_eviction: Rejoin, database: Memory, limit: NonZeroUsize::new(2) },
+    Setup { members: 2, membership: Witness, on_eviction: Stop, database: Memory, limit: NonZeroUsize::new(1) },
+    Setup { members: 3, membership: Witness, on_eviction: Rejoin, database: Memory, limit: None },
+    Setup { members: 1, membership: Witness, on_eviction: Stop, database: Sqlite, limit: None },
+    Setup { members: 4, membership: Witness, on_eviction: Rejoin, database: Memory, limit: None },
+    Setup { members: 3, membership: Majority, on_eviction: Stop, database: Memory, limit: None },
+    Setup { members: 2, membership: Witness, on_eviction: Rejoin, database: Memory, limit: NonZeroUsize::new(2) },
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +30,8 @@ pub(crate) struct Setup {
     pub(crate) membership: Membership,
     pub(crate) on_eviction: OnEviction,
     pub(crate) database: Database,
+    /// The concurrency limit of each kind, for durable calls and for jobs.
+    limit: Option<NonZeroUsize>,
 }
 
 /// What decides which members continue after a failure.
@@ -45,6 +50,10 @@ pub(crate) enum Database {
 impl Setup {
     pub(crate) const fn index_of(seed: u64) -> usize {
         (seed % SETUPS.len() as u64) as usize
+    }
+
+    pub(crate) fn limited(self, kind: Kind) -> Kind {
+        kind.max_concurrent_durable_calls(self.limit).max_concurrent_jobs(self.limit)
     }
 
     pub(crate) fn builder(self) -> WorldBuilder {

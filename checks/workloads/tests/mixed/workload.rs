@@ -56,8 +56,8 @@ struct Workload {
 
 pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
     let recorder = Recorder::new(world.clone(), counts);
-    world.next_version(grains::next_version(&recorder));
-    let context = world.start(setup.members, grains::first_version(&recorder)).await;
+    world.next_version(grains::next_version(&recorder).map(|kind| setup.limited(kind)));
+    let context = world.start(setup.members, grains::first_version(&recorder).map(|kind| setup.limited(kind))).await;
 
     let mut workload = Workload { context, recorder, setup, random: Random::new(world), started: 0 };
     workload.run_operations().await;
