@@ -364,8 +364,9 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     }
 
     fn sweep(&self, every: Duration) -> bool {
+        let awaits_permit = self.awaits_permit();
         let mut inner = self.lock();
-        if inner.is_busy() {
+        if inner.is_busy() || awaits_permit {
             // A long turn is not idle. Its callers time out on schedule, even if it blocks the thread.
             inner.idle_sweeps = 0;
             let known = inner.expires;

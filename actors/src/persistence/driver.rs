@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use self::deletion::DeletionHooks;
 use self::io::Io;
-use self::permit::TurnPermit;
+use self::permit::{MessageQueue, TurnPermit};
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
 use super::effects::report;
 use crate::call::outcome::Outcome;
@@ -88,6 +88,8 @@ struct DriverState {
     must_reload: bool,
     /// Set while the ticket waits for a permit.
     awaited_permit: Option<oneshot::Receiver<Box<TurnPermit>>>,
+    /// Set once a message of a topic has waited for a permit. Each waiting message has a reference.
+    message_queue: Option<Arc<MessageQueue>>,
 }
 
 /// A caller that is waiting for the machine's verdict.
@@ -148,6 +150,7 @@ impl Driver {
             has_collections: false,
             must_reload: false,
             awaited_permit: None,
+            message_queue: None,
         };
         Self {
             storage,

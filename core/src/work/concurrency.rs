@@ -37,6 +37,12 @@ impl Limiter {
         id
     }
 
+    /// Queues a withdrawn request again, at its previous position.
+    pub fn renew(&mut self, id: PermitId) -> PermitId {
+        self.waiting.insert(id);
+        id
+    }
+
     /// Returns a permit, or withdraws its request.
     pub fn release(&mut self, id: PermitId) {
         self.waiting.remove(&id);

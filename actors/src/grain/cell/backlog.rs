@@ -3,6 +3,7 @@
 //! It gets the time slices and the permits that durable calls get through their ticket.
 
 use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,6 @@ use super::transactions::InternalStep;
 use crate::call::reserved::{EARLY, JOB, PERMITTED, PUBLISHED};
 use crate::call::{ActivationHandle as _, Call, Envelope, GrainError, Reply, ReplyTo, Unanswered};
 use crate::grain::Grain;
-use crate::node::Permit;
 use crate::persistence::Driver;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
@@ -75,24 +75,36 @@ impl<G: Grain> Cell<G> {
             return step;
         }
 
-        // Only the first message of a window waits, so that a grain cannot take all permits.
+        drop(permit);
         let published: Published = Call::new(message).decode_unnamed()?;
+        if !published.may_run_handler() {
+            return self.handle_published(driver, message).await;
+        }
+
+        // Only the first message of a window waits, because the others cannot run before it.
         let caller = self.take_caller().reply;
         match self.this.upgrade().filter(|_| published.after == 0) {
             Some(this) => {
                 let message = message.copy_for(ReplyTo::default());
-                self.context.cluster.instance().runtime.spawn(this.deliver_with_permit(permit, message, caller));
+                self.context.cluster.instance().runtime.spawn(this.deliver_with_permit(limit, message, caller));
             }
             None => ask_to_resend(caller),
         }
         Ok(InternalStep::Done)
     }
 
+    /// Such a grain is not idle: its next activation would wait behind all others again.
+    pub(super) fn awaits_permit(&self) -> bool {
+        let is_limited = self.settings.max_concurrent_durable_calls.is_some();
+        is_limited && self.context.known_driver().is_some_and(|driver| driver.awaits_permit())
+    }
+
     /// Waits for the permit, and holds it until the message is answered.
-    async fn deliver_with_permit(self: Arc<Self>, permit: Permit, mut message: Envelope, caller: ReplyTo) {
-        if timeout(PERMIT_TIMEOUT, permit.granted()).await.is_err() {
+    async fn deliver_with_permit(self: Arc<Self>, limit: NonZeroUsize, mut message: Envelope, caller: ReplyTo) {
+        let Some(driver) = self.context.known_driver() else { return ask_to_resend(caller) };
+        let Ok(_permit) = timeout(PERMIT_TIMEOUT, driver.message_permit(limit)).await else {
             return ask_to_resend(caller);
-        }
+        };
         let (sender, mut answer) = oneshot::channel();
         message.message = SmolStr::new_static(PERMITTED);
         message.reply = ReplyTo::local(sender);

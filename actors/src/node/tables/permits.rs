@@ -48,27 +48,40 @@ struct Pool {
 
 impl Permits {
     pub(crate) fn request(&self, work: Limited, limit: NonZeroUsize) -> Permit {
-        let pool = Arc::clone(lock(&self.of_kinds).entry(work).or_default());
-        Permit::request(pool, limit)
+        Permit::request(self.pool_of(work), |limiter| limiter.request(limit))
+    }
+
+    /// Repeats a request that was dropped, at its previous position.
+    pub(crate) fn renew(&self, work: Limited, id: PermitId) -> Permit {
+        Permit::request(self.pool_of(work), |limiter| limiter.renew(id))
     }
 
     /// Waits until an attempt with this many crashes may run. Without a crash, it needs no permit.
     pub(crate) async fn isolate(&self, deaths: u32) -> Option<Permit> {
-        let permit = Permit::request(Arc::clone(&self.crashed), poison::isolation(deaths)?);
+        let limit = poison::isolation(deaths)?;
+        let permit = Permit::request(Arc::clone(&self.crashed), |limiter| limiter.request(limit));
         permit.granted().await;
         Some(permit)
+    }
+
+    fn pool_of(&self, work: Limited) -> SharedPool {
+        Arc::clone(lock(&self.of_kinds).entry(work).or_default())
     }
 }
 
 impl Permit {
-    fn request(shared: SharedPool, limit: NonZeroUsize) -> Self {
+    fn request(shared: SharedPool, enqueue: impl FnOnce(&mut Limiter) -> PermitId) -> Self {
         let granted = Arc::default();
         let mut pool = lock(&shared);
-        let id = pool.limiter.request(limit);
+        let id = enqueue(&mut pool.limiter);
         pool.waiting.insert(id, Arc::clone(&granted));
         pool.grant();
         drop(pool);
         Self { id, pool: shared, granted }
+    }
+
+    pub(crate) const fn id(&self) -> PermitId {
+        self.id
     }
 
     pub(crate) fn is_granted(&self) -> bool {

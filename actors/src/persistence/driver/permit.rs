@@ -3,7 +3,8 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use gristmill_core::work::concurrency::PermitId;
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 
 use super::{Continuation, Driver, DriverState, Input};
 use crate::node::{Limited, Permit};
@@ -17,6 +18,16 @@ pub(crate) struct TurnPermit {
     _isolation: Option<oneshot::Receiver<()>>,
 }
 
+/// Lets the topics of a grain request one permit at a time, since it can use only one. It holds the request of a
+/// message that has stopped waiting, whose position the next one takes.
+pub(super) type MessageQueue = Mutex<Option<PermitId>>;
+
+/// Lets one message of a topic run.
+pub(crate) struct MessagePermit {
+    _of_kind: Permit,
+    _queue: OwnedMutexGuard<Option<PermitId>>,
+}
+
 /// Whether the next durable call may begin.
 enum Clearance {
     /// With the permit, if it needs one.
@@ -28,7 +39,27 @@ enum Clearance {
 impl Driver {
     /// Requests a permit under the kind's limit for durable calls.
     pub(crate) fn request_permit(&self, limit: NonZeroUsize) -> Permit {
-        self.cluster.instance().permits.request(Limited::DurableCalls(self.grain.kind.clone()), limit)
+        self.cluster.instance().permits.request(self.limited(), limit)
+    }
+
+    /// Waits for the permit of a message. If this is cancelled, the grain keeps its position among those that wait.
+    pub(crate) async fn message_permit(&self, limit: NonZeroUsize) -> MessagePermit {
+        let queue = Arc::clone(self.lock().message_queue.get_or_insert_default());
+        let mut request = queue.lock_owned().await;
+        let permit = match *request {
+            Some(id) => self.cluster.instance().permits.renew(self.limited(), id),
+            None => self.request_permit(limit),
+        };
+        *request = Some(permit.id());
+        permit.granted().await;
+        *request = None;
+        MessagePermit { _of_kind: permit, _queue: request }
+    }
+
+    /// Whether a durable call or a message waits outside the mailbox.
+    pub(crate) fn awaits_permit(&self) -> bool {
+        let inner = self.lock();
+        inner.awaited_permit.is_some() || inner.message_queue.as_ref().is_some_and(|queue| Arc::strong_count(queue) > 1)
     }
 
     /// Keeps a permit until the running turn is stored.
@@ -53,6 +84,10 @@ impl Driver {
                 None
             }
         }
+    }
+
+    fn limited(&self) -> Limited {
+        Limited::DurableCalls(self.grain.kind.clone())
     }
 
     fn clear_next_call(&self, inner: &mut DriverState, limit: Option<NonZeroUsize>) -> Clearance {

@@ -8,6 +8,7 @@ mod harness;
 mod commands;
 mod deletion;
 mod divergence;
+mod fairness;
 mod fallback;
 mod ids;
 mod lifecycle;

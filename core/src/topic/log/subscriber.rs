@@ -88,6 +88,12 @@ impl Published {
         Ok(Admission::Passed(number))
     }
 
+    /// False for a probe and for a rejection.
+    #[must_use]
+    pub fn may_run_handler(&self) -> bool {
+        self.rejection.is_none() && self.attempt() != Attempt::Probe
+    }
+
     fn needs_deferral(&self, activated: u64, now: u64) -> bool {
         let published = self.entry.published;
         match self.attempt() {
