@@ -126,7 +126,7 @@ pub enum Request {
     /// The runner begins no further step, and releases all jobs but these.
     #[prost(message, tag = "10")]
     Heartbeat(Heartbeat),
-    /// An operator cancels the job, whatever its runner. If the position has failures, not after a further step.
+    /// An operator cancels the job, whatever its runner. If the position has failures, not once it has recovered.
     #[prost(message, tag = "12")]
     Discard(()),
     /// The attempt has got past the failures and crashes of earlier ones, without recording a step.

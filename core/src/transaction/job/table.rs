@@ -222,7 +222,9 @@ impl Jobs {
     #[must_use]
     pub fn admit(&self, Message { runner, job, position, request, .. }: &Message, me: Runner) -> Admission {
         if *request == Some(Request::Discard(())) {
-            let is_meant = |job: &StartedJob| position.failures == 0 || position.steps == job.progress.position.steps;
+            let still_fails =
+                |job: &StartedJob| job.failing().is_some() && position.steps == job.progress.position.steps;
+            let is_meant = |job: &StartedJob| position.failures == 0 || still_fails(job);
             return if self.jobs.get(job).is_some_and(is_meant) { Admission::New } else { Admission::Stale };
         }
         // A runner that has lost its activation cannot know what has happened to a free job.

@@ -414,6 +414,18 @@ fn number_of_jobs_is_bounded() {
 }
 
 #[test]
+fn discard_of_a_failing_job_spares_it_after_its_recovery() {
+    let mut grain = Grain::with(call());
+    grain.request(OLD, 0, Request::Failed("timeout".into()));
+    let position = Position { steps: 0, failures: 1 };
+    let message = |request| Message { runner: OLD, job: ID, position, request: Some(request), ..Message::default() };
+    assert_eq!(grain.jobs.admit(&message(Request::Discard(())), OLD), New);
+
+    grain.turn(|jobs, turn| jobs.apply(message(Request::Recovered(())), turn));
+    assert_eq!(grain.jobs.admit(&message(Request::Discard(())), OLD), Stale);
+}
+
+#[test]
 fn damaged_step_count_is_discarded_in_a_bounded_commit() {
     let job = Some(Box::new(StoredJob { steps: 2 * MAX_STEPS, ..StoredJob::default() }));
     let damaged = StoredCall { job, ..call() };
