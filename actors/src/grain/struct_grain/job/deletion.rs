@@ -16,7 +16,7 @@ use super::dry_run::{DryRun, dry_run};
 use super::supervisor::JobHost;
 use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::state::Current;
-use crate::grain::struct_grain::shared::unrecorded::{Callee, StepKind, UnrecordedStep};
+use crate::grain::struct_grain::shared::unrecorded::{Callee, UnrecordedKind, UnrecordedStep};
 use crate::persistence::{DeletingTurn, DeletionHooks, OpenTurn};
 use crate::runtime::sync::lock;
 
@@ -122,9 +122,11 @@ impl<G: GrainState> Candidate<'_, G> {
         let mut rows = Rows::new();
         for UnrecordedStep { step, kind } in unrecorded {
             let result = match kind {
-                StepKind::Call(callee) => self.reply_to(&step, &callee).await?.map(|reply| result_of_call(&reply)),
-                StepKind::WithoutResult => awaits_deletion.then_some(Bytes::from_static(b"null")),
-                StepKind::WithResult => None,
+                UnrecordedKind::Call(callee) => {
+                    self.reply_to(&step, &callee).await?.map(|reply| result_of_call(&reply))
+                }
+                UnrecordedKind::WithoutResult => awaits_deletion.then_some(Bytes::from_static(b"null")),
+                UnrecordedKind::WithResult => None,
             };
             rows.extend(result.map(|value| row_of(&Step { value, ..step })));
         }

@@ -14,10 +14,10 @@ pub(crate) struct UnrecordedSteps {
 
 pub(crate) struct UnrecordedStep {
     pub(crate) step: Step,
-    pub(crate) kind: StepKind,
+    pub(crate) kind: UnrecordedKind,
 }
 
-pub(crate) enum StepKind {
+pub(crate) enum UnrecordedKind {
     Call(Callee),
     /// Its work returns `()`.
     WithoutResult,
@@ -39,9 +39,9 @@ impl UnrecordedSteps {
     /// Adds a step whose result is a `T`.
     pub(crate) fn add<T>(&mut self, step: &Step) {
         let kind = match self.callees.remove(&step.name) {
-            _ if size_of::<T>() == 0 => StepKind::WithoutResult,
-            Some(callee) => StepKind::Call(callee),
-            None => StepKind::WithResult,
+            _ if size_of::<T>() == 0 => UnrecordedKind::WithoutResult,
+            Some(callee) => UnrecordedKind::Call(callee),
+            None => UnrecordedKind::WithResult,
         };
         self.steps.push(UnrecordedStep { step: step.clone(), kind });
     }
