@@ -7,6 +7,7 @@
 mod deletion;
 mod divergence;
 mod dry_run;
+mod permit;
 mod recovery;
 mod runner;
 mod schedule;

@@ -99,14 +99,21 @@ impl Permit {
             sleep(CONTENTION_INTERVAL).await;
         }
     }
-}
 
-impl Drop for Permit {
-    fn drop(&mut self) {
+    /// Releases the permit or withdraws its request, and ends any wait for it.
+    pub(crate) fn revoke(&self) {
+        // It may have been granted.
+        let _ = self.granted.set(());
         let mut pool = lock(&self.pool);
         pool.limiter.release(self.id);
         pool.waiting.remove(&self.id);
         pool.grant();
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.revoke();
     }
 }
 
@@ -116,5 +123,30 @@ impl Pool {
             // Each request is granted once.
             let _ = granted.set(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn isolation_ends_after_an_hour_only_if_others_wait() {
+        let hour = Duration::from_secs(60 * 60);
+        let permits = Permits::default();
+        let alone = permits.isolate(poison::MAX_DEATHS - 1).await.unwrap();
+        let mut preempted = pin!(alone.preempted());
+
+        let early = Permit::request(Arc::clone(&permits.crashed), NonZeroUsize::MAX);
+        assert!(timeout(hour - CONTENTION_INTERVAL, &mut preempted).await.is_err());
+        drop(early);
+        assert!(timeout(hour, &mut preempted).await.is_err());
+
+        let _late = Permit::request(Arc::clone(&permits.crashed), NonZeroUsize::MAX);
+        assert!(timeout(2 * CONTENTION_INTERVAL, preempted).await.is_ok());
     }
 }

@@ -1,6 +1,7 @@
 //! A replay that diverges is reported, or held for the version that knows its steps.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,9 +13,11 @@ use gristmill_admin::{Admin, Role, User};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Event, Fault, Internals as _, run_once};
 use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
-use crate::harness::{DAY, MINUTE, calls, eventually};
+use crate::admin::AdminApi;
+use crate::harness::{DAY, MINUTE, SECOND, calls, eventually};
 
 const UNREACHED: &str = "the replay did not reach the recorded step `take deposit`";
 
@@ -28,6 +31,8 @@ enum Version {
     OtherKind,
     /// It asks the bank between steps.
     Nondeterministic,
+    /// Its first step times out.
+    WithTimeout,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +97,9 @@ impl Rental {
         };
         if *version == Version::DeclaresRemoval {
             job.removed_steps(|name| name.ends_with(" deposit"));
+        }
+        if *version == Version::WithTimeout {
+            timeout(2 * SECOND, job.step::<(), _>("check licence", |_| pending())).await.unwrap_err();
         }
         if *version == Version::OtherKind {
             job.update("take deposit", |_, _| true).await;
@@ -250,6 +258,34 @@ fn held_job_is_reported_if_its_grain_is_deleted() {
         await_failures(world, bank, UNREACHED, 1).await;
         rentals[0].close().await.unwrap();
         assert_eq!(reported(world, ""), bank.deposits());
+    });
+}
+
+#[test]
+fn deletion_during_a_replay_reports_nothing() {
+    run(async |world, bank| {
+        let context = world.start(1, [bank.kind(Version::WithTimeout).hold_diverged_jobs()]).await;
+        let rental = begin(world, &context, &[Ending::Returns]).await.remove(0);
+        rental.as_ref().deactivate().await.unwrap();
+        rental.state().await.unwrap();
+        sleep(SECOND).await;
+        rental.close().await.unwrap();
+        assert_eq!(reported(world, ""), BTreeSet::new());
+    });
+}
+
+#[test]
+fn operator_can_discard_a_held_job() {
+    run(async |world, bank| {
+        let old = bank.kind(Version::WithoutDeposit).hold_diverged_jobs();
+        let rentals = canary(world, bank, old, 1, &[Ending::Returns]).await;
+        await_failures(world, bank, UNREACHED, 1).await;
+        let discarded = AdminApi::new(world).post("calls/discard?status=failing&job=true").await;
+        assert_eq!(discarded.body["count"], 1, "{discarded:?}");
+
+        deploy(world, Action::UpgradeAll).await;
+        assert!(!world.retry(|| rentals[0].state()).await.has_fallen_back);
+        assert_eq!(bank.deposits().len(), 1);
     });
 }
 

@@ -1,5 +1,6 @@
 //! The result or the fallback, never both.
 
+use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,7 +9,7 @@ use gristmill::{ClusterContext, Kind, Turn};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::harness::{DAY, MINUTE, SECOND, SUPERVISOR, Service, Work, WorkerClient, crash, eventually, matrix};
 
@@ -16,6 +17,8 @@ use crate::harness::{DAY, MINUTE, SECOND, SUPERVISOR, Service, Work, WorkerClien
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Ending {
     UpdateSendsDeletion,
+    /// The same, after a step that a replay cannot get past in time.
+    UpdateAfterTimeout,
     UpdateMakesReceiverDelete,
     /// The member crashes before the function returns.
     UpdateThenCrash,
@@ -93,6 +96,9 @@ impl Order {
 
     async fn process(job: &Job<Self>, world: &World, ending: Ending) -> Result<(), Declined> {
         job.step("charge", |_| async { Ok(()) }).await;
+        if ending == Ending::UpdateAfterTimeout {
+            timeout(2 * SECOND, job.step::<(), _>("rate", |_| pending())).await.unwrap_err();
+        }
         end(job, world, ending).await;
         match ending {
             Ending::RefusalAfterLastUpdate => return Err(Declined),
@@ -182,6 +188,7 @@ fn assert_only(expected: Notice, endings: &[Ending]) {
 fn job_that_causes_its_deletion_has_only_its_result() {
     let endings = [
         Ending::UpdateSendsDeletion,
+        Ending::UpdateAfterTimeout,
         Ending::UpdateMakesReceiverDelete,
         Ending::CallDeletes,
         Ending::CallMakesReceiverDelete,

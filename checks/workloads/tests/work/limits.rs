@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -122,6 +123,10 @@ impl Batch {
         turn.send(turn.me().pipeline());
     }
 
+    fn start_impatient(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().impatient());
+    }
+
     fn ended(&self) -> u32 {
         self.children + self.parents
     }
@@ -141,6 +146,22 @@ impl Batch {
 
     async fn child(job: &Job<Self>) {
         job.update("end", |batch, _| batch.children += 1).await;
+    }
+
+    /// Sets a slow step aside, and waits for another job.
+    async fn impatient(job: &Job<Self>) {
+        let mut slow = pin!(job.step("slow", |_| async {
+            sleep(2 * SECOND).await;
+            Ok(())
+        }));
+        tokio::select! {
+            biased;
+            () = &mut slow => return,
+            () = job.sleep("patience", SECOND) => {}
+        }
+        job.until("another job", DAY, |batch| (batch.parents > 0).then_some(())).await;
+        slow.await;
+        job.update("end", |batch, _| batch.parents += 1).await;
     }
 
     /// The second download is not polled while the first upload runs.
@@ -179,4 +200,15 @@ async fn steps_of_one_job_share_a_permit(world: &World, _: Work) {
     let batch = BatchClient::new(&context, "batch");
     batch.start_pipeline().await.unwrap();
     eventually(world, MINUTE, "the job ends", async || batch.ended().await.unwrap() == 1).await;
+}
+
+matrix!(waiting_job_releases_the_permit_of_a_loser: job);
+async fn waiting_job_releases_the_permit_of_a_loser(world: &World, _: Work) {
+    let context = world.start(1, [limited(Kind::of::<Batch>(), 1)]).await;
+    let batch = BatchClient::new(&context, "batch");
+    // One has the permit, and the other one waits for it.
+    batch.start_impatient().await.unwrap();
+    batch.start_impatient().await.unwrap();
+    batch.start_pipeline().await.unwrap();
+    eventually(world, MINUTE, "all jobs end", async || batch.ended().await.unwrap() == 3).await;
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{self, FuturesUnordered};
 use gristmill::durable::{DurableCallStatus, Job};
 use gristmill::{Kind, Turn};
 use gristmill_testkit::World;
@@ -27,6 +27,8 @@ enum Race {
     Loop,
     TryJoin,
     Unordered,
+    /// More steps than Tokio's budget allows in one poll, which are set aside and then dropped.
+    Pipeline,
     Timeout,
     /// The timeout is gone once it has expired, as after a deploy.
     RemovedTimeout,
@@ -130,6 +132,15 @@ impl Race {
                 let steps = FuturesUnordered::from_iter([slow(), fast()]);
                 steps.collect::<Vec<_>>().await.join(" ")
             }
+            Self::Pipeline => {
+                let download = |number: u32| async move { work(job, &number.to_string(), SLOW * (number % 3)).await };
+                let mut downloads = stream::iter(0..300).map(download).buffer_unordered(200).take(70);
+                let mut uploads = Vec::new();
+                while let Some(file) = downloads.next().await {
+                    uploads.push(work(job, &format!("upload {file}"), Duration::ZERO).await);
+                }
+                uploads.concat()
+            }
             Self::RemovedTimeout if is_decided => slow().await,
             Self::Timeout | Self::RemovedTimeout => timeout(SLOW / 2, slow()).await.unwrap_or("timeout".into()),
         }
@@ -196,6 +207,11 @@ fn try_join_keeps_its_first_error() {
 #[test]
 fn unordered_steps_keep_their_order() {
     assert_winner(Race::Unordered, "fast slow");
+}
+
+#[test]
+fn wide_pipeline_keeps_its_order() {
+    run_once(World::builder(), 0, async |world| drop(winner(world, Race::Pipeline, 1).await));
 }
 
 #[test]

@@ -93,7 +93,9 @@ impl Journal {
                 journal.order.expect(index);
                 journal.expected.add(&step);
             }
-            let place = Place { index, is_concurrent: step.is_concurrent };
+            // Any record of version 0.1.2 may have won a race, whose losers a replay has to reach too.
+            let is_concurrent = step.is_concurrent || step.kind() == StepKind::Unknown;
+            let place = Place { index, is_concurrent };
             journal.recorded.insert(StepKey::of(&step), Record { place, kind: step.kind(), value: step.value });
         }
         Ok(journal)
@@ -130,6 +132,12 @@ impl Journal {
             return Replay::TimedOut(Duration::from_millis(elapsed.unwrap_or_default()) + TIMEOUT_MARGIN);
         }
         if self.recorded.contains_key(&StepKey::of(step)) { Replay::Recorded } else { Replay::New }
+    }
+
+    /// Whether an open step has [timed out](Replay::TimedOut), so that the replay continues only after its timer.
+    #[must_use]
+    pub fn awaits_timeout(&self) -> bool {
+        self.order.open_steps().any(|(name, number)| self.recorded.contains_key(&StepKey::timeout(name, number)))
     }
 
     /// Takes the value of a step, if an earlier attempt has recorded it.

@@ -154,6 +154,11 @@ impl StepOrder {
         self.pending_timeouts += 1;
     }
 
+    /// Their names and numbers.
+    pub(super) fn open_steps(&self) -> impl Iterator<Item = (&str, u32)> {
+        self.open.iter().map(|(name, step)| (name.as_str(), step.number))
+    }
+
     pub(super) fn is_open(&self, name: &str) -> bool {
         self.open.contains_key(name)
     }

@@ -27,9 +27,11 @@ impl DivergingJob {
     /// The jobs that are held, or whose running attempt has not reached a recorded step.
     pub(super) fn all<G: GrainState>(host: &JobHost<G>, jobs: &Jobs) -> Vec<Self> {
         let runs = lock(&host.runs);
-        let running = runs.iter().filter_map(|(id, run)| Some((id, run.divergence()?)));
+        let replayed = runs.iter().filter(|(_, run)| run.lock().has_replayed);
+        let running = replayed.filter_map(|(id, run)| Some((id, run.divergence()?)));
         // An attempt that has replayed the steps supersedes the stored error.
-        let held = jobs.held().filter(|(id, _)| !runs.get(*id).is_some_and(|run| run.is_in_step()));
+        let held =
+            jobs.held().filter(|(id, _)| !runs.get(*id).is_some_and(|run| run.lock().has_replayed && run.is_in_step()));
         let all = BTreeMap::from_iter(held.chain(running));
         all.into_iter().filter_map(|(id, divergence)| Self::new(id, divergence, jobs)).collect()
     }

@@ -128,7 +128,12 @@ async fn run_function<G: GrainState>(
     run.lock().between_steps = context.register_running(method.name, RunningWork::Step(BETWEEN_STEPS), Instant::now());
     let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name, due: call.due };
     let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
-    let mut stalled = pin!(run.stalled());
+    let mut stalled = pin!(async {
+        if run.settings.max_concurrent_jobs.is_some() {
+            Box::pin(run.revoke_unused_permits()).await;
+        }
+        run.stalled().await;
+    });
     poll_fn(|cx| match run.poll_function(function.as_mut(), cx) {
         Poll::Ready(Ok(Ok(_))) => Poll::Ready(Some(Request::Returned(()))),
         Poll::Ready(Ok(Err(error))) => Poll::Ready(Some(ending(&error))),

@@ -21,6 +21,7 @@ impl<G> Run<G> {
         loop {
             let polled = self.poll_until_blocked(function.as_mut());
             if polled.is_ready() {
+                self.lock().has_replayed = true;
                 return polled;
             }
             // Without a budget, tokio's `select!` and channels return `Pending` although they are not blocked.
@@ -31,6 +32,8 @@ impl<G> Run<G> {
 
             let released = self.lock().journal.order.release();
             if released.is_empty() {
+                let mut state = self.lock();
+                state.has_replayed = state.has_replayed || !state.journal.awaits_timeout();
                 return Poll::Pending;
             }
             for name in released {

@@ -330,16 +330,12 @@ impl<G: GrainState> Job<G> {
         let limit = self.run.settings.max_concurrent_jobs?;
         let busy = self.enter().await;
         let request = || self.cluster().instance().permits.request(Limited::Jobs(self.identity().kind.clone()), limit);
-        let shared = self.run.lock().permit.upgrade();
-        let permit = shared.unwrap_or_else(|| Arc::new(request()));
-        self.run.lock().permit = Arc::downgrade(&permit);
         tokio::select! {
             biased;
-            () = self.run.halted() => {}
-            () = permit.granted() => return Some(permit),
+            () = self.run.halted() => self.halt(Some(busy), None).await,
+            // Boxed, so that the future of a step stays small.
+            permit = Box::pin(self.run.acquire_permit(request)) => Some(permit),
         }
-        drop(permit);
-        self.halt(Some(busy), None).await
     }
 
     /// Waits until the work of a step may begin: a stored snapshot shows that this runner has claimed the job. The

@@ -23,7 +23,7 @@ use crate::node::Permit;
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::Registration;
 
-/// How long a halted attempt waits for a sign that its function still polls a step.
+/// How long an attempt waits for a sign that its function still polls a step.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The closure of an update. It returns its encoded result.
@@ -47,6 +47,7 @@ pub(crate) struct Run<G> {
     pub(crate) updated: Mutex<Bytes>,
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).
     probe: Notify,
+    pub(crate) permit_requested: Notify,
     halted: SetOnce<()>,
 }
 
@@ -64,6 +65,8 @@ pub(crate) struct RunState {
     pub(crate) parked: BTreeMap<String, Waker>,
     /// Reports the function as running while it is in no step, update or wait.
     pub(crate) between_steps: Option<Registration>,
+    /// The function has run as far as the records of earlier attempts take it.
+    pub(crate) has_replayed: bool,
     /// The number of steps that have begun and are not recorded yet.
     busy: usize,
     waits: Vec<Wait>,
@@ -147,6 +150,7 @@ impl<G> Run<G> {
             update: Mutex::default(),
             updated: Mutex::default(),
             probe: Notify::new(),
+            permit_requested: Notify::new(),
             halted: SetOnce::new(),
         };
         (run, queue)
@@ -294,15 +298,21 @@ impl<G> Run<G> {
     /// happens if it waits for a step that will not begin, while a combinator such as `FuturesUnordered` has others.
     pub(crate) async fn stalled(&self) {
         self.halted.wait().await;
-        loop {
-            self.lock().has_worked = false;
-            self.probe.notify_waiters();
-            sleep(PROBE_INTERVAL).await;
-            let state = self.lock();
-            if !state.has_worked && state.requests == 0 {
-                return;
-            }
-        }
+        while self.polls_a_step().await {}
+    }
+
+    /// Wakes the running steps, and returns whether the function polls one of them, or awaits a request.
+    pub(crate) async fn polls_a_step(&self) -> bool {
+        self.lock().has_worked = false;
+        self.probe.notify_waiters();
+        sleep(PROBE_INTERVAL).await;
+        let state = self.lock();
+        state.has_worked || state.requests > 0
+    }
+
+    /// Whether the function has begun a wait that has not ended.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.lock().waits.iter().any(|wait| wait.end > 0)
     }
 
     /// The first deadline, if the function only waits and has seen this revision of the state.

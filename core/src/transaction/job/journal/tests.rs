@@ -14,8 +14,12 @@ fn deadline(name: &str) -> Step {
     Step { is_deadline: true, ..result(name) }
 }
 
+fn sequential(name: &str) -> Step {
+    Step { kind: StepKind::Work.into(), ..result(name) }
+}
+
 fn concurrent(name: &str) -> Step {
-    Step { kind: StepKind::Work.into(), is_concurrent: true, ..result(name) }
+    Step { is_concurrent: true, ..sequential(name) }
 }
 
 /// Opens a step, and returns whether it may proceed at once.
@@ -30,7 +34,7 @@ fn reach(journal: &mut Journal, name: &str) -> bool {
 
 #[test]
 fn sequential_steps_never_wait() {
-    let mut journal = journal(&[result("a"), result("b")]);
+    let mut journal = journal(&[sequential("a"), sequential("b")]);
     for name in ["a", "b", "new"] {
         assert!(reach(&mut journal, name));
         journal.close(name).unwrap();
@@ -58,6 +62,15 @@ fn race_of_waits_in_an_old_journal_keeps_its_winner() {
     let mut journal = journal(&[deadline("a"), deadline("b"), result("b"), result("a")]);
     assert_eq!(["b", "a"].map(|name| reach(&mut journal, name)), [false; 2]);
     assert_eq!(journal.order.release(), ["b"]);
+}
+
+#[test]
+fn race_in_an_old_journal_reaches_its_loser() {
+    let mut journal = journal(&[result("winner"), result("loser")]);
+    // Like `select!`, this polls no branch after one that is ready.
+    assert!(!["winner", "loser"].iter().any(|name| reach(&mut journal, name)));
+    assert_eq!(journal.order.release(), ["winner"]);
+    assert_eq!(journal.expected.divergence(), None);
 }
 
 #[test]

@@ -1,0 +1,58 @@
+//! The permit that the concurrent steps of an attempt share, if their kind limits its jobs.
+
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::grain::struct_grain::shared::run::Run;
+use crate::node::Permit;
+
+/// How often an attempt with a permit checks whether it still uses it.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+impl<G> Run<G> {
+    /// Waits for the attempt's permit, and requests it unless another step has.
+    pub(super) async fn acquire_permit(&self, request: impl Fn() -> Permit) -> Arc<Permit> {
+        loop {
+            let shared = self.lock().permit.upgrade();
+            let permit = shared.unwrap_or_else(|| Arc::new(request()));
+            self.lock().permit = Arc::downgrade(&permit);
+            self.permit_requested.notify_one();
+
+            // This counts as work, so that a step which is still polled keeps its place in the queue.
+            self.work(permit.granted()).await;
+            let is_revoked = self.lock().permit.as_ptr() != Arc::as_ptr(&permit);
+            if !is_revoked {
+                return permit;
+            }
+        }
+    }
+
+    /// Revokes the permit whenever the function waits and has set its steps aside, like the pinned loser of a race. It
+    /// may wait for days, or for a job that needs the permit. Returns when the attempt halts.
+    pub(super) async fn revoke_unused_permits(&self) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.halted() => return,
+                () = self.watch_permit() => {}
+            }
+        }
+    }
+
+    /// Returns when the next permit is released.
+    async fn watch_permit(&self) {
+        self.permit_requested.notified().await;
+        while self.lock().permit.strong_count() > 0 {
+            sleep(CHECK_INTERVAL).await;
+            if self.is_waiting() && !self.polls_a_step().await {
+                let permit = take(&mut self.lock().permit);
+                if let Some(permit) = permit.upgrade() {
+                    permit.revoke();
+                }
+            }
+        }
+    }
+}
