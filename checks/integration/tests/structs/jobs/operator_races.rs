@@ -31,10 +31,11 @@ async fn retry_of_a_job_survives_a_change_of_its_grain() {
     let (cluster, worker, outside) = start(builder()).await;
     outside.world().failures.insert("flaky".into(), 8);
     worker.start(vec![step("flaky", 0)]).await.unwrap();
-    sleep(160 * SECOND).await;
+    // The eighth failure is after 127 to 187 s.
+    sleep(190 * SECOND).await;
     assert_eq!(command(&cluster, status(Status::Failing), false).await, (1, 0));
     worker.signal(1).await.unwrap();
-    // The backoff would last for another 90 s.
+    // The backoff would last for at least another minute.
     sleep(30 * SECOND).await;
     assert_eq!(worker.log().await.unwrap(), ["FLAKY"]);
 }

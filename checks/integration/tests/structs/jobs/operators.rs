@@ -75,12 +75,13 @@ async fn failing_job_is_listed_with_its_error_and_retried_now() {
     let (cluster, worker, outside) = start(builder()).await;
     outside.world().failures.insert("flaky".into(), 8);
     worker.start(vec![step("flaky", 0)]).await.unwrap();
-    sleep(130 * SECOND).await;
+    // The eighth failure is after 127 to 187 s.
+    sleep(190 * SECOND).await;
     let [job] = &*list(&cluster, status(Status::Failing), 9).await else { panic!("one job is failing") };
     assert!(job.is_job && job.attempts == 8 && job.error.contains("injected"), "{job:?}");
 
     assert_eq!(command(&cluster, status(Status::Failing), false).await, 1);
-    // The backoff would last for two more minutes.
+    // The backoff would last for at least another minute.
     sleep(5 * SECOND).await;
     assert_eq!(worker.log().await.unwrap(), ["FLAKY"]);
 }
