@@ -16,7 +16,7 @@ function drawOverview() {
   patch(byId('source'), `${clock(cluster.at)} UTC`, ', as seen by ', isolated(cluster.seen_by),
     session && [' · ', isolated(session.user), !session.may_operate && ' (viewer)']);
   patch(byId('suggestions'), cluster.kinds.map(kind => tag('option', { value: `${kind.name}/` })));
-  patch(byId('problems'), problemsView(cluster.problems));
+  patch(byId('problems'), problemsView(cluster.problems.filter(it => !it.is_consequence)));
   patch(byId('unchecked'), cluster.unchecked?.map(text => tag('li', mark('unchecked'), isolated(text))));
   patch(byId('totals'), kindFacts(cluster.all));
   patch(byId('members'), membersView('members', cluster.members, MEMBER_COLUMNS));

@@ -174,7 +174,6 @@ pub(crate) async fn execute(
 
         let mut text = format!("{}.", document::capitalized(&done));
         match refusal {
-            Some(refusal) if filter.id.is_some() && count == 0 => return Err(InspectError::Unsupported(refusal).into()),
             Some(refusal) => text += &format!(" Skipped {skipped}, at least one of them because {refusal}."),
             None if skipped > 0 => text += &format!(" Skipped {skipped} that had changed in the meantime."),
             None => {}

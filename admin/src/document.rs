@@ -25,7 +25,7 @@ use self::format::level;
 pub(crate) use self::format::{capitalized, count, time};
 pub(crate) use self::grain::grain;
 pub(crate) use self::kinds::history;
-use self::problems::{Facts, Problem};
+use self::problems::Facts;
 use self::storage::Storage;
 use crate::view::ClusterView;
 
@@ -60,7 +60,7 @@ pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
         "seen_by": view.seen_by,
         "level": problems.first().map_or("well", |worst| level(worst.level)),
         "headline": problems::headline(&problems, unchecked.is_empty(), &members),
-        "problems": problems.iter().map(Problem::json).collect::<Value>(),
+        "problems": problems::json(&problems),
         "unchecked": unchecked,
         "members": members.iter().filter(|row| !row.is_client()).map(members::Row::json).collect::<Value>(),
         "clients": members.iter().filter(|row| row.is_client()).map(members::Row::json).collect::<Value>(),

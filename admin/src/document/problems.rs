@@ -15,6 +15,8 @@ mod topics;
 
 use std::cmp::Reverse;
 
+use serde_json::Value;
+
 pub(super) use self::problem::{Facts, Problem};
 use super::format::{capitalized, count, duration};
 use super::members::{NodeState, Row};
@@ -70,6 +72,14 @@ impl Facts<'_> {
         }
         all
     }
+}
+
+/// Lists the causes, and also their consequences, because programs look for a condition in this list.
+pub(super) fn json(causes: &[Problem]) -> Value {
+    let consequences = causes.iter().flat_map(Problem::distinct_consequences);
+    let mut all: Vec<_> = causes.iter().chain(consequences).collect();
+    all.sort_by_key(|problem| Reverse(problem.level));
+    all.into_iter().map(Problem::json).collect()
 }
 
 pub(super) fn headline(problems: &[Problem], is_checked: bool, members: &[Row<'_>]) -> String {

@@ -39,6 +39,9 @@ fn summary(buffer: &mut TextBuffer, cluster: &Value) {
 
 fn problems(buffer: &mut TextBuffer, cluster: &Value) {
     for problem in list(&cluster["problems"]) {
+        if problem["is_consequence"] == true {
+            continue;
+        }
         buffer.paragraph(style(&problem["level"]), &texts(problem, ["who", "text"]).join(" "));
         time_field(buffer, "since", &problem["since"], &cluster["at"]);
         field(buffer, "impact", &text(&problem["effect"]));

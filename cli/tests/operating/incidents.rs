@@ -196,13 +196,10 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
     );
 }
 
-/// Waits for a problem with this condition, which may be the consequence of another.
+/// Waits for a problem with this condition.
 #[track_caller]
 fn problem(server: &TestServer, condition: &str) -> Value {
-    let find = |problems: &Value| {
-        let consequences = items(problems).iter().flat_map(|it| items(&it["consequences"]));
-        items(problems).iter().chain(consequences).find(|it| it["condition"] == condition).cloned()
-    };
+    let find = |problems: &Value| items(problems).iter().find(|it| it["condition"] == condition).cloned();
     let poll = || (condition, server.get("/api/cluster").json()["problems"].clone());
     find(&WAIT.value_blocking(poll, |(_, problems)| find(problems).is_some()).1).unwrap()
 }

@@ -12,10 +12,11 @@ const OUTAGE_MARGIN: u64 = 10_000;
 /// Moves each problem into an earlier one that explains it.
 pub(super) fn merged(problems: Vec<Problem>) -> Vec<Problem> {
     let mut rows = Vec::<Problem>::new();
-    for problem in problems {
+    for mut problem in problems {
         match cause_of(&problem, &mut rows) {
             Some(cause) => {
                 cause.level = cause.level.max(problem.level);
+                problem.is_consequence = true;
                 cause.consequences.push(problem);
             }
             None => rows.push(problem),

@@ -43,6 +43,7 @@ pub(in crate::document) struct Problem {
     /// The symptoms that it causes.
     pub(super) explained: Vec<Symptom>,
     pub(super) consequences: Vec<Problem>,
+    pub(super) is_consequence: bool,
 }
 
 /// What a problem is about.
@@ -92,6 +93,7 @@ impl Problem {
             symptoms: Vec::new(),
             explained: Vec::new(),
             consequences: Vec::new(),
+            is_consequence: false,
         }
     }
 
@@ -126,7 +128,15 @@ impl Problem {
         self.about != "storage"
     }
 
-    pub(in crate::document) fn json(&self) -> Value {
+    /// The consequences that do more than report the same work a second time.
+    pub(super) fn distinct_consequences(&self) -> impl Iterator<Item = &Self> {
+        let repeats = |it: &Self| {
+            it.condition == "topic_backlog" || it.condition == "kind_fails" && self.condition == "failing_calls"
+        };
+        self.consequences.iter().filter(move |consequence| !repeats(consequence))
+    }
+
+    pub(super) fn json(&self) -> Value {
         json!({
             "level": level(self.level),
             "condition": self.condition,
@@ -137,6 +147,7 @@ impl Problem {
             "effect": self.effect,
             "see": self.see.as_ref().map(|grain| json!({ "kind": grain.kind, "name": grain.identity })),
             "filter": self.filter,
+            "is_consequence": self.is_consequence,
             "consequences": self.consequences.iter().map(Self::json).collect::<Value>(),
         })
     }

@@ -143,7 +143,8 @@ impl Cluster {
             let all = [it].into_iter().chain(it["consequences"].as_array().unwrap());
             Vec::from_iter(all.map(|it| it["condition"].as_str().unwrap())).join(" ")
         };
-        cluster("shop", &self.0)["problems"].as_array().unwrap().iter().map(row).collect()
+        let problems = cluster("shop", &self.0)["problems"].take();
+        problems.as_array().unwrap().iter().filter(|it| it["is_consequence"] == false).map(row).collect()
     }
 
     /// One line for each problem, and for what is unchecked.

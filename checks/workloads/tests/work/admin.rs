@@ -56,12 +56,13 @@ impl AdminApi {
         }
     }
 
-    /// Waits until the problems mention all of these texts, and checks that there is only one.
+    /// Waits until the problems mention all of these texts, and checks that they have only one cause.
     pub(crate) async fn only_problem(&self, texts: &[&str]) -> Value {
         let has_texts = |cluster: &Value| texts.iter().all(|text| cluster["problems"].to_string().contains(text));
         let problems = self.wait_for("cluster", has_texts).await["problems"].take();
-        assert!(problems[1].is_null(), "{problems:#}");
-        problems[0].clone()
+        let causes: Vec<_> = problems.as_array().unwrap().iter().filter(|it| it["is_consequence"] == false).collect();
+        let [cause] = causes[..] else { panic!("{problems:#}") };
+        cause.clone()
     }
 
     /// Waits for a call that matches a filter.

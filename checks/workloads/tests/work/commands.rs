@@ -34,8 +34,9 @@ async fn dead_wake_up_can_only_be_retried(world: &World, work: Work) {
     assert_eq!(admin.get("calls/discard?status=refused").await["count"], 0);
     assert_eq!(admin.post("calls/discard?status=refused").await.body["skipped"], 1);
     let refused = admin.post(&format!("calls/discard?id={}", call["id"].as_str().unwrap())).await;
-    assert_eq!(refused.status, StatusCode::CONFLICT);
-    assert!(refused.body["error"].as_str().unwrap().contains("retry it"), "{refused:?}");
+    assert_eq!(refused.status, StatusCode::OK);
+    assert_eq!(refused.body["count"], 0);
+    assert!(refused.body["text"].as_str().unwrap().contains("retry it"), "{refused:?}");
     assert_cannot_be_removed(world, DurableCallStatus::Refused).await;
 
     assert_eq!(service.attempts().len(), 1);
