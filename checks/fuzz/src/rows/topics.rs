@@ -3,7 +3,9 @@
 //! Fields: the record of the topic, a subscription, the position of that subscriber, and the rows of the log.
 
 use bytes::Bytes;
-use gristmill_core::topic::log::{Admission, Entry, Log, Outcome, Published, SubscriberKeys, SubscriberState, Subscription};
+use gristmill_core::topic::log::{
+    Admission, Entry, Log, Outcome, Published, SubscriberKeys, SubscriberState, Subscription,
+};
 use gristmill_core::transaction::Transaction;
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
@@ -57,7 +59,8 @@ pub fn run(fields: &[Bytes]) {
 pub fn seeds() -> Vec<Vec<Bytes>> {
     let seed = |start: u64| {
         let head = Head { last: start + 2, first_stored: start + 1, end_of_stored: start + 3 };
-        let subscription = Subscription { grain: grain(), method: "read".into(), argument: "item".into(), start, deferred: 0 };
+        let subscription =
+            Subscription { grain: grain(), method: "read".into(), argument: "item".into(), start, deferred: 0 };
         let position = Bytes::copy_from_slice(&start.to_be_bytes());
         vec![encode(&head), encode(&subscription), position, encode(&entry(start + 1)), encode(&entry(start + 2))]
     };

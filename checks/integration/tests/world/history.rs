@@ -187,8 +187,8 @@ fn job_shows_its_attempts_steps_and_updates() {
         order/17: step "charge" of job fulfil ends with INTERNAL: busy
         order/17: job fulfil ends with INTERNAL: step `charge`: busy
         order/17: commit: records the failure of a job
-        order/17: job fulfil begins
         order/17: commit: claims or releases a job
+        order/17: job fulfil begins
         order/17: step "charge" of job fulfil begins
         order/17: step "charge" of job fulfil returns
         order/17: commit: records step "charge"

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use gristmill::durable::Job;
+use gristmill::durable::{DurableCallStatus, Job};
 use gristmill::{ClusterContext, Kind, Turn};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::harness::{
-    DAY, MINUTE, SECOND, SUPERVISOR, Service, Work, WorkerClient, await_workers, distribute, eventually, matrix,
+    DAY, MINUTE, SECOND, SUPERVISOR, Service, Work, WorkerClient, await_workers, calls, distribute, eventually, matrix,
 };
 
 fn limited(kind: Kind, limit: usize) -> Kind {
@@ -33,6 +33,19 @@ async fn limit_holds_also_after_an_outage(world: &World, work: Work) {
 
     await_workers(world, 25 * SECOND, &workers).await;
     assert_eq!(service.attempts().iter().map(|attempt| attempt.concurrency).max(), Some(4));
+}
+
+#[test]
+fn calls_and_messages_share_one_limit() {
+    run_once(World::builder(), 0, async |world| {
+        let service = Service::taking(world, SECOND / 2);
+        let context = world.start(1, [limited(service.kind(), 2)]).await;
+        let mut workers = distribute(&context, Work::DurableCall, 0..4).await;
+        workers.extend(distribute(&context, Work::ScheduledCall, 4..8).await);
+        workers.extend(distribute(&context, Work::Subscription, 8..12).await);
+        await_workers(world, 5 * SECOND, &workers).await;
+        assert_eq!(service.attempts().iter().map(|attempt| attempt.concurrency).max(), Some(2));
+    });
 }
 
 matrix!(long_wait_for_a_permit_is_no_failure);
@@ -91,6 +104,19 @@ async fn hung_work_reaches_its_fallback(world: &World, work: Work) {
     eventually(world, MINUTE, "a retry", async || service.attempts().len() == 2).await;
     world.jump(DAY + MINUTE);
     await_workers(world, MINUTE, &[WorkerClient::new(&context, SUPERVISOR)]).await;
+}
+
+matrix!(hung_work_becomes_a_dead_letter: subscription);
+async fn hung_work_becomes_a_dead_letter(world: &World, work: Work) {
+    let (service, kind) = hanging(world);
+    let context = world.start(1, [kind]).await;
+    distribute(&context, work, [1]).await;
+    let is_rejected = async || {
+        world.jump(DAY);
+        calls(world, DurableCallStatus::Refused).await.len() == 1
+    };
+    eventually(world, MINUTE, "a dead letter", is_rejected).await;
+    assert!(service.attempts().len() > 10);
 }
 
 /// How a job starts its child.

@@ -10,6 +10,7 @@ mod deletion;
 mod divergence;
 mod fairness;
 mod fallback;
+mod healthy;
 mod ids;
 mod lifecycle;
 mod limits;

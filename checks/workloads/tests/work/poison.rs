@@ -30,7 +30,10 @@ async fn only_the_culprit_becomes_a_dead_letter(world: &World, work: Work) {
         Ok(())
     });
     let context = world.start(1, [service.kind()]).await;
-    let others = distribute(&context, work, 0..20).await;
+    let mut others = distribute(&context, work, 0..20).await;
+    for (other, task) in [Work::DurableCall, Work::ScheduledCall, Work::Job, Work::Subscription].into_iter().zip(20..) {
+        others.extend(distribute(&context, other, [task]).await);
+    }
     distribute(&context, work, [POISON]).await;
     eventually(world, MINUTE, "a first attempt", async || !service.attempts_of(POISON).is_empty()).await;
 
