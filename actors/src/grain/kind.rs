@@ -170,7 +170,8 @@ impl Kind {
     /// Limits how many jobs of this kind run a step at the same time on each member. The others wait before their next
     /// step, in the order of their arrival. The default is `None`: there is no limit.
     ///
-    /// A job that sleeps, waits or updates its grain does not count. The concurrent steps of one job count once.
+    /// A job that sleeps, waits or updates its grain does not count. The concurrent steps of one job count once. Set a
+    /// [`step_timeout`](Self::step_timeout) too, because a step that hangs keeps counting.
     #[doc(alias("concurrency limit", "semaphore"))]
     #[must_use]
     pub fn max_concurrent_jobs(mut self, limit: impl Into<Option<NonZeroUsize>>) -> Self {
@@ -198,8 +199,8 @@ impl Kind {
     /// it. The setting takes effect in the version that lacks the step, so deploy it before the version that adds one.
     #[doc(alias = "nondeterminism")]
     #[must_use]
-    pub fn hold_diverged_jobs(mut self) -> Self {
-        Arc::make_mut(&mut self.settings).holds_diverged_jobs = true;
+    pub fn hold_diverged_jobs(mut self, holds: bool) -> Self {
+        Arc::make_mut(&mut self.settings).holds_diverged_jobs = holds;
         self
     }
 

@@ -39,6 +39,9 @@ pub(crate) fn report(node: &Node, event: CallEvent) {
             metrics.refused_stored_calls.add_one();
             logging::error!(%target, sender, method, error, "a durable call was rejected and is kept as a dead letter");
         }
+        CallEvent::SeriesReplaced { grain, method } => {
+            logging::warn!(%grain, method, "a single call has replaced a recurring one; name them apart to keep both");
+        }
         CallEvent::CancelMissed { grain, call } => {
             metrics.missed_cancellations.add_one();
             logging::info!(%grain, call, "nothing was cancelled: no such call is scheduled and no such job is running");

@@ -68,6 +68,8 @@ pub enum CallEvent {
     DeadLettered { target: ClusterIdentity, sender: Option<ClusterIdentity>, method: String, error: String },
     /// A turn has cancelled a call, given by its method or name, that was not scheduled.
     CancelMissed { grain: ClusterIdentity, call: String },
+    /// A turn has ended a recurring call by scheduling a single call of this method in its place.
+    SeriesReplaced { grain: ClusterIdentity, method: String },
 }
 
 impl CallEvent {

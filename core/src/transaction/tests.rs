@@ -357,3 +357,21 @@ fn deletion_depends_on_the_calls_that_it_has_read() {
     let deletes = Write { rows, ..replaces(LOADED, NewState::Nothing) };
     assert_eq!(alice.step(Input::Scanned(Scan::Commit, Ok(found))), [Commit(deletes)]);
 }
+
+#[test]
+fn single_call_that_replaces_a_series_is_reported() {
+    let mut alice = Activation::loaded();
+    let single = Outgoing::Schedule([7; 16], StoredCall { due: 2 * NOW, ..call("alice", NOW) });
+    alice.turn("a", |turn| assert!(turn.push(single).is_ok()));
+    alice.flush();
+    let stored = StoredCall { method: series::SERIES.into(), next: 3 * NOW, ..call("alice", 0) };
+    let row = (Table::Schedule.key(&grain("alice"), &[&[7; 16]]), encoded(&stored));
+    alice.step(Input::Scanned(Scan::Commit, Ok(vec![row])));
+    alice.step(Input::Scanned(Scan::Commit, Ok(vec![])));
+
+    let mut out = Outbox::new();
+    let environment = Environment { now: NOW, is_alive: &|_| false, horizon: &|| None };
+    alice.0.handle(environment, Input::Committed(Ok(vec![])), &mut out);
+    let replaced = CallEvent::SeriesReplaced { grain: grain("alice"), method: "pay".into() };
+    assert_eq!(out.drain_events().collect::<Vec<_>>(), [Event::Call(replaced)]);
+}

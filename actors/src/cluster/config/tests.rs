@@ -97,7 +97,7 @@ fn documented_limits_match_the_code() {
         use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
         [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
     };
-    let expected: [(&str, &[usize]); 26] = [
+    let expected: [(&str, &[usize]); 27] = [
         ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
         ("calls in flight on one connection", &[transport.window]),
         ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),

@@ -141,12 +141,12 @@ mod tests {
         let alone = permits.isolate(poison::MAX_DEATHS - 1).await.unwrap();
         let mut preempted = pin!(alone.preempted());
 
-        let early = Permit::request(Arc::clone(&permits.crashed), NonZeroUsize::MAX);
+        let early = Permit::request(Arc::clone(&permits.crashed), |limiter| limiter.request(NonZeroUsize::MAX));
         assert!(timeout(hour - CONTENTION_INTERVAL, &mut preempted).await.is_err());
         drop(early);
         assert!(timeout(hour, &mut preempted).await.is_err());
 
-        let _late = Permit::request(Arc::clone(&permits.crashed), NonZeroUsize::MAX);
+        let _late = Permit::request(Arc::clone(&permits.crashed), |limiter| limiter.request(NonZeroUsize::MAX));
         assert!(timeout(2 * CONTENTION_INTERVAL, preempted).await.is_ok());
     }
 }

@@ -163,7 +163,7 @@ async fn begin(world: &World, context: &ClusterContext, endings: &[Ending]) -> V
 
 /// Begins rentals while a canary takes deposits, and ends them after a rollback to `old`.
 async fn canary(world: &World, bank: &Bank, old: Kind, members: usize, endings: &[Ending]) -> Vec<RentalClient> {
-    world.next_version([bank.kind(Version::WithDeposit).hold_diverged_jobs()]);
+    world.next_version([bank.kind(Version::WithDeposit).hold_diverged_jobs(true)]);
     let context = world.start(members, [old]).await;
     deploy(world, Action::Canary).await;
     let rentals = begin(world, &context, endings).await;
@@ -232,7 +232,8 @@ fn each_deposit_that_a_rollback_loses_is_reported() {
 fn held_jobs_return_their_deposits_after_the_upgrade() {
     run(async |world, bank| {
         let endings = [Ending::Returns, Ending::Refuses, Ending::Deletes, Ending::Fails];
-        let rentals = canary(world, bank, bank.kind(Version::WithoutDeposit).hold_diverged_jobs(), 1, &endings).await;
+        let rentals =
+            canary(world, bank, bank.kind(Version::WithoutDeposit).hold_diverged_jobs(true), 1, &endings).await;
         // By then, an ordinary backoff would have reached ten minutes.
         for attempts in 1..12 {
             world.jump(DAY);
@@ -253,7 +254,7 @@ fn held_jobs_return_their_deposits_after_the_upgrade() {
 #[test]
 fn held_job_is_reported_if_its_grain_is_deleted() {
     run(async |world, bank| {
-        let old = bank.kind(Version::WithoutDeposit).hold_diverged_jobs();
+        let old = bank.kind(Version::WithoutDeposit).hold_diverged_jobs(true);
         let rentals = canary(world, bank, old, 1, &[Ending::Refuses]).await;
         await_failures(world, bank, UNREACHED, 1).await;
         rentals[0].close().await.unwrap();
@@ -264,7 +265,7 @@ fn held_job_is_reported_if_its_grain_is_deleted() {
 #[test]
 fn deletion_during_a_replay_reports_nothing() {
     run(async |world, bank| {
-        let context = world.start(1, [bank.kind(Version::WithTimeout).hold_diverged_jobs()]).await;
+        let context = world.start(1, [bank.kind(Version::WithTimeout).hold_diverged_jobs(true)]).await;
         let rental = begin(world, &context, &[Ending::Returns]).await.remove(0);
         rental.as_ref().deactivate().await.unwrap();
         rental.state().await.unwrap();
@@ -277,7 +278,7 @@ fn deletion_during_a_replay_reports_nothing() {
 #[test]
 fn operator_can_discard_a_held_job() {
     run(async |world, bank| {
-        let old = bank.kind(Version::WithoutDeposit).hold_diverged_jobs();
+        let old = bank.kind(Version::WithoutDeposit).hold_diverged_jobs(true);
         let rentals = canary(world, bank, old, 1, &[Ending::Returns]).await;
         await_failures(world, bank, UNREACHED, 1).await;
         let discarded = AdminApi::new(world).post("calls/discard?status=failing&job=true").await;
@@ -308,7 +309,7 @@ fn job_that_expires_into_its_fallback_is_reported() {
 #[test]
 fn declared_removal_is_neither_held_nor_reported() {
     run(async |world, bank| {
-        canary(world, bank, bank.kind(Version::DeclaresRemoval).hold_diverged_jobs(), 1, &[Ending::Returns]).await;
+        canary(world, bank, bank.kind(Version::DeclaresRemoval).hold_diverged_jobs(true), 1, &[Ending::Returns]).await;
         world.settle().await;
         assert!(calls(world, DurableCallStatus::Failing).await.is_empty());
         assert_eq!(reported(world, ""), BTreeSet::new());
@@ -318,7 +319,7 @@ fn declared_removal_is_neither_held_nor_reported() {
 #[test]
 fn step_of_another_kind_is_held_before_the_job_ends() {
     run(async |world, bank| {
-        world.next_version([bank.kind(Version::OtherKind).hold_diverged_jobs()]);
+        world.next_version([bank.kind(Version::OtherKind).hold_diverged_jobs(true)]);
         let context = world.start(1, [bank.kind(Version::WithDeposit)]).await;
         begin(world, &context, &[Ending::Returns]).await;
         world.inject(Fault::new(Action::UpgradeAll, 0, Duration::ZERO));

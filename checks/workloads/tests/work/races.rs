@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tokio::{select, try_join};
 
-use crate::harness::{DAY, MINUTE, SECOND, calls, eventually};
+use crate::harness::{DAY, MINUTE, SECOND, Service, calls, eventually};
 
 const SLOW: Duration = Duration::from_millis(300);
 
@@ -258,5 +258,47 @@ fn every_race_has_one_winner_under_all_faults() {
     use Race::{BothRecorded, Loop, Pinned, Timeout, TryJoin, Unordered, Waits};
     for race in [Waits, BothRecorded, Pinned, Loop, TryJoin, Unordered, Timeout] {
         World::builder().simulate(async |world| drop(winner(world, race, 1).await));
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Bill {
+    is_paid: bool,
+}
+
+#[gristmill::grain]
+impl Bill {
+    fn open(&mut self, turn: &Turn<Self>, is_step_first: bool) {
+        turn.send(turn.me().collect(is_step_first));
+    }
+
+    fn pay(&mut self) {
+        self.is_paid = true;
+    }
+
+    async fn collect(job: &Job<Self>, provider: &Service, is_step_first: bool) {
+        let charge = pin!(job.step("charge", |step| async move { Ok(provider.request(0, step.key).await?) }));
+        let transfer = pin!(job.until("transfer", DAY, |bill| bill.is_paid.then_some(())));
+        if is_step_first {
+            futures_util::future::select(charge, transfer).await;
+        } else {
+            futures_util::future::select(transfer, charge).await;
+        }
+    }
+}
+
+#[test]
+fn step_that_loses_during_its_backoff_is_not_retried() {
+    for is_step_first in [false, true] {
+        run_once(World::builder(), 0, async |world| {
+            let provider = Service::new(world, async |_, _| Err("too many requests".into()));
+            let context = world.start(1, [Kind::with::<Bill>(provider.clone())]).await;
+            let bill = BillClient::new(&context, "bill");
+            bill.open(is_step_first).await.unwrap();
+            eventually(world, MINUTE, "three attempts", async || provider.attempts().len() == 3).await;
+            bill.pay().await.unwrap();
+            world.settle().await;
+            assert_eq!(provider.attempts().len(), 3);
+        });
     }
 }

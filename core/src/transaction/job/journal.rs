@@ -170,7 +170,7 @@ impl Journal {
             let record = Step { name: key.name, number: key.number, value, ..Step::default() };
             // If the journal is full, the next step ends the job.
             if self.reserve(&record) {
-                self.order.await_timeout();
+                self.order.await_decision();
                 records.push(record);
             }
         }

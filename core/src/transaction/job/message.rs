@@ -154,6 +154,12 @@ pub struct Reply {
 }
 
 impl Step {
+    /// Whether it records the result of a wait.
+    #[must_use]
+    pub fn ends_wait(&self) -> bool {
+        self.kind() == StepKind::Wait && !self.is_deadline
+    }
+
     /// Whether it records that something without a record, such as a timer, has made the job drop a step.
     ///
     /// An older member would lose a new field, and take the record for a result. It never looks up such a number.

@@ -14,7 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::message::Step;
+use super::message::{Step, StepKind};
 
 /// Schedules the steps that are *open*: reached, and neither returned nor dropped. Their names are unique.
 #[derive(Debug, Default)]
@@ -32,8 +32,8 @@ pub struct StepOrder {
     opened: u64,
     /// The value of `opened` when a result last returned, or zero if the function has been blocked since.
     opened_at_return: u64,
-    /// The timeouts whose records are in flight.
-    pending_timeouts: usize,
+    /// The records in flight that may decide a race: timeouts, and the results of waits.
+    pending_decisions: usize,
 }
 
 /// Where the result of a step is recorded.
@@ -60,6 +60,7 @@ struct OpenStep {
     /// The number of steps that were opened before it.
     sequence: u64,
     result: Option<Place>,
+    is_wait: bool,
     is_replayed: bool,
     has_returned: bool,
 }
@@ -68,13 +69,29 @@ impl StepOrder {
     /// Whether a step without a record may begin. If not, it asks again once it is [released](Self::release).
     pub fn may_begin(&mut self, name: &str) -> bool {
         let is_released = self.released.remove(name);
-        let may_begin = self.pending_timeouts == 0 && (is_released || self.unconsumed.is_empty());
+        let may_begin = self.pending_decisions == 0 && (is_released || self.unconsumed.is_empty());
         if may_begin {
             self.beginning.remove(name);
         } else {
             self.beginning.insert(name.into());
         }
         may_begin
+    }
+
+    /// Like [`may_begin`](Self::may_begin), but only after the function has polled its waits. One that can already end
+    /// then wins its race before the step has had any effect.
+    pub fn may_begin_after_waits(&mut self, name: &str) -> bool {
+        if self.released.contains(name) {
+            return self.may_begin(name);
+        }
+        self.beginning.insert(name.into());
+        false
+    }
+
+    /// Whether any wait is open.
+    #[must_use]
+    pub fn has_open_waits(&self) -> bool {
+        self.open.values().any(|step| step.is_wait)
     }
 
     /// Whether a step may return its recorded result. If not, it asks again once it is [released](Self::release).
@@ -100,7 +117,7 @@ impl StepOrder {
         self.opened_at_return = 0;
         self.released = match self.returning.pop_first() {
             Some((_, name)) => [name].into(),
-            None if self.pending_timeouts == 0 => take(&mut self.beginning),
+            None if self.pending_decisions == 0 => take(&mut self.beginning),
             None => BTreeSet::new(),
         };
         self.released.iter().cloned().collect()
@@ -126,9 +143,8 @@ impl StepOrder {
 
     /// Notes that this attempt has stored a record.
     pub fn recorded(&mut self, step: &Step, index: u32) {
-        if step.is_timeout() {
-            self.pending_timeouts = self.pending_timeouts.saturating_sub(1);
-            return;
+        if step.is_timeout() || step.ends_wait() {
+            self.pending_decisions = self.pending_decisions.saturating_sub(1);
         }
         if let Some(open) = self.open.get_mut(&step.name)
             && open.number == step.number
@@ -149,9 +165,9 @@ impl StepOrder {
         self.unconsumed.remove(&index);
     }
 
-    /// Lets no step begin until one more timeout is [recorded](Self::recorded).
-    pub(super) const fn await_timeout(&mut self) {
-        self.pending_timeouts += 1;
+    /// Lets no step begin until one more timeout or result of a wait is [recorded](Self::recorded).
+    pub const fn await_decision(&mut self) {
+        self.pending_decisions += 1;
     }
 
     /// Their names and numbers.
@@ -164,8 +180,10 @@ impl StepOrder {
     }
 
     pub(super) fn open(&mut self, step: &Step, result: Option<Place>) {
+        let is_wait = step.kind() == StepKind::Wait;
         let is_replayed = result.is_some();
-        let open = OpenStep { number: step.number, sequence: self.opened, result, is_replayed, has_returned: false };
+        let open =
+            OpenStep { number: step.number, sequence: self.opened, result, is_wait, is_replayed, has_returned: false };
         self.open.insert(step.name.clone(), open);
         self.opened += 1;
     }

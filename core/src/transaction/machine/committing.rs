@@ -222,6 +222,10 @@ impl<W, S> Batch<W, S> {
             if let Some(change) = self.changes.schedule.get_mut(&entry.key) {
                 if change.ends_series(Some(&entry.call)) {
                     cancelled_runs.push(keys::paired(&entry.key));
+                    if let Some(single) = &change.new {
+                        let method = single.method.clone();
+                        self.events.push(CallEvent::SeriesReplaced { grain: grain.clone(), method });
+                    }
                 }
                 change.stored = Stored::Read(Some(entry.call.next));
             }

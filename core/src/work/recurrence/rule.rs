@@ -66,7 +66,7 @@ pub struct TimeOfDay {
 #[non_exhaustive]
 pub enum RecurrenceError {
     /// The interval is less than a second, or the number of days, weeks or months is zero.
-    #[error("the period of a recurring call must be at least one second")]
+    #[error("the period of a recurring call must be at least one second, day, week or month")]
     PeriodTooShort,
     /// The time zone database has no zone of this name.
     #[error("`{0}` is not a known IANA time zone, such as `Europe/Berlin` or `UTC`")]

@@ -51,6 +51,17 @@ impl<G> Run<G> {
         self.park(name, StepOrder::may_begin).await;
     }
 
+    /// In a retry, the step may have failed before the function reached the wait.
+    pub(super) fn may_race_a_wait(&self) -> bool {
+        let state = self.lock();
+        !self.is_halted() && (state.position.failures > 0 || state.journal.order.has_open_waits())
+    }
+
+    /// Waits until the open waits have had their chance to end.
+    pub(super) async fn ready_after_waits(&self, name: &str) {
+        self.park(name, StepOrder::may_begin_after_waits).await;
+    }
+
     /// Waits until a step may return its recorded result.
     pub(super) async fn ready_to_return(&self, name: &str) {
         self.park(name, StepOrder::may_return).await;

@@ -277,12 +277,25 @@ impl<G: GrainState> Job<G> {
 
         let replay = self.run.lock().journal.replay(&step);
         match replay {
-            Replay::New => self.run.ready_to_begin(name).await,
+            Replay::New => {
+                self.run.ready_to_begin(name).await;
+                if kind != StepKind::Wait && self.run.may_race_a_wait() {
+                    Box::pin(self.yield_to_waits(name)).await;
+                }
+            }
             Replay::Recorded => self.run.ready_to_return(name).await,
             // Boxed, so that the future of a step stays small.
             Replay::TimedOut(limit) => Box::pin(self.await_drop(name, limit)).await,
         }
         (step, named)
+    }
+
+    /// Lets the open waits see the stored state first. Otherwise a step would be retried after it has lost its race.
+    async fn yield_to_waits(&self, name: &str) {
+        let checking = self.run.wait(Wait { end: 0, revision: 0 });
+        self.view.0.scope.driver.readable_snapshot().await;
+        drop(checking);
+        self.run.ready_after_waits(name).await;
     }
 
     /// Never returns. It fails the attempt unless the function drops it in time.
@@ -363,6 +376,9 @@ impl<G: GrainState> Job<G> {
         step.value = json;
         if !self.run.lock().journal.reserve(&step) {
             return self.fail(Some(busy), &step.name, journal_is_full()).await;
+        }
+        if step.ends_wait() {
+            self.run.lock().journal.order.await_decision();
         }
         match self.run.request(JobRequest::Record(step), None).await {
             Some(_) => value,
