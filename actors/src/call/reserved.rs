@@ -60,6 +60,9 @@ pub(crate) struct KeyedCall {
     pub(crate) original: Option<Bytes>,
     #[prost(message, optional, tag = "5")]
     pub(crate) original_hashes: Option<OriginalHashes>,
+    /// The number of jobs that have led to this call.
+    #[prost(uint32, tag = "6")]
+    pub(crate) job_depth: u32,
 }
 
 /// The kind of the grains that implement topics.

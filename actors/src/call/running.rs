@@ -75,6 +75,8 @@ pub(crate) struct Running {
     pub(crate) background: Option<Arc<Priority>>,
     /// Set during a job.
     pub(crate) job: Option<Box<CallingJob>>,
+    /// During a job, the depth of the jobs that it starts.
+    pub(crate) job_depth: u32,
 }
 
 /// The status of the commits of a grain's earlier turns.
@@ -118,6 +120,7 @@ impl Running {
             panic: String::new(),
             background: None,
             job: None,
+            job_depth: 0,
         }
     }
 
@@ -180,6 +183,10 @@ impl Running {
     pub(crate) fn adds_metadata() -> bool {
         RUNNING
             .with_borrow(|running| running.as_ref().is_some_and(|it| !it.origin.metadata.is_none() || it.job.is_some()))
+    }
+
+    pub(crate) fn job_depth() -> u32 {
+        RUNNING.with_borrow(|running| running.as_ref().map_or(0, |running| running.job_depth))
     }
 
     /// The running job, if it belongs to this grain.

@@ -11,6 +11,7 @@
 mod backlog;
 mod deletion;
 mod mailbox;
+mod permit;
 mod published;
 mod task;
 #[cfg(test)]

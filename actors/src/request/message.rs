@@ -3,6 +3,7 @@ use prost::Message;
 use smol_str::SmolStr;
 
 use crate::call::KeyedCall;
+use crate::call::Running;
 use crate::node::Unsent;
 
 /// A message with its name. Each attempt encodes it again, because most calls need only one attempt.
@@ -18,7 +19,8 @@ pub(crate) trait Outgoing: Sync {
 
     /// Encodes it with an idempotency key.
     fn keyed(&self, key: String) -> KeyedCall {
-        KeyedCall { key, method: self.name().into(), message: (&self.encode()).into(), ..KeyedCall::default() }
+        let message = (&self.encode()).into();
+        KeyedCall { key, method: self.name().into(), message, job_depth: Running::job_depth(), ..KeyedCall::default() }
     }
 }
 

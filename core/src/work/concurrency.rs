@@ -11,7 +11,7 @@ use core::num::NonZeroUsize;
 pub const MAX_JOBS: usize = 1_000;
 
 /// The number of jobs that a grain may have, including those.
-pub const MAX_NESTED_JOBS: usize = 10_000;
+pub const MAX_TOTAL_JOBS: usize = 10_000;
 
 /// A semaphore in which each request states its own limit. That limit holds for as long as the request has its permit.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ impl Limiter {
 pub fn has_room_for_job(depth: u32, others: impl ExactSizeIterator<Item = u32>) -> bool {
     match others.len() {
         ..MAX_JOBS => true,
-        MAX_NESTED_JOBS.. => false,
+        MAX_TOTAL_JOBS.. => false,
         _ => others.filter(|other| *other >= depth).count() < MAX_JOBS,
     }
 }
@@ -124,6 +124,6 @@ mod tests {
     #[test]
     fn full_grain_has_room_only_for_deeper_jobs() {
         assert_eq!([0, 1, 2].map(|depth| has_room_for_job(depth, repeat_n(1, MAX_JOBS))), [false, false, true]);
-        assert!(!has_room_for_job(2, repeat_n(1, MAX_NESTED_JOBS)));
+        assert!(!has_room_for_job(2, repeat_n(1, MAX_TOTAL_JOBS)));
     }
 }

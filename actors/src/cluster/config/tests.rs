@@ -116,7 +116,7 @@ fn documented_limits_match_the_code() {
         ("durable calls that wait", &[window_size]),
         ("streams that a member serves", &[crate::grain::stream::MAX_STREAMS, transport.window / 4 * 3]),
         ("jobs of a grain", &[job::MAX_JOBS, job::MAX_STEPS as usize, job::MAX_JOURNAL_BYTES]),
-        ("nested jobs", &[job::MAX_JOBS, gristmill_core::work::concurrency::MAX_NESTED_JOBS]),
+        ("nested jobs", &[job::MAX_JOBS, gristmill_core::work::concurrency::MAX_TOTAL_JOBS]),
         ("the metadata of a call", &[crate::call::metadata::MAX_METADATA_BYTES]),
         ("PID cache", &[config.settings.pid_cache.get()]),
         (

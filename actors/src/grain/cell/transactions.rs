@@ -171,6 +171,9 @@ impl<G: Grain> Cell<G> {
 
             match step {
                 KeyedStep::Runs => {
+                    if call.job_depth > 0 {
+                        driver.turn(|turn| turn.transaction.set_job_depth(call.job_depth));
+                    }
                     let call = Envelope {
                         message: SmolStr::new(call.method),
                         data: Payload::from(call.original.unwrap_or(call.message)),

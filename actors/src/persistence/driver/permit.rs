@@ -29,7 +29,7 @@ pub(crate) struct MessagePermit {
 }
 
 /// Whether the next durable call may begin.
-enum Clearance {
+enum Admission {
     /// With the permit, if it needs one.
     Granted(Option<Box<TurnPermit>>),
     /// The ticket returns to the mailbox when there is a permit.
@@ -68,14 +68,14 @@ impl Driver {
     }
 
     /// Passes the ticket to the machine, and returns the permit for its turn. `None` if the ticket has to wait.
-    pub(super) fn redeem_ticket(
+    pub(super) fn submit_ticket(
         self: &Arc<Self>,
         limit: Option<NonZeroUsize>,
     ) -> Option<(Continuation, Option<Box<TurnPermit>>)> {
         let mut inner = self.lock();
-        match self.clear_next_call(&mut inner, limit) {
-            Clearance::Granted(permit) => Some((self.submit(inner, Input::Ticket), permit)),
-            Clearance::Deferred { deaths } => {
+        match self.admit_next_call(&mut inner, limit) {
+            Admission::Granted(permit) => Some((self.submit(inner, Input::Ticket), permit)),
+            Admission::Deferred { deaths } => {
                 let (sender, receiver) = oneshot::channel();
                 inner.awaited_permit = Some(receiver);
                 inner.machine.defer_ticket();
@@ -90,21 +90,21 @@ impl Driver {
         Limited::DurableCalls(self.grain.kind.clone())
     }
 
-    fn clear_next_call(&self, inner: &mut DriverState, limit: Option<NonZeroUsize>) -> Clearance {
+    fn admit_next_call(&self, inner: &mut DriverState, limit: Option<NonZeroUsize>) -> Admission {
         let awaited = inner.awaited_permit.take().and_then(|mut permit| permit.try_recv().ok());
         let next = inner.machine.next_call().filter(|call| call.runs_user_code());
-        let Some(deaths) = next.map(|call| call.deaths) else { return Clearance::Granted(None) };
+        let Some(deaths) = next.map(|call| call.deaths) else { return Admission::Granted(None) };
         // Another call may have become the next one during the wait.
         if let Some(permit) = awaited.filter(|permit| permit.deaths >= deaths) {
-            return Clearance::Granted(Some(permit));
+            return Admission::Granted(Some(permit));
         }
         if deaths == 0 {
             let permit = limit.map(|limit| self.request_permit(limit));
             if permit.as_ref().is_none_or(Permit::is_granted) {
-                return Clearance::Granted(permit.map(TurnPermit::of_kind));
+                return Admission::Granted(permit.map(TurnPermit::of_kind));
             }
         }
-        Clearance::Deferred { deaths }
+        Admission::Deferred { deaths }
     }
 
     async fn await_permit(

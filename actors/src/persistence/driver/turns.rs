@@ -102,7 +102,7 @@ impl Driver {
         if callers_wait() {
             self.priority().raise();
         }
-        let (mut next, permit) = self.redeem_ticket(limit)?;
+        let (mut next, permit) = self.submit_ticket(limit)?;
         while next.pauses {
             self.settled().await;
             next = self.submit(self.lock(), Input::Ticket);

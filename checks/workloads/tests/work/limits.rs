@@ -124,7 +124,9 @@ async fn hung_work_becomes_a_dead_letter(world: &World, work: Work) {
 enum Start {
     Update,
     DurableCall,
+    /// A call to the grain `full`.
     Call,
+    Never,
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -163,7 +165,8 @@ impl Batch {
         };
         match start {
             Start::Update => job.update("start", Self::start_child).await,
-            Start::Call => job.call("start", job.me().start_child()).await.unwrap(),
+            Start::Call => job.call("start", BatchClient::new(job, "full").start_child()).await.unwrap(),
+            Start::Never => {}
             Start::DurableCall => job.update("start", send).await,
         }
         job.until("a child", DAY, |batch| (batch.children > 0).then_some(())).await;
@@ -213,11 +216,24 @@ fn jobs_of_a_full_grain_can_start_jobs() {
     for start in [Start::Update, Start::DurableCall, Start::Call] {
         run_once(World::builder(), 0, async |world| {
             let context = world.start(1, [Kind::of::<Batch>()]).await;
-            let batch = BatchClient::new(&context, "batch");
+            let batch = BatchClient::new(&context, "full");
             batch.start(1_000, start).await.unwrap();
             eventually(world, MINUTE, "all jobs end", async || batch.ended().await.unwrap() == 2_000).await;
         });
     }
+}
+
+#[test]
+#[ignore = "drill"]
+fn job_can_start_a_job_in_another_full_grain() {
+    run_once(World::builder(), 0, async |world| {
+        let context = world.start(1, [Kind::of::<Batch>()]).await;
+        let full = BatchClient::new(&context, "full");
+        full.start(1_000, Start::Never).await.unwrap();
+        assert!(full.start_child().await.is_err());
+        BatchClient::new(&context, "other").start(1, Start::Call).await.unwrap();
+        eventually(world, MINUTE, "all jobs end", async || full.ended().await.unwrap() == 1_001).await;
+    });
 }
 
 matrix!(steps_of_one_job_share_a_permit: job);

@@ -21,7 +21,7 @@ use crate::transaction::retry::{self, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::{JOB, MAX_STEPS, StoredCall, StoredJob, encoded, hash_128};
 use crate::transaction::stored::keys;
-use crate::work::concurrency::{MAX_JOBS, MAX_NESTED_JOBS, has_room_for_job};
+use crate::work::concurrency::{MAX_JOBS, MAX_TOTAL_JOBS, has_room_for_job};
 use crate::work::poison::{self, AfterCrash};
 use crate::work::retry::{backoff, has_expired};
 
@@ -109,7 +109,7 @@ impl Jobs {
     /// The rows that an activation loads after the version of its record, and a limit for their number.
     #[must_use]
     pub fn rows(grain: &ClusterIdentity) -> (Range<Bytes>, usize) {
-        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 3 * MAX_NESTED_JOBS)
+        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 3 * MAX_TOTAL_JOBS)
     }
 
     /// Decodes the [rows](Self::rows).

@@ -159,6 +159,7 @@ impl Outgoing for ExternalCall<'_> {
             message: self.reencoded.as_ref().unwrap_or(&self.original).clone(),
             original: self.reencoded.is_some().then(|| self.original.clone()),
             original_hashes: Some(self.hashes),
+            job_depth: 0,
         }
     }
 }

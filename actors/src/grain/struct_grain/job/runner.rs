@@ -95,7 +95,8 @@ pub(super) fn call_context(
     let parent = if is_link { "" } else { &*trace };
     let origin = Origin { metadata: Values::stored(call.metadata.clone()), ..Origin::traced(parent) };
     let job = Some(Box::new(CallingJob { id: call.id.clone(), runner, is_detached: false }));
-    Box::new(Running { origin, span, job, ..Running::new(Arc::clone(identity), cluster.id()) })
+    let job_depth = call.job_depth.saturating_add(1);
+    Box::new(Running { origin, span, job, job_depth, ..Running::new(Arc::clone(identity), cluster.id()) })
 }
 
 /// Records the error with which an attempt ends, if there is one.
