@@ -413,7 +413,7 @@ fn probes_that_fail_for_a_day_end_in_a_dead_letter() {
         }
         delivery = step.deliveries.remove(0);
     }
-    assert!(matches!(waits[..], [2_000..=4_000, 4_000..=8_000, 8_000..=16_000, .., 300_000..=600_000]), "{waits:?}");
+    assert!(matches!(waits[..], [4_000, 8_000..=12_000, 16_000..=24_000, .., 400_000..=600_000]), "{waits:?}");
     assert!((DAY..DAY + 600_000).contains(&now), "{now}");
     // The next message is as old, and gets one attempt.
     let next = answer(&mut log, &delivery, Outcome::Passed(1), now).deliveries.remove(0);
