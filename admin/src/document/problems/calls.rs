@@ -95,7 +95,10 @@ fn results_of_failures(group: &Group) -> [Symptom; 3] {
     // A failed commit is recorded without a method, and a failed update under that of the wake-up.
     let commits = grain.clone().method("").failing();
     let others = if group.is_job { kind.clone().method(JOB) } else { grain.waiting() };
-    [kind.method(&group.method), commits, others]
+    // An overdue wake-up is counted in place of the job that fails.
+    let attempts =
+        if group.method == JOB { Symptom::of_grain(&group.grain).failing() } else { kind.method(&group.method) };
+    [attempts, commits, others]
 }
 
 fn main_error(groups: &[&Group]) -> Option<String> {

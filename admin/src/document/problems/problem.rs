@@ -130,8 +130,9 @@ impl Problem {
 
     /// The consequences that do more than report the same work a second time.
     pub(super) fn distinct_consequences(&self) -> impl Iterator<Item = &Self> {
-        let repeats = |it: &Self| {
-            it.condition == "topic_backlog" || it.condition == "kind_fails" && self.condition == "failing_calls"
+        let repeats = |it: &Self| match it.condition {
+            "kind_fails" | "recent_errors" => self.condition == "failing_calls",
+            other => other == "topic_backlog",
         };
         self.consequences.iter().filter(move |consequence| !repeats(consequence))
     }

@@ -50,6 +50,13 @@ async fn failing_work_is_listed_retried_and_discarded(world: &World, work: Work)
     admin.wait_for("cluster", |cluster| cluster["problems"] == json!([])).await;
 }
 
+/// With this seed, the calls are counted before the wake-up has run.
+#[test]
+fn overdue_wake_up_of_a_failing_job_is_one_problem() {
+    let case = async |world: &World| failing_work_is_listed_retried_and_discarded(world, Work::Job).await;
+    gristmill_testkit::internal::run_once(World::builder(), 2, case);
+}
+
 async fn assert_is_listed(world: &World, admin: &AdminApi, work: Work) {
     let call = admin.call(&format!("status=failing&method={}&error=route", method(work))).await;
     assert_eq!(call["message"]["value"], json!({ "task": STUCK }));
