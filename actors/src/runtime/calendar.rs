@@ -43,7 +43,7 @@ impl ZonedRule<'_> {
         }
     }
 
-    /// The number of days, weeks or months from that of the anchor to that of a date.
+    /// The number of day, week or month boundaries between the anchor and a date.
     fn units_until(&self, date: Date) -> i64 {
         let anchor = self.local_anchor.date();
         let days = date.duration_since(anchor).as_hours() / 24;

@@ -1,8 +1,8 @@
 //! Bounds the crashes that a poison message causes, without blaming the work that ran beside it.
 //!
 //! Work that crashes its process cannot record that itself. A *suspect* therefore stores its member's id before it
-//! runs: a call in its attempt marker, and a job in its claim. Whoever finds the id of a member that is gone counts a
-//! crash (a *death*).
+//! runs: a call in its attempt marker, and a job in its claim. If a later activation finds the id of a member that is
+//! gone, it counts a crash (a *death*).
 //!
 //! A crash counts against all work that was running. To single out the culprit, such work is retried at different
 //! times, and in ever smaller groups. The attempt whose crash would reject it runs without any other that has crashed.

@@ -66,7 +66,7 @@ pub trait Internals {
     fn backup(&self) -> Backup;
 
     /// Kills all members, replaces the database by a backup, and waits until the cluster has formed again. The clocks
-    /// do not go back, and the user's SQL tables are created anew. Only the body of a test may call it.
+    /// do not go back, and the user's SQL tables are recreated. Only the body of a test may call it.
     fn restore(&self, backup: &Backup) -> impl Future<Output = ()> + Send;
 
     /// The configuration of the client, which an admin server needs; `None` unless the client is running.

@@ -177,7 +177,7 @@ impl Batch {
         job.update("end", |batch, _| batch.children += 1).await;
     }
 
-    /// Sets a slow step aside, and waits for another job.
+    /// Stops polling a slow step, and waits for another job.
     async fn impatient(job: &Job<Self>) {
         let mut slow = pin!(job.step("slow", |_| async {
             sleep(2 * SECOND).await;

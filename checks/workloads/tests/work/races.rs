@@ -27,7 +27,7 @@ enum Race {
     Loop,
     TryJoin,
     Unordered,
-    /// More steps than Tokio's budget allows in one poll, which are set aside and then dropped.
+    /// More steps than Tokio's budget allows in one poll, which are left unpolled and then dropped.
     Pipeline,
     Timeout,
     /// The timeout is gone once it has expired, as after a deploy.

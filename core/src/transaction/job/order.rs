@@ -5,7 +5,7 @@
 //! step without a record begins only when no result can return, by which time the loser of a race has been dropped.
 //!
 //! The order applies among the steps that the function polls. A record that it does not reach, or whose future it has
-//! set aside, delays no other, so a new version may remove and move steps.
+//! stopped polling, delays no other, so a new version may remove and move steps.
 //!
 //! Source: the event loop of Temporal's workflows, which delivers results in the order of the history.
 

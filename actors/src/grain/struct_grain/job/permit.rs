@@ -30,7 +30,7 @@ impl<G> Run<G> {
         }
     }
 
-    /// Revokes the permit whenever the function waits and has set its steps aside, like the pinned loser of a race. It
+    /// Revokes the permit whenever the function waits and polls none of its steps, like the pinned loser of a race. It
     /// may wait for days, or for a job that needs the permit. Returns when the attempt halts.
     pub(super) async fn revoke_unused_permits(&self) {
         loop {

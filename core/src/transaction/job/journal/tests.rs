@@ -50,7 +50,7 @@ fn results_return_in_order_before_a_step_begins() {
     assert_eq!(["a", "b"].map(|name| journal.order.may_return(name)), [false, true]);
     assert_eq!(journal.order.release(), ["a"]);
 
-    // The function has set `a` aside, and does not poll it.
+    // The function no longer polls `a`.
     assert_eq!(journal.order.release(), ["new"]);
     assert!(journal.order.may_begin("new"));
     assert!(!journal.order.may_return("a"));
