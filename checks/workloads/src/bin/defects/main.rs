@@ -1,7 +1,8 @@
-//! Checks that the mixed workload finds defects in the real code. `.ci/defects` starts it.
+//! Checks that the mixed workload and the tests of live grains find defects in the real code. `.ci/defects` starts it.
 //!
-//! It plants all defects of the [`table`] in one copy of the source, each behind a switch, so that one build is enough.
+//! It plants all defects in one copy of the source, each behind a switch, so that one build is enough.
 
+mod live;
 mod plant;
 mod table;
 mod workload;
@@ -10,7 +11,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::{env, io};
 
-use self::table::{DEFECTS, Defect};
+use self::plant::all_defects;
+use self::table::Defect;
 use self::workload::Workload;
 
 fn main() -> ExitCode {
@@ -34,12 +36,13 @@ fn run(folder: &Path, names: &[String]) -> io::Result<()> {
     let mut survivors = Vec::new();
     for defect in defects {
         let Defect { name, rule, .. } = defect;
-        let Some(seed) = workload.first_violation(defect)? else {
+        let is_scripted = live::defects().any(|it| it.name == *name);
+        let found = if is_scripted { workload.fails_its_test(defect)?.then_some(0) } else { workload.find(defect)? };
+        let Some(seed) = found else {
             println!("{name:<19} {rule:<42} SURVIVES");
             survivors.push(*name);
             continue;
         };
-        workload.check_without_defect(seed)?;
         println!("{name:<19} {rule:<42} seed {seed}");
     }
     if survivors.is_empty() { Ok(()) } else { Err(io::Error::other(format!("not found: {}", survivors.join(" ")))) }
@@ -47,10 +50,10 @@ fn run(folder: &Path, names: &[String]) -> io::Result<()> {
 
 fn select(names: &[String]) -> io::Result<Vec<&'static Defect>> {
     if names.is_empty() {
-        return Ok(DEFECTS.iter().collect());
+        return Ok(all_defects().collect());
     }
     let find = |name: &String| {
-        let defect = DEFECTS.iter().find(|defect| defect.name == name);
+        let defect = all_defects().find(|defect| defect.name == name);
         defect.ok_or_else(|| io::Error::other(format!("no defect is named {name}")))
     };
     names.iter().map(find).collect()

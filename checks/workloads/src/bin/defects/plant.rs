@@ -4,10 +4,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
+use crate::live;
 use crate::table::{DEFECTS, Defect};
 
 /// The environment variable that names the defect to switch on.
 pub(crate) const SWITCH: &str = "GRISTMILL_DEFECT";
+
+pub(crate) fn all_defects() -> impl Iterator<Item = &'static Defect> {
+    DEFECTS.iter().chain(live::defects())
+}
 
 pub(crate) fn copy_with_defects(folder: &Path) -> io::Result<()> {
     for file in source_files()? {
@@ -35,7 +40,7 @@ fn source_files() -> io::Result<Vec<String>> {
 
 fn with_defects(file: &str) -> io::Result<Vec<u8>> {
     let mut content = fs::read(root().join(file))?;
-    for defect in DEFECTS.iter().filter(|defect| defect.file == file) {
+    for defect in all_defects().filter(|defect| defect.file == file) {
         content = plant(defect, &String::from_utf8_lossy(&content))?.into_bytes();
     }
     Ok(content)
@@ -64,6 +69,6 @@ mod tests {
 
     #[test]
     fn text_of_each_defect_occurs_once() -> io::Result<()> {
-        DEFECTS.iter().try_for_each(|defect| with_defects(defect.file).map(drop))
+        all_defects().try_for_each(|defect| with_defects(defect.file).map(drop))
     }
 }

@@ -1,4 +1,4 @@
-//! Builds and runs the mixed workload in the copy.
+//! Builds and runs the mixed workload and the tests of live grains in the copy.
 
 use std::env;
 use std::io;
@@ -18,14 +18,32 @@ pub(crate) struct Workload<'a> {
 impl<'a> Workload<'a> {
     pub(crate) fn build(folder: &'a Path) -> io::Result<Self> {
         let workload = Self { folder };
-        if !workload.cargo_test().arg("--no-run").status()?.success() {
+        if !workload.cargo_test("mixed").args(["--test", "live", "--no-run"]).status()?.success() {
             return Err(io::Error::other("the source with the defects does not compile"));
         }
         Ok(workload)
     }
 
     /// The first seed with which the defect violates its rule.
-    pub(crate) fn first_violation(&self, defect: &Defect) -> io::Result<Option<u64>> {
+    pub(crate) fn find(&self, defect: &Defect) -> io::Result<Option<u64>> {
+        let Some(seed) = self.first_violation(defect)? else { return Ok(None) };
+        self.check_without_defect(seed)?;
+        Ok(Some(seed))
+    }
+
+    /// Whether the test that the defect names fails with it. It must pass without.
+    pub(crate) fn fails_its_test(&self, Defect { name, rule, .. }: &Defect) -> io::Result<bool> {
+        let mut command = self.cargo_test("live");
+        command.args(["--", "--exact", rule, "--include-ignored"]).env_remove("GRISTMILL_SEEDS");
+        let output = command.env_remove(SWITCH).output()?;
+        let report = String::from_utf8_lossy(&output.stdout);
+        if !report.contains("ok. 1 passed") {
+            return Err(io::Error::other(format!("{rule} does not pass without any defect:\n{report}")));
+        }
+        Ok(!command.env(SWITCH, name).output()?.status.success())
+    }
+
+    fn first_violation(&self, defect: &Defect) -> io::Result<Option<u64>> {
         let seeds = env::var("GRISTMILL_SEEDS").unwrap_or_else(|_| SEEDS.into());
         let output = self.with_seeds(&seeds).env(SWITCH, defect.name).env("GRISTMILL_RULE", defect.rule).output()?;
         let report = String::from_utf8_lossy(&output.stderr);
@@ -40,7 +58,7 @@ impl<'a> Workload<'a> {
     }
 
     /// A violation proves nothing if its seed also fails with the correct code.
-    pub(crate) fn check_without_defect(&self, seed: u64) -> io::Result<()> {
+    fn check_without_defect(&self, seed: u64) -> io::Result<()> {
         let output = self.with_seeds(&format!("{seed}..{}", seed + 1)).output()?;
         if output.status.success() {
             return Ok(());
@@ -50,17 +68,17 @@ impl<'a> Workload<'a> {
     }
 
     fn with_seeds(&self, seeds: &str) -> Command {
-        let mut command = self.cargo_test();
+        let mut command = self.cargo_test("mixed");
         command.args(["--", "--exact", "mixed_workload_passes_many_seeds", "--ignored", "--nocapture"]);
         command.env_remove(SWITCH).env_remove("GRISTMILL_RULE").env_remove("GRISTMILL_REPLAY");
         command.env("GRISTMILL_SEEDS", seeds);
         command
     }
 
-    fn cargo_test(&self) -> Command {
+    fn cargo_test(&self, target: &str) -> Command {
         let mut command = Command::new(env!("CARGO"));
         command.current_dir(self.folder).args(["test", "--locked", "--target-dir", "target"]);
-        command.args(["--profile", "simulation", "-p", "gristmill-workloads", "--test", "mixed"]);
+        command.args(["--profile", "simulation", "-p", "gristmill-workloads", "--test", target]);
         command
     }
 }

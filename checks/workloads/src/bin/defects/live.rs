@@ -1,0 +1,13 @@
+//! The defects that the tests of live grains must find. The rule of each is the name of its test.
+
+mod hooks;
+mod hosting;
+mod limits;
+mod topics;
+mod write_behind;
+
+use crate::table::Defect;
+
+pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
+    [hooks::DEFECTS, hosting::DEFECTS, limits::DEFECTS, topics::DEFECTS, write_behind::DEFECTS].into_iter().flatten()
+}

@@ -1,0 +1,5 @@
+//! Defects of live topics.
+
+use crate::table::Defect;
+
+pub(super) const DEFECTS: &[Defect] = &[];
