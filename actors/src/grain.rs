@@ -368,8 +368,14 @@ impl GrainContext {
     /// that activated it. If that message has expired, the grain is deactivated within 10 s.
     pub fn stop(&self) {
         // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
-        if self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE {
-            self.cluster.deactivate(self.activation);
+        if self.change_phase(ACTIVATING, STOP_DEFERRED) != ACTIVE {
+            return;
+        }
+        let writes_behind = self.known_driver().is_some_and(|driver| driver.writes_behind());
+        match self.cluster.activation_handle(self.activation).filter(|_| writes_behind) {
+            // Placement would enforce the drain timeout, and so lose the unsaved state in an outage.
+            Some(handle) => handle.drain(DeactivationReason::Stopped),
+            None => self.cluster.deactivate(self.activation),
         }
     }
 

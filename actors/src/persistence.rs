@@ -15,4 +15,6 @@ pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
 pub(crate) use self::driver::deletion::DeletingTurn;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::deletion::DeletionHooks;
+#[cfg(feature = "serde")]
+pub(crate) use self::driver::write_behind::SnapshotEncoder;
 pub(crate) use self::driver::{Driver, KeyedStep, OpenTurn, TurnEnd};

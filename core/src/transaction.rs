@@ -4,7 +4,7 @@
 //!
 //! # Guarantees
 //! - Everything that a transactional turn changes and sends is stored in one commit. No reply is sent before the
-//!   commits that it depends on.
+//!   commits that it depends on, unless the change is [written behind](write_behind).
 //! - A durable call is a row in the inbox of its target (a transactional outbox). The commit that handles it removes
 //!   the row, and fails if the row is gone. So the call takes effect once, however often it is attempted.
 //! - Each commit is conditional on the version of the grain's record that it replaces (optimistic concurrency). An
@@ -46,6 +46,7 @@ mod snapshot;
 mod stored;
 #[cfg(test)]
 mod tests;
+pub mod write_behind;
 
 pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
 pub use self::batch::key_scope::scoped_key;

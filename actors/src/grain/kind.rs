@@ -84,6 +84,7 @@ impl Kind {
             idle_after: Some(Duration::from_secs(60)),
             activation_timeout: Some(Duration::from_secs(60)),
             turn_timeout: None,
+            write_behind_delay: Duration::from_secs(5),
             step_timeout: None,
             max_concurrent_jobs: None,
             max_concurrent_durable_calls: None,
@@ -154,6 +155,17 @@ impl Kind {
     #[must_use]
     pub fn turn_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).turn_timeout = timeout.into();
+        self
+    }
+
+    /// Sets the time within which the changes of methods with `#[call(write_behind)]` are stored, and so how much a
+    /// crash can lose. The default is 5 s.
+    ///
+    /// The commit begins after 60 % to 90 % of this time, and stores all changes of the grain up to then.
+    #[doc(alias("flush interval", "write-back"))]
+    #[must_use]
+    pub fn write_behind_delay(mut self, delay: Duration) -> Self {
+        Arc::make_mut(&mut self.settings).write_behind_delay = delay;
         self
     }
 

@@ -1,5 +1,6 @@
 //! Runs the transaction [`Machine`] of an activation: holds it behind a mutex and performs its effects.
 
+mod actions;
 pub(super) mod deletion;
 mod io;
 mod permit;
@@ -9,6 +10,7 @@ mod series;
 #[cfg(feature = "serde")]
 mod snapshots;
 mod turns;
+pub(super) mod write_behind;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,10 +29,12 @@ use gristmill_transport::watch;
 use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::Instant;
 
+use self::actions::Actions;
 use self::deletion::DeletionHooks;
 use self::io::Io;
 use self::permit::{MessageQueue, TurnPermit};
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
+use self::write_behind::Flusher;
 use super::effects::report;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
@@ -90,12 +94,15 @@ struct DriverState {
     awaited_permit: Option<oneshot::Receiver<Box<TurnPermit>>>,
     /// Set once a message of a topic has waited for a permit. Each waiting message has a reference.
     message_queue: Option<Arc<MessageQueue>>,
+    /// Set if the kind has write-behind methods.
+    flusher: Option<Box<Flusher>>,
 }
 
 /// A caller that is waiting for the machine's verdict.
 struct CommitWaiter {
     deadline: Option<Instant>,
     kind: WaiterKind,
+    actions: Option<Box<Actions>>,
     _permit: Option<Box<TurnPermit>>,
 }
 
@@ -151,6 +158,7 @@ impl Driver {
             must_reload: false,
             awaited_permit: None,
             message_queue: None,
+            flusher: None,
         };
         Self {
             storage,
@@ -226,6 +234,7 @@ impl Driver {
         let node = self.cluster.instance();
         // Only an immediate shutdown is treated like a crash.
         let is_crash = node.is_stopping() && !node.is_draining.load(Ordering::SeqCst) && node.fenced().is_none();
+        self.end_write_behind();
         let input = if is_crash { Input::Abort } else { Input::Close };
         self.submit(self.lock(), input);
 
@@ -243,8 +252,9 @@ impl Driver {
 
     /// Fails the reads of a struct grain, and drops its state, which cached references to the activation would
     /// otherwise keep alive.
-    pub(crate) fn end_reads(&self, failure: Failure) {
+    pub(crate) fn end_reads(self: &Arc<Self>, failure: Failure) {
         let Some(struct_grain) = &self.struct_grain else { return };
+        self.end_write_behind();
         // The first failure is the cause.
         drop(struct_grain.ended.set(failure));
         let state = self.lock().machine.take_snapshot();
@@ -292,7 +302,16 @@ impl Driver {
             Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
         inner.machine.handle(environment, input, &mut out);
         self.is_closed.store(!inner.machine.is_open(), Ordering::Release);
-        inner.must_reload |= out.effects().iter().any(|effect| matches!(effect, Effect::Reload));
+        for effect in out.effects() {
+            match effect {
+                Effect::Reload => inner.must_reload = true,
+                Effect::Reply(CommitWaiter { actions: Some(actions), .. }, Verdict::Confirmed) => actions.run(),
+                _ => {}
+            }
+        }
+        if let DriverState { machine, flusher: Some(flusher), .. } = &mut *inner {
+            flusher.update(machine.unsaved_since(), &self.cluster.instance().telemetry.metrics);
+        }
         inner.publish();
         drop(inner);
 
@@ -302,7 +321,7 @@ impl Driver {
         let mut next = Continuation::default();
         for effect in out.drain_effects() {
             match effect {
-                Effect::Flush => self.continue_with(Io::Flush, &mut next),
+                Effect::Prepare => self.continue_with(Io::Prepare, &mut next),
                 Effect::Commit(write) => self.continue_with(Io::Commit(write), &mut next),
                 Effect::Scan(Scan::Answers, ranges, limit) => next.lookup = Lookup { ranges, limit },
                 Effect::Scan(purpose, ranges, limit) => self.continue_with(Io::Scan(purpose, ranges, limit), &mut next),
@@ -315,6 +334,7 @@ impl Driver {
                 Effect::Enqueue => self.enqueue_ticket(),
                 Effect::Reply(caller, verdict) => caller.answer(verdict),
                 Effect::Deactivate => self.cluster.deactivate(self.activation),
+                Effect::WriteBehind(effect) => self.perform_write_behind(effect),
                 // Handled above, under the lock, so that the cell sees it as soon as the machine has settled.
                 Effect::Reload => {}
             }
@@ -343,6 +363,7 @@ impl Driver {
             Event::Call(event) => report(node, event),
             Event::ScanFailed(error) => logging::warn!(%identity, %error, "failed to read durable calls"),
             Event::CommitFailed(error) => self.report_deactivation(&after_activation(error).into()),
+            Event::WriteBehind(event) => self.report_write_behind(event),
             Event::FoundStale => self.report_deactivation(&StorageError::StaleWriter.into()),
         }
     }
@@ -374,7 +395,7 @@ impl DriverState {
 
 impl CommitWaiter {
     const fn new(deadline: Option<Instant>, kind: WaiterKind) -> Self {
-        Self { deadline, kind, _permit: None }
+        Self { deadline, kind, actions: None, _permit: None }
     }
 
     fn take_reply(&mut self) -> ReplyTo {

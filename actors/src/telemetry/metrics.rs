@@ -1,7 +1,12 @@
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::runtime::clock::wall_clock;
 use crate::runtime::sharded::Sharded;
+use crate::runtime::sync::lock;
 
 /// The error returned when metrics are unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +47,9 @@ macro_rules! kind {
         MetricKind::Gauge
     };
     (DurationGauge) => {
+        MetricKind::Gauge
+    };
+    (AgeGauge) => {
         MetricKind::Gauge
     };
     ($counter:ident) => {
@@ -153,6 +161,10 @@ metrics! {
     missed_cancellations: Counter as u64,
     /// Jobs that ended on this member although their replay had diverged from their recorded steps.
     diverged_jobs: Counter as u64,
+    /// Age of the oldest write-behind change on this member that is not stored yet.
+    unsaved_state_age: AgeGauge as Duration in "seconds",
+    /// Activations that ended on this member before their write-behind changes were known to be stored.
+    lost_unsaved_states: Counter as u64,
     /// Messages that a system actor of this node refused because its queue was full.
     shed: Counter as u64,
     /// Malformed or unexpected messages from peers.
@@ -263,6 +275,31 @@ impl DurationGauge {
 
     fn get(&self) -> Duration {
         Duration::from_nanos(self.0.get())
+    }
+}
+
+/// The age of the oldest of many items. It counts the items for each time, in milliseconds on the wall clock.
+#[derive(Debug, Default)]
+pub(crate) struct AgeGauge(Mutex<BTreeMap<u64, usize>>);
+
+impl AgeGauge {
+    /// Adds, removes or changes the time of an item.
+    pub(crate) fn replace(&self, old: Option<u64>, new: Option<u64>) {
+        let mut counts = lock(&self.0);
+        if let Some(Entry::Occupied(mut count)) = old.map(|old| counts.entry(old)) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+        if let Some(new) = new {
+            *counts.entry(new).or_default() += 1;
+        }
+    }
+
+    fn get(&self) -> Duration {
+        let oldest = lock(&self.0).keys().next().copied();
+        Duration::from_millis(oldest.map_or(0, |oldest| wall_clock().saturating_sub(oldest)))
     }
 }
 

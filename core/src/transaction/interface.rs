@@ -16,6 +16,7 @@ use super::batch::turn::Transaction;
 use super::outcome::{CallEvent, Outcome, Verdict};
 use super::stored::commit::{Appended, NewData, RowChange, Rows, Write};
 use super::stored::format::{Due, StoredCall};
+use super::write_behind;
 
 /// The external state that a machine may read while it handles an input.
 #[derive(Clone, Copy)]
@@ -51,8 +52,8 @@ pub enum Input<C, S, E> {
     Read(C),
     /// A non-transactional turn waits until this state and these index entries are stored.
     Save(C, NewData, Vec<(Bytes, RowChange)>),
-    /// The answer to [`Effect::Flush`].
-    Flush,
+    /// The answer to [`Effect::Prepare`].
+    Prepare,
     /// The answer to [`Effect::Commit`], with the positions of the appended rows if the backend reports them.
     Committed(Result<Vec<Appended>, CommitError<E>>),
     /// The answer to [`Effect::Scan`].
@@ -63,6 +64,8 @@ pub enum Input<C, S, E> {
     Close,
     /// Like `Close`, but the process is exiting too, so attempt markers stay.
     Abort,
+    /// Concerns changes that are written behind.
+    WriteBehind(write_behind::Input<E>),
 }
 
 /// Why a commit was not confirmed.
@@ -99,15 +102,15 @@ pub enum Load {
     Grain(u64),
     /// Checks whether the activation is stale. The number is as for `Grain`.
     Check(u64),
-    /// Determines whether a save with an unknown outcome was applied.
+    /// Determines whether a save or a flush with an unknown outcome was applied.
     Resolve,
 }
 
 /// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect<C, S, E> {
-    /// Lets the turns run that are ready, so that they share a commit, and then answers with [`Input::Flush`].
-    Flush,
+    /// Lets the turns run that are ready, so that they share a commit, and then answers with [`Input::Prepare`].
+    Prepare,
     /// Stores all changes atomically.
     Commit(Write<S>),
     /// Reads the first rows of each range, up to a limit for each, in ascending order.
@@ -133,6 +136,8 @@ pub enum Effect<C, S, E> {
     Reload,
     /// Deactivates the grain, without calling `on_deactivate`.
     Deactivate,
+    /// Concerns changes that are written behind.
+    WriteBehind(write_behind::Effect<S>),
 }
 
 /// An event emitted by the machine of an activation.
@@ -146,6 +151,8 @@ pub enum Event<E> {
     FoundStale,
     /// Durable calls could not be read, and wait for the next wake.
     ScanFailed(E),
+    /// Concerns changes that are written behind.
+    WriteBehind(write_behind::Event<E>),
 }
 
 impl fmt::Debug for Environment<'_> {

@@ -1,6 +1,7 @@
 //! The transactions of one activation.
 
 mod committing;
+mod flushing;
 mod reads;
 mod turns;
 
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
 
 use super::batch::idempotency::{AnswerLookups, IdempotencyKey};
-use super::batch::pipeline::{BatchKind, BatchPhase, Cause, Pipeline};
+use super::batch::pipeline::{Batch, BatchKind, BatchPhase, Cause, Pipeline};
 use super::delivery::inbox::Inbox;
 use super::delivery::schedule::Schedule;
 use super::interface::{Effect, Environment, Event, Input, Load, Scan};
@@ -23,6 +24,7 @@ use super::snapshot::Snapshot;
 use super::stored::commit::{RowChange, Rows};
 use super::stored::format::{Due, Sequence};
 use super::stored::version::Version;
+use super::write_behind::WriteBehind;
 use crate::outbox::Outbox;
 use crate::work::priority::TimeSlice;
 
@@ -66,6 +68,8 @@ pub struct Machine<C, S, E> {
     sequence: Sequence,
     /// None until the first wake.
     calls: Option<Box<Calls>>,
+    /// None until the first change is written behind, and once nothing more may be flushed.
+    write_behind: Option<Box<WriteBehind<E>>>,
 }
 
 /// Transitions only go down this list.
@@ -74,7 +78,7 @@ enum Status {
     Open,
     /// No new turn begins, but finished turns are committed.
     Closed,
-    /// Nothing is committed except the removal of attempt markers.
+    /// Nothing is committed except flushes and the removal of attempt markers.
     Broken,
 }
 
@@ -117,6 +121,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             checks: None,
             sequence: Sequence { epoch: epoch.get(), number: 1 },
             calls: None,
+            write_behind: None,
         }
     }
 
@@ -137,10 +142,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Input::TurnEnded(caller, outcome, transaction) => self.end_turn(caller, outcome, transaction, now, out),
             Input::Read(caller) => self.read(caller, now, out),
             Input::Save(caller, state, entries) => self.save(caller, state, entries, out),
-            Input::Flush => self.prepare(out),
+            Input::Prepare => self.prepare(out),
             Input::Committed(result) => self.committed(result, environment, out),
             Input::Scanned(scan, result) => self.scanned(scan, result, environment, out),
             Input::Loaded(load, result) => self.loaded(load, result, environment, out),
+            Input::WriteBehind(input) => self.handle_write_behind(input, now, out),
             Input::Close => self.status = self.status.max(Status::Closed),
             Input::Abort => {
                 self.status = self.status.max(Status::Closed);
@@ -182,10 +188,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.activated
     }
 
-    /// Whether no commit is pending.
+    /// Whether no commit is pending, other than flushes.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.pipeline.is_empty()
+        self.pipeline.is_empty() || self.write_behind.is_some() && self.pipeline.batches().all(Batch::is_flush)
     }
 
     /// Whether turns were lost, or the state is out of date. Nothing that the grain does may leave the member then.
@@ -197,7 +203,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Whether the next turn has to wait until the machine is settled.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.pipeline.is_full()
+        self.pipeline.is_full() || self.write_behind.is_some() && self.has_exclusive_turn()
     }
 
     /// Whether the grain has loaded the version of its record, which it must do before it reads rows or tables.
@@ -273,9 +279,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         } else if self.is_settled() {
             self.release_calls(out);
         }
-        if self.pipeline.phase == BatchPhase::Idle && !self.is_settled() {
-            self.pipeline.phase = BatchPhase::Flushing;
-            out.effect(Effect::Flush);
+        if self.pipeline.phase == BatchPhase::Idle && !self.pipeline.is_empty() {
+            self.pipeline.phase = BatchPhase::Collecting;
+            out.effect(Effect::Prepare);
+        }
+        if self.write_behind.is_some() {
+            self.schedule_flush(out);
         }
     }
 
@@ -294,6 +303,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     fn read_calls(&mut self, environment: Environment<'_>, out: &mut Out<C, S, E>) {
         let Some(calls) = &mut self.calls else { return };
+        // Their turns could not commit.
+        if self.write_behind.as_ref().is_some_and(|it| it.failure.is_some()) {
+            return;
+        }
         if let Some((range, limit)) = calls.inbox.scan(&self.grain, environment, &self.pipeline) {
             out.effect(Effect::Scan(Scan::Inbox, vec![range], limit));
         }
@@ -340,6 +353,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         out: &mut Out<C, S, E>,
     ) {
         let commits = match load {
+            Load::Resolve if self.is_flushing() => {
+                self.flush_resolved(result, environment, out);
+                return;
+            }
             Load::Resolve => {
                 self.resolved(result.ok(), environment, out);
                 return;
@@ -389,11 +406,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// Deactivates the grain and prevents further commits.
+    /// Prevents further commits of turns, and deactivates the grain once its acknowledged changes are flushed.
     fn shut(&mut self, out: &mut Out<C, S, E>) {
         if self.status != Status::Broken {
             self.status = Status::Broken;
-            out.effect(Effect::Deactivate);
+            if self.write_behind.is_none() {
+                out.effect(Effect::Deactivate);
+            }
         }
     }
 }

@@ -64,7 +64,7 @@ impl Activation {
     }
 
     fn flush(&mut self) -> Effects {
-        self.step(Input::Flush)
+        self.step(Input::Prepare)
     }
 
     fn stored(&mut self) -> Effects {

@@ -59,7 +59,7 @@ pub const fn has_message_expired(published: u64, earlier_failures: u32, now: u64
 }
 
 /// A number up to `max`, which is independent for each id and attempt.
-pub(super) fn jitter(id: &[u8], attempt: u32, max: u64) -> u64 {
+pub(crate) fn jitter(id: &[u8], attempt: u32, max: u64) -> u64 {
     let hash = StableHasher::new().field(id).u64(attempt.into()).finish();
     StableHasher::mix(hash) % (max + 1)
 }

@@ -117,6 +117,10 @@ impl Block {
             let problem = format!("`{}` stores nothing, so it cannot have a job: remove `memory`", text(&self.this));
             return Err(Error::new_spanned(method.ident, problem));
         }
+        if self.options.memory && method.is_write_behind {
+            let problem = format!("`{}` stores nothing: remove `write_behind` or `memory`", text(&self.this));
+            return Err(Error::new_spanned(method.ident, problem));
+        }
         for parameter in &method.parameters {
             let Parameter::Services(own) = parameter else { continue };
             let first = text(self.services.get_or_insert_with(|| own.clone()));

@@ -53,7 +53,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
 /// Generates an element of `__METHODS`.
 fn table_entry((id, method): (usize, &Method)) -> TokenStream {
     let support = quote!(::gristmill::generated::structure);
-    let Method { name, conditions, is_self_only, is_async, is_prost, .. } = method;
+    let Method { name, conditions, is_self_only, is_write_behind, is_async, is_prost, .. } = method;
     let shape = match method.shape {
         Shape::Change => quote!(Change),
         Shape::Read => quote!(Read),
@@ -66,7 +66,7 @@ fn table_entry((id, method): (usize, &Method)) -> TokenStream {
         #(#conditions)*
         #support::Method {
             id: #id, name: #name, shape: #support::Shape::#shape, is_self_only: #is_self_only,
-            is_async: #is_async, is_prost: #is_prost,
+            is_write_behind: #is_write_behind, is_async: #is_async, is_prost: #is_prost,
             has_context: #has_context, has_arguments: #has_arguments,
         }
     }

@@ -36,6 +36,7 @@ pub(super) struct Method {
     pub(super) shape: Shape,
     pub(super) is_self_only: bool,
     pub(super) is_subscriber: bool,
+    pub(super) is_write_behind: bool,
     pub(super) is_async: bool,
     /// It serves the calls of a trait grain, and is not on the client.
     pub(super) is_prost: bool,
@@ -110,6 +111,7 @@ impl Method {
             shape: if output.item.is_some() { Shape::Stream } else { shape },
             is_self_only: options.is_self_only,
             is_subscriber: options.is_subscriber,
+            is_write_behind: options.is_write_behind,
             is_async: signature.asyncness.is_some(),
             is_prost: options.is_prost,
             parameters,
@@ -145,6 +147,9 @@ impl Method {
         if self.is_subscriber && (self.shape != Shape::Change || self.arguments().count() != 1) {
             let problem = "a subscriber takes `&mut self` and one argument, the message of the topic";
             return Err(Error::new_spanned(&self.ident, problem));
+        }
+        if self.is_write_behind && self.shape != Shape::Change {
+            return Err(Error::new_spanned(&self.ident, "only a method with `&mut self` can have `write_behind`"));
         }
         for (index, Argument { ident, key, .. }) in self.arguments().enumerate() {
             if self.is_prost && index > 0 {

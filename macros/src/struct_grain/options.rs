@@ -92,6 +92,7 @@ pub(super) struct CallOptions {
     pub(super) is_prost: bool,
     pub(super) is_self_only: bool,
     pub(super) is_subscriber: bool,
+    pub(super) is_write_behind: bool,
 }
 
 impl CallOptions {
@@ -115,9 +116,11 @@ impl CallOptions {
                     }
                     "self_only" => options.is_self_only = true,
                     "subscriber" => options.is_subscriber = true,
+                    "write_behind" => options.is_write_behind = true,
                     _ => {
                         return Err(meta.error(
-                            "expected either `name = \"method\"` or `prost = \"method\"`, `self_only` or `subscriber`",
+                            "expected either `name = \"method\"` or `prost = \"method\"`, `self_only`, `subscriber` or \
+                             `write_behind`",
                         ));
                     }
                 }

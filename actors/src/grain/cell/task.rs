@@ -295,8 +295,7 @@ impl<G: Grain> Cell<G> {
         if let Some(driver) = self.context.known_driver() {
             // Earlier turns still commit.
             driver.end_turn(ReplyTo::default(), None, error);
-            driver.close();
-            driver.settled().await;
+            driver.finish().await;
         }
         Break(reason)
     }
@@ -386,6 +385,7 @@ impl<G: Grain> Cell<G> {
             driver.settled().await;
             if driver.is_closed() {
                 // The grain's memory differs from what is stored.
+                driver.finish().await;
                 return TaskExit::Deactivated(DeactivationReason::Stopped);
             }
         }
@@ -402,8 +402,7 @@ impl<G: Grain> Cell<G> {
             );
         }
         if let Some(driver) = self.context.known_driver() {
-            driver.close();
-            driver.settled().await;
+            driver.finish().await;
         }
         TaskExit::Deactivated(reason)
     }

@@ -253,6 +253,7 @@ fn settings() -> KindSettings {
         idle_after: None,
         activation_timeout: None,
         turn_timeout: None,
+        write_behind_delay: Duration::ZERO,
         step_timeout: None,
         max_concurrent_jobs: None,
         max_concurrent_durable_calls: None,

@@ -25,7 +25,7 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) enum Io {
-    Flush,
+    Prepare,
     Sleep(Duration),
     Commit(Write<Sql>),
     Scan(Scan, Vec<Range<Bytes>>, usize),
@@ -48,13 +48,13 @@ impl Driver {
     }
 
     /// Returns the machine's next input, if the effect has one.
-    async fn perform(&self, io: Io) -> Option<Input> {
+    pub(super) async fn perform(&self, io: Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
                 wake(self.cluster.clone(), grain, &due).await;
                 None
             }
-            Io::Flush => Some(Input::Flush),
+            Io::Prepare => Some(Input::Prepare),
             Io::Sleep(delay) => {
                 sleep(delay).await;
                 Some(Input::Timer)
@@ -82,7 +82,7 @@ impl Driver {
         let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing)?;
         let version = record.map(|record| record.version);
         if resolves_commit {
-            self.confirm_membership().await?;
+            self.confirm_membership().await.map_err(changed_nothing)?;
         }
         Ok(version)
     }
@@ -174,6 +174,9 @@ impl Driver {
     /// A commit may take until the latest deadline of its callers. Without callers, it runs at background priority.
     fn caller_of_commit(&self) -> StorageCaller {
         let inner = self.lock();
+        if inner.machine.survives_failed_commit() {
+            return StorageCaller::default();
+        }
         let callers = || inner.machine.committing_for().filter(|caller| !matches!(caller.kind, WaiterKind::Read(_)));
         let deadlines = callers().map(|caller| caller.deadline);
         let end = deadlines.reduce(|one, other| one.zip(other).map(|(one, other)| one.max(other))).flatten();

@@ -16,6 +16,7 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::actions::Actions;
 use super::permit::TurnPermit;
 use super::{CommitWaiter, Driver, Input, Lookup, WaiterKind};
 use crate::call::metadata::Values;
@@ -39,10 +40,11 @@ pub(crate) struct OpenTurn {
     pub(super) id: Option<u128>,
     key: Option<IdempotencyKey>,
     /// An error that prevents the turn from committing.
-    problem: Option<GrainError>,
+    pub(super) problem: Option<GrainError>,
     /// A read has failed.
     pub(super) is_interrupted: bool,
     pub(super) permit: Option<Box<TurnPermit>>,
+    actions: Option<Box<Actions>>,
 }
 
 /// The information that the cell needs after a turn.
@@ -67,6 +69,13 @@ impl OpenTurn {
     /// Makes the turn fail, whatever its method returns.
     pub(crate) fn fail(&mut self, problem: GrainError) {
         self.problem.get_or_insert(problem);
+    }
+
+    /// Runs `action` when the turn is confirmed, and never if it is undone. It runs under the driver's lock, so it must
+    /// be brief, and must use neither the driver nor the cell.
+    #[allow(dead_code)]
+    pub(crate) fn after_commit(&mut self, action: impl FnOnce() + Send + 'static) {
+        self.actions.get_or_insert_default().push(action);
     }
 
     /// The turn's id, which is the same in each attempt of a durable call or a call with an idempotency key.
@@ -152,6 +161,7 @@ impl Driver {
 
     /// Looks up the stored replies for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
+        self.check_flushes()?;
         let Lookup { ranges, limit } = self.submit(self.lock(), Input::LookUp(keys)).lookup;
         let rows = self.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
@@ -207,6 +217,7 @@ impl Driver {
     /// cannot be part of a commit, and a remaining one would reactivate the grain.
     pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<Vec<Reminder>, StorageError> {
         let deletes = self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false);
+        self.flush_and_wait().await?;
         if !deletes {
             self.learn_version().await?;
             self.start_series().await?;
@@ -289,6 +300,9 @@ impl Driver {
             Some(_) => false,
         };
         if is_done {
+            if let Some(actions) = turn.as_ref().and_then(|turn| turn.actions.as_ref()) {
+                actions.run();
+            }
             drop(inner);
             self.turn_ended();
             reply.answer(answer);
@@ -298,13 +312,21 @@ impl Driver {
         let is_interrupted = turn.as_ref().is_some_and(|turn| turn.is_interrupted);
         let problem = turn.as_mut().and_then(|turn| turn.problem.take());
         let permit = turn.as_mut().and_then(|turn| turn.permit.take());
+        let actions = turn.as_mut().and_then(|turn| turn.actions.take());
         let transaction = turn.map(|turn| turn.transaction);
         let answer = problem.map_or(answer, Err);
         let outcome = self.outcome_of(&answer, is_interrupted);
         let has_failed = answer.is_err();
+        let actions = actions.filter(|_| !has_failed);
 
+        if inner.flusher.is_some() && inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed)) {
+            drop(inner);
+            // After an error, the machine fails the turn.
+            drop(self.flush());
+            inner = self.lock();
+        }
         inner.read = Weak::new();
-        let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer), _permit: permit };
+        let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer), actions, _permit: permit };
         self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
         self.turn_ended();
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }

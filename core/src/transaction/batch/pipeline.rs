@@ -42,7 +42,7 @@ pub(crate) enum BatchPhase {
     /// Nothing is in flight.
     Idle,
     /// The batch still accepts turns.
-    Flushing,
+    Collecting,
     /// Rows that it replaces are being read.
     Preparing,
     Committing,
@@ -71,12 +71,15 @@ pub(crate) struct Batch<W, S> {
 pub(crate) enum BatchKind {
     /// Any number of turns, and changes that belong to no turn.
     Shared,
-    /// One turn with SQL or a deletion, and its cause. The database may reject it without failing other turns.
+    /// One turn and its cause, which can be undone without failing other turns. It has SQL or a deletion, or its grain
+    /// writes behind.
     Exclusive(Option<Box<Cause>>),
     /// A save outside of a transaction. The activation survives its failure, unless it is stale.
     Save,
     /// Removes an attempt marker during deactivation. It does not depend on the state.
     Release,
+    /// The changes that were written behind since this time. No reply waits for it.
+    Flush { since: u64 },
 }
 
 /// The cause of a turn, other than an ordinary call.
@@ -109,7 +112,7 @@ impl<W, S> Pipeline<W, S> {
 
     /// The batch that takes the next changes.
     pub(crate) fn open(&mut self, kind: BatchKind) -> &mut Batch<W, S> {
-        let is_sealed = self.batches.len() == 1 && self.phase > BatchPhase::Flushing;
+        let is_sealed = self.batches.len() == 1 && self.phase > BatchPhase::Collecting;
         let shares = |last: &mut Batch<W, S>| kind == BatchKind::Shared && last.kind == BatchKind::Shared && !is_sealed;
         let batch = self.batches.pop_back_if(shares).unwrap_or_else(|| {
             self.opened += 1;
@@ -148,6 +151,16 @@ impl<W, S> Pipeline<W, S> {
         Some(batch)
     }
 
+    /// Takes the exclusive batch, whose commit has ended or will not be sent. Its number passes to the batch before it,
+    /// so that no reader waits for it forever.
+    pub(crate) fn take_exclusive(&mut self) -> Option<Batch<W, S>> {
+        let position = self.batches.iter().position(Batch::is_exclusive)?;
+        let Some(previous) = position.checked_sub(1) else { return self.confirm_first() };
+        let batch = self.batches.remove(position)?;
+        self.batches.get_mut(previous)?.number = batch.number;
+        Some(batch)
+    }
+
     /// The batch that a turn without changes has to wait for.
     pub(crate) fn last_turn(&mut self) -> Option<&mut Batch<W, S>> {
         self.batches.iter_mut().rfind(|batch| batch.has_turn)
@@ -174,6 +187,14 @@ impl<W, S> Pipeline<W, S> {
 }
 
 impl<W, S> Batch<W, S> {
+    pub(crate) const fn is_exclusive(&self) -> bool {
+        matches!(self.kind, BatchKind::Exclusive(_))
+    }
+
+    pub(crate) const fn is_flush(&self) -> bool {
+        matches!(self.kind, BatchKind::Flush { .. })
+    }
+
     fn new(number: u64, kind: BatchKind) -> Self {
         Self {
             number,

@@ -297,24 +297,33 @@ impl Jobs {
     /// with the attempts and the error of the job that has failed most often since its last step. It counts as
     /// sent when that job began to fail, or else when the oldest job started.
     pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
-        let id = wake_up_id();
         self.is_watched = later.is_none() && !self.is_empty();
+        turn.transaction.calls.push(self.wake_up(turn.grain, later, turn.now));
+    }
+
+    /// The wake-up that a flush schedules, so that a job that waits sees its state even if the process crashes then.
+    #[must_use]
+    pub fn wake_up_for_flush(&self, grain: &ClusterIdentity, now: u64) -> Option<Outgoing> {
+        (!self.is_empty() && !self.is_watched).then(|| self.wake_up(grain, None, now))
+    }
+
+    fn wake_up(&self, grain: &ClusterIdentity, later: Option<u64>, now: u64) -> Outgoing {
+        let id = wake_up_id();
         if self.is_empty() {
-            turn.transaction.calls.push(Outgoing::Unschedule(id));
-            return;
+            return Outgoing::Unschedule(id);
         }
 
-        let mut call = StoredCall::new(turn.grain, JOB, Bytes::new(), u128::from_be_bytes(id));
-        call.sender = Some(turn.grain.clone());
-        call.due = later.unwrap_or(turn.now + WAKE_INTERVAL);
-        call.sent = self.jobs.values().map(|job| job.call.waits_since()).fold(turn.now, u64::min);
+        let mut call = StoredCall::new(grain, JOB, Bytes::new(), u128::from_be_bytes(id));
+        call.sender = Some(grain.clone());
+        call.due = later.unwrap_or(now + WAKE_INTERVAL);
+        call.sent = self.jobs.values().map(|job| job.call.waits_since()).fold(now, u64::min);
         if let Some(job) = self.jobs.values().filter_map(StartedJob::failing).max_by_key(|job| job.attempts) {
             call.failures = job.attempts;
-            call.sent = job.since.min(turn.now);
+            call.sent = job.since.min(now);
             call.failing_job = Some(job.method.into());
             call.last_error = error_prefix(job.method) + job.error;
         }
-        turn.transaction.calls.push(Outgoing::Schedule(id, call));
+        Outgoing::Schedule(id, call)
     }
 
     /// Ends a turn in which the user's code has run: starts and cancels the jobs that it has sent to its own grain and

@@ -6,7 +6,7 @@ use core::mem::take;
 
 use gristmill_messages::ClusterIdentity;
 
-use super::{Machine, Out, Status};
+use super::{Machine, Out, Status, Waiter};
 use crate::transaction::batch::deletion;
 use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase, Cause};
 use crate::transaction::changes::{Changes, Entry, Stored};
@@ -15,6 +15,7 @@ use crate::transaction::interface::{CommitError, Effect, Environment, Event, Loa
 use crate::transaction::outcome::{CallEvent, Outcome, Verdict};
 use crate::transaction::stored::commit::{Appended, RowChange, Rows, Write};
 use crate::transaction::stored::keys;
+use crate::transaction::write_behind;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
     /// Reads what the first batch replaces, or else commits it.
@@ -28,21 +29,28 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             return;
         }
 
-        let state = if batch.kind == BatchKind::Release {
-            None
-        } else {
-            self.version.begin(&self.grain, batch.state.take(), batch.needs_record)
+        let is_flush = batch.is_flush();
+        let state = match batch.kind {
+            BatchKind::Release => None,
+            BatchKind::Flush { .. } => self.version.begin(&self.grain, batch.state.clone(), true),
+            _ => self.version.begin(&self.grain, batch.state.take(), batch.needs_record),
         };
         let write = Write { state, rows: batch.changes.to_rows(), statements: take(&mut batch.statements) };
         self.pipeline.phase = BatchPhase::Committing;
-        out.effect(Effect::Commit(write));
+        if is_flush {
+            out.effect(Effect::WriteBehind(write_behind::Effect::Commit(Box::new(write))));
+        } else {
+            out.effect(Effect::Commit(write));
+        }
     }
 
     pub(super) fn prepared(&mut self, result: Result<Rows, E>, now: u64, out: &mut Out<C, S, E>) {
         let Some(batch) = self.pipeline.first() else { return };
         match (result, &mut batch.deletion) {
             (Err(error), _) => {
-                self.fail(error, out);
+                if self.recover(CommitError::NotStored(error.clone()), out).is_some() {
+                    self.fail(error, out);
+                }
                 return;
             }
             (Ok(rows), Some(deletion)) => {
@@ -59,26 +67,31 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         environment: Environment<'_>,
         out: &mut Out<C, S, E>,
     ) {
+        match result {
+            Ok(appended) => self.confirm(&appended, environment, out),
+            Err(error) => self.commit_failed(error, environment.now, out),
+        }
+    }
+
+    fn commit_failed(&mut self, error: CommitError<E>, now: u64, out: &mut Out<C, S, E>) {
+        let Some(error) = self.recover(error, out) else { return };
         let Some(batch) = self.pipeline.first() else { return };
-        match (result, &mut batch.kind) {
-            (Ok(appended), _) => self.confirm(&appended, environment, out),
-            (Err(CommitError::Unknown(error)), BatchKind::Save) => {
+        match (error, &mut batch.kind) {
+            (CommitError::Unknown(error), BatchKind::Save) => {
                 self.unresolved = Some(Box::new(error));
                 out.effect(Effect::Load(Load::Resolve));
             }
-            (Err(CommitError::NotStored(error)), BatchKind::Save) => self.reject_batch(error, out),
-            (Err(CommitError::Statement(error, outcome)), BatchKind::Exclusive(cause)) => {
+            (CommitError::NotStored(error), BatchKind::Save) => self.reject_batch(error, out),
+            (CommitError::Statement(error, outcome), BatchKind::Exclusive(cause)) => {
                 let cause = cause.take();
-                self.roll_back(cause, outcome, &error, environment.now, out);
+                self.roll_back(cause, outcome, &error, now, out);
             }
-            (Err(CommitError::Conflict(error)), kind) => {
-                self.is_void |= *kind != BatchKind::Release;
+            (CommitError::Conflict(error), kind) => {
+                // Only a row may have changed. The flush of unsaved changes finds out.
+                self.is_void |= *kind != BatchKind::Release && self.write_behind.is_none();
                 self.fail(error, out);
             }
-            (
-                Err(CommitError::NotStored(error) | CommitError::Unknown(error) | CommitError::Statement(error, _)),
-                _,
-            ) => {
+            (CommitError::NotStored(error) | CommitError::Unknown(error) | CommitError::Statement(error, _), _) => {
                 self.fail(error, out);
             }
         }
@@ -107,19 +120,28 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         while self.status == Status::Broken
             && self.pipeline.phase == BatchPhase::Idle
             && self.pipeline.first().is_some_and(|batch| batch.kind != BatchKind::Release)
+            && !self.is_flushing()
             && let Some(batch) = self.pipeline.take_first()
         {
-            self.is_void |= batch.has_turn;
+            self.note_dropped(&batch, out);
             for (caller, _) in batch.waiters {
                 out.effect(Effect::Reply(caller, Verdict::Aborted));
             }
         }
     }
 
-    fn confirm(&mut self, appended: &[Appended], environment: Environment<'_>, out: &mut Out<C, S, E>) {
+    fn note_dropped(&mut self, batch: &Batch<Waiter<C, E>, S>, out: &mut Out<C, S, E>) {
+        if batch.has_turn {
+            self.is_void = true;
+            self.drop_dependent_changes(out);
+        }
+    }
+
+    pub(super) fn confirm(&mut self, appended: &[Appended], environment: Environment<'_>, out: &mut Out<C, S, E>) {
         self.version.confirm();
         let Some(batch) = self.pipeline.confirm_first() else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
+        self.note_stored(&batch, environment.now, out);
         if batch.deletion.is_some() {
             self.has_deleted = true;
             self.calls = None;
@@ -165,6 +187,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
         // No turn has run on top of this one. Treat it as if its method had returned this error.
         self.record(cause, outcome, None, now);
+        self.answer_undone(waiters, error, out);
+    }
+
+    /// Answers the waiters of a turn whose snapshot was undone.
+    pub(super) fn answer_undone(&mut self, waiters: Vec<Waiter<C, E>>, error: &E, out: &mut Out<C, S, E>) {
         if let Some(calls) = &mut self.calls {
             // Calls that it has cancelled are still due.
             calls.schedule.abandon(&mut self.pipeline);
@@ -184,15 +211,18 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.version.revert();
         let Some(batch) = self.pipeline.take_first() else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
-        self.is_void |= batch.has_turn;
+        self.note_dropped(&batch, out);
         for (caller, _) in batch.waiters {
             out.effect(Effect::Reply(caller, Verdict::Failed(error.clone())));
         }
     }
 
-    fn fail(&mut self, error: E, out: &mut Out<C, S, E>) {
+    pub(super) fn fail(&mut self, error: E, out: &mut Out<C, S, E>) {
         if self.is_open() || self.pipeline.first().is_some_and(|batch| batch.kind != BatchKind::Release) {
             out.event(Event::CommitFailed(error.clone()));
+        }
+        if let Some(write_behind) = &mut self.write_behind {
+            write_behind.unconfirmed_version = write_behind.unconfirmed_version.or(self.version.pending());
         }
         self.shut(out);
         self.reject_batch(error, out);

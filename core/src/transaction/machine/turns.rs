@@ -26,10 +26,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         if !self.is_open() {
             return;
         }
+        let may_commit = self.flush_failure().is_none();
         let Some(calls) = self.calls.as_deref_mut() else { return };
         let has_time = calls.slice.admits(now);
         let reader = if calls.is_inbox_next() { &mut calls.inbox.reader } else { &mut calls.schedule.reader };
-        if !reader.has_next() || !has_time && !reader.is_marked() {
+        if !may_commit || !reader.has_next() || !has_time && !reader.is_marked() {
             calls.has_ticket = false;
             calls.slice.end();
             return;
@@ -159,6 +160,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             out.effect(Effect::Reply(caller, Verdict::Aborted));
             return;
         }
+        if let Some(verdict) = self.blocked_by_unsaved(&outcome, transaction.as_deref()) {
+            self.record(cause, Outcome::Interrupted, None, now);
+            out.effect(Effect::Reply(caller, verdict));
+            return;
+        }
 
         self.record(cause, outcome, transaction, now);
         self.update_snapshot(snapshot);
@@ -173,7 +179,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         transaction: Option<Box<Transaction<S>>>,
         now: u64,
     ) {
-        let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive());
+        let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive())
+            || self.write_behind.as_ref().is_some_and(|it| it.needs_exclusive_commit(now));
         let kind = if is_exclusive { BatchKind::Exclusive(None) } else { BatchKind::Shared };
         match cause.as_deref() {
             Some(Cause::Durable(entry)) if matches!(outcome, Outcome::Interrupted) => {
@@ -218,7 +225,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     /// Leaves a durable call where it is. It is read again at the next wake.
-    fn interrupt(&mut self, entry: &Entry) {
+    pub(super) fn interrupt(&mut self, entry: &Entry) {
         let Some(calls) = self.calls.as_deref_mut() else { return };
         if entry.is_scheduled() {
             calls.schedule.abandon(&mut self.pipeline);
@@ -273,7 +280,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     /// Adds the calls that a turn has sent, scheduled or cancelled to the last batch.
-    fn record_outgoing(&mut self, outgoing: Vec<Outgoing>) {
+    pub(super) fn record_outgoing(&mut self, outgoing: Vec<Outgoing>) {
         let Some(Batch { changes, deletion, .. }) = self.pipeline.last() else { return };
         // Forgets what was read of the scheduled call with this id, and returns its key.
         let mut invalidate = |id: [u8; 16]| {

@@ -77,7 +77,10 @@ impl Version {
         needs_record: bool,
     ) -> Option<StateChange> {
         let old = self.known?;
-        self.random = self.random.wrapping_add(1);
+        // All attempts of a flush have one version, since any of them may be the one that is applied.
+        if self.pending.is_none() {
+            self.random = self.random.wrapping_add(1);
+        }
         let version = StableHasher::mix(self.random) >> 1;
         let new = match (data, old) {
             (Some(NewData::Saved { schema, data }), _) => NewState::Record(Record { version, schema, data }),
@@ -92,6 +95,24 @@ impl Version {
     /// Whether `found` is the version after the commit in flight.
     pub(crate) fn is_pending(&self, found: Option<u64>) -> bool {
         self.pending == Some(found)
+    }
+
+    /// The version after the commit in flight.
+    pub(crate) fn pending(&self) -> Option<u64> {
+        self.pending.flatten()
+    }
+
+    /// A number that differs for each activation and commit.
+    pub(crate) const fn random(&self) -> u64 {
+        self.random
+    }
+
+    /// Whether `found` is the known version, or that of an `unconfirmed` commit of this activation, which it then is.
+    pub(crate) fn accept(&mut self, found: Option<u64>, unconfirmed: Option<u64>) -> bool {
+        if found.is_some() && found == unconfirmed {
+            self.known = Some(found);
+        }
+        self.known == Some(found)
     }
 
     pub(crate) fn confirm(&mut self) {

@@ -77,6 +77,12 @@ impl<G: GrainState> Grain for Changes<G> {
         let mut state = G::clone(&current.state);
         let reply = state.__change(method.id, call, &view.0, services).await?;
 
+        if const { Method::has_write_behind::<G>() } && method.is_write_behind {
+            match driver.write_behind(state, |state| current.unsaved(state).into_snapshot()) {
+                Ok(()) => return Ok(reply),
+                Err(uncommitted) => state = uncommitted,
+            }
+        }
         let (next, save) = current.change_to(state, &view.0.scope)?;
         if let Some(jobs) = &self.jobs {
             return jobs.end_change(next, save).map(|()| reply);

@@ -89,6 +89,9 @@ impl<G: GrainState> StructHandle<G> {
         if let Some(jobs) = &jobs {
             activation.driver.set_deletion_hooks(jobs);
         }
+        if const { Method::has_write_behind::<G>() } {
+            activation.driver.enable_write_behind(&activation, settings.write_behind_delay);
+        }
         let make = {
             let activation = Arc::clone(&activation);
             let jobs = jobs.clone();
@@ -185,6 +188,8 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
 
     fn drain(&self, reason: DeactivationReason) {
         self.is_draining.store(true, Ordering::Release);
+        // The running turn may hang until the activation is stopped.
+        self.activation.driver.store_soon();
         self.cell.drain(reason);
     }
 
@@ -206,6 +211,10 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
                 .is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
         };
         if self.activation.take_was_read() || self.jobs.is_some() && has_running_job() {
+            self.cell.reset_idle_time();
+        }
+        // In an outage, the drain timeout would lose the unsaved state.
+        if const { Method::has_write_behind::<G>() } && self.activation.driver.has_unsaved_state() {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)

@@ -138,6 +138,8 @@ pub struct Method {
     pub shape: Shape,
     /// Only the grain itself may call it.
     pub is_self_only: bool,
+    /// It may be answered before its change is stored.
+    pub is_write_behind: bool,
     /// It is an `async fn`.
     pub is_async: bool,
     /// It serves the calls of a trait grain.
@@ -167,6 +169,18 @@ impl Method {
         let mut methods = G::__METHODS;
         while let [method, rest @ ..] = methods {
             if matches!(method.shape, Shape::Job) {
+                return true;
+            }
+            methods = rest;
+        }
+        false
+    }
+
+    /// Whether the grain has a write-behind method. Call it in a `const` block.
+    pub(crate) const fn has_write_behind<G: GrainState>() -> bool {
+        let mut methods = G::__METHODS;
+        while let [method, rest @ ..] = methods {
+            if method.is_write_behind {
                 return true;
             }
             methods = rest;

@@ -2,8 +2,9 @@
 
 use std::any::type_name;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::Jobs;
@@ -23,6 +24,7 @@ use crate::call::storage_error::changed_nothing;
 use crate::grain::durable::turn::Scope;
 use crate::node::index::{self, AnyIndex};
 use crate::persistence::index_status::outdate_unknown;
+use crate::runtime::sync::lock;
 
 /// The contents of a [`Snapshot`]. The machine drops snapshots while it handles an input, which a panic in the user's
 /// destructor must not interrupt.
@@ -59,6 +61,8 @@ struct Stored {
     schema: u32,
     /// The maximum size to save. If the loaded state is larger than the configured limit, its size is the limit.
     limit: usize,
+    /// What the last flush has stored instead. All states that were written behind since this one share it.
+    flushed: Mutex<Option<Arc<Self>>>,
 }
 
 /// A new record, and the changes of its index entries.
@@ -122,54 +126,96 @@ impl<G: GrainState> Current<G> {
         Ok((state, Some(Arc::new(stored))))
     }
 
+    /// The successor after a change that is written behind.
+    pub(crate) fn unsaved(&self, state: G) -> Self {
+        self.successor(state, self.stored.clone())
+    }
+
     /// Returns the successor with a changed state, and what to save for it, if anything.
     pub(crate) fn change_to(&self, state: G, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
-        let next = |state, stored| Self {
-            state: Arc::new(state),
-            revision: self.revision + 1,
-            jobs: self.jobs.clone(),
-            stored,
+        let (Some(Format { codec, .. }), Some(mut old)) = (G::__FORMAT, self.stored.as_ref()) else {
+            return Ok((self.successor(state, None), None));
         };
-        let (Some(Format { codec, .. }), Some(old)) = (G::__FORMAT, &self.stored) else {
-            return Ok((next(state, None), None));
-        };
-        let not_saved = |error| GrainError::internal(format!("the state was not saved: {error}"));
-        let json = codec.json(&state).map_err(not_saved)?;
-        // Two variants of an untagged enum may have the same JSON.
-        if json == old.json && (codec.check_round_trip)(&state, &self.state).is_ok() {
-            return Ok((next(state, Some(Arc::clone(old))), None));
+        let flushed;
+        let mut is_stored = true;
+        if const { Method::has_write_behind::<G>() } {
+            scope.driver.flush()?;
+            // The reply promises that the state is stored, even if an earlier change has set it.
+            is_stored = !scope.driver.has_unsaved_state();
+            flushed = old.latest();
+            old = &flushed;
         }
 
-        let mut retained = old.retained.clone();
+        let json = codec.json(&state).map_err(not_saved)?;
+        // Two variants of an untagged enum may have the same JSON.
+        if is_stored && json == old.json && (codec.check_round_trip)(&state, &self.state).is_ok() {
+            return Ok((self.successor(state, Some(Arc::clone(old))), None));
+        }
+        let (stored, save) = old.replace_by(codec, &state, json, scope)?;
+        Ok((self.successor(state, Some(stored)), Some(save)))
+    }
+
+    /// Returns what a flush has to save, if anything. Later saves are relative to it.
+    pub(crate) fn take_unsaved(&self, scope: &Scope) -> Result<Option<Save>, GrainError> {
+        let (Some(Format { codec, .. }), Some(committed)) = (G::__FORMAT, &self.stored) else { return Ok(None) };
+        let old = committed.latest();
+        let json = codec.json(&self.state).map_err(not_saved)?;
+        if json == old.json {
+            return Ok(None);
+        }
+        let (stored, save) = old.replace_by(codec, &*self.state, json, scope)?;
+        *lock(&committed.flushed) = Some(stored);
+        Ok(Some(save))
+    }
+
+    #[inline]
+    fn successor(&self, state: G, stored: Option<Arc<Stored>>) -> Self {
+        Self { state: Arc::new(state), revision: self.revision + 1, jobs: self.jobs.clone(), stored }
+    }
+}
+
+impl Stored {
+    fn latest(self: &Arc<Self>) -> Arc<Self> {
+        Arc::clone(lock(&self.flushed).as_ref().unwrap_or(self))
+    }
+
+    /// Encodes the record that replaces this one. `json` is that of `state`.
+    #[inline]
+    fn replace_by<G: GrainState>(
+        &self,
+        codec: Codec<G>,
+        state: &G,
+        json: Bytes,
+        scope: &Scope,
+    ) -> Result<(Arc<Self>, Save), GrainError> {
+        let mut retained = self.retained.clone();
         let encoded = match &mut retained {
-            Some(retained) => encode_with(retained, codec, &state, &json, old.limit),
-            None => codec.encode(&state, json.clone(), old.encoding),
+            Some(retained) => encode_with(retained, codec, state, &json, self.limit),
+            None => codec.encode(state, json.clone(), self.encoding),
         };
         let (data, decoded) = encoded.map_err(not_saved)?;
-        check_size(data.len(), old.limit)?;
+        check_size(data.len(), self.limit)?;
 
         // The index builder sees only what is stored, so skipped fields must not count here either.
         let grain = &scope.driver.grain().identity;
         let entries = index::entries_of_state(indexes(scope), grain, &decoded);
-        let rows = old.index_changes(grain, &entries);
+        let rows = self.index_changes(grain, &entries);
 
         if let Some(retained) = &mut retained {
             losses::report_unknown(scope, format_args!("a state `{}`", type_name::<G>()), retained.take_lost());
         }
-        let stored = Arc::new(Stored {
+        let stored = Arc::new(Self {
             json,
             retained: retained.filter(|retained| !retained.is_empty()),
             encoding: encoding_after(codec, &data),
             entries,
             uncertain_entries: Box::default(),
-            ..**old
+            flushed: Mutex::default(),
+            ..*self
         });
-        let record = NewData::Saved { schema: old.schema, data };
-        Ok((next(state, Some(stored)), Some((record, rows))))
+        Ok((stored, (NewData::Saved { schema: self.schema, data }, rows)))
     }
-}
 
-impl Stored {
     fn empty(schema: u32, limit: usize) -> Self {
         Self {
             json: Bytes::new(),
@@ -179,6 +225,7 @@ impl Stored {
             uncertain_entries: Box::default(),
             schema,
             limit,
+            flushed: Mutex::default(),
         }
     }
 
@@ -216,6 +263,10 @@ impl Stored {
         entries.extend(index::entries_of_versions(indexes(scope), &scope.driver.grain().identity, Some(record)));
         self.uncertain_entries = entries.into_iter().collect();
     }
+}
+
+fn not_saved(error: impl Display) -> GrainError {
+    GrainError::internal(format!("the state was not saved: {error}"))
 }
 
 /// The encoding of the record that replaces `stored`.

@@ -267,9 +267,9 @@ impl World {
     fn perform(&mut self, number: usize, effect: Effect) {
         let cell = &mut self.cells[number];
         match effect {
-            Effect::Flush => {
+            Effect::Prepare => {
                 let delay = self.random.random_range(0..2);
-                self.schedule(delay, Event::Input(number, Input::Flush));
+                self.schedule(delay, Event::Input(number, Input::Prepare));
             }
             Effect::Commit(write) => self.send_commit(number, write),
             Effect::Scan(scan, ranges, limit) => self.ask(Owner::Cell(number), Query::scan(Some(scan), ranges, limit)),
@@ -296,6 +296,7 @@ impl World {
                 cell.phase = Phase::Paused;
             }
             Effect::Deactivate => cell.is_draining = true,
+            Effect::WriteBehind(_) => unreachable!("only the simulation of real nodes writes behind"),
         }
     }
 

@@ -1,0 +1,36 @@
+//! Encodes the changes that were written behind.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use gristmill_core::transaction::Snapshot;
+use gristmill_core::transaction::write_behind::Flush;
+use gristmill_storage::StorageError;
+
+use crate::call::GrainError;
+use crate::grain::durable::turn::Scope;
+use crate::grain::panic_message;
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::definition::GrainState;
+use crate::grain::struct_grain::shared::state::Current;
+use crate::persistence::SnapshotEncoder;
+use crate::runtime::clock::wall_clock;
+
+impl<G: GrainState> SnapshotEncoder for Activation<G> {
+    fn encode(&self, snapshot: &Snapshot) -> Result<Option<Box<Flush>>, StorageError> {
+        let scope = Scope { context: self.context.for_turn(), driver: Arc::clone(&self.driver) };
+        match catch_unwind(AssertUnwindSafe(|| flush_of::<G>(snapshot, &scope))) {
+            Ok(flush) => flush.map_err(|error| StorageError::Invalid(error.message)),
+            Err(panic) => {
+                Err(StorageError::Invalid(format!("encoding the state panicked: {}", panic_message(&*panic))))
+            }
+        }
+    }
+}
+
+fn flush_of<G: GrainState>(snapshot: &Snapshot, scope: &Scope) -> Result<Option<Box<Flush>>, GrainError> {
+    let current = Current::<G>::of(Some(snapshot))?;
+    let Some((state, entries)) = current.take_unsaved(scope)? else { return Ok(None) };
+    let wake_up = current.jobs.as_ref().and_then(|jobs| jobs.wake_up_for_flush(scope.driver.grain(), wall_clock()));
+    Ok(Some(Box::new(Flush { state, entries, wake_up })))
+}

@@ -1,0 +1,230 @@
+//! Performs the flushes of changes that were [written behind](gristmill_core::transaction::write_behind).
+//!
+//! A flush bypasses the mailbox, so that neither a backlog nor a long turn delays it.
+#![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains write behind"))]
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use gristmill_core::transaction::write_behind::{self, Change, Effect, Event, Flush};
+use gristmill_core::transaction::{CommitError, Snapshot, Write};
+use gristmill_storage::{Sql, StorageError};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::io::Io;
+use super::{Driver, Input};
+use crate::call::outcome::Outcome;
+use crate::call::storage_error::{after_activation, changed_nothing};
+use crate::runtime::clock::milliseconds;
+use crate::runtime::sync::lock;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::warn_throttled;
+
+/// Encodes the snapshots of an activation, whose type belongs to a higher layer.
+pub(crate) trait SnapshotEncoder: Send + Sync {
+    /// Returns what has changed since the last flush or commit, if anything.
+    fn encode(&self, snapshot: &Snapshot) -> Result<Option<Box<Flush>>, StorageError>;
+}
+
+/// What the driver of a kind with write-behind methods has.
+pub(super) struct Flusher {
+    delay: Duration,
+    /// The value that this activation has in the metric.
+    unsaved_since: Option<u64>,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    /// Locked until a flush is in the pipeline, because the next one is relative to it. Lock it before the driver.
+    encoder: Mutex<Weak<dyn SnapshotEncoder>>,
+    /// Notified after each input to the machine.
+    progress: Notify,
+}
+
+impl Flusher {
+    pub(super) fn update(&mut self, unsaved_since: Option<u64>, metrics: &Metrics) {
+        if self.unsaved_since != unsaved_since {
+            metrics.unsaved_state_age.replace(self.unsaved_since, unsaved_since);
+            self.unsaved_since = unsaved_since;
+        }
+        self.shared.progress.notify_waiters();
+    }
+}
+
+impl Driver {
+    pub(crate) fn enable_write_behind(&self, encoder: &Arc<impl SnapshotEncoder + 'static>, delay: Duration) {
+        let shared = Shared { encoder: Mutex::new(Arc::downgrade(encoder) as _), progress: Notify::new() };
+        self.lock().flusher = Some(Box::new(Flusher { delay, unsaved_since: None, shared: Arc::new(shared) }));
+    }
+
+    /// Whether the kind has write-behind methods.
+    pub(crate) fn writes_behind(&self) -> bool {
+        self.lock().flusher.is_some()
+    }
+
+    /// Records the state of a change that has succeeded, without a commit.
+    ///
+    /// # Errors
+    /// Returns the state if the change has to commit.
+    #[inline]
+    pub(crate) fn write_behind<G>(self: &Arc<Self>, state: G, snapshot: impl FnOnce(G) -> Snapshot) -> Result<(), G> {
+        let mut inner = self.lock();
+        let turn = inner.turn.as_deref();
+        let has_failed = turn.is_some_and(|turn| turn.problem.is_some());
+        if has_failed || !inner.machine.may_write_behind(turn.map(|turn| &*turn.transaction)) {
+            return Err(state);
+        }
+
+        let next = snapshot(state);
+        if let Some(turn) = &mut inner.turn {
+            turn.transaction.set_snapshot(next.clone());
+        }
+        inner.read = Weak::new();
+        if inner.machine.change_in_memory(next) == Change::First {
+            let delay = inner.flusher.as_ref().map_or(0, |flusher| milliseconds(flusher.delay));
+            self.submit(inner, Input::WriteBehind(write_behind::Input::Changed { delay }));
+        }
+        Ok(())
+    }
+
+    /// Whether a change was written behind, and is not known to be stored.
+    pub(crate) fn has_unsaved_state(&self) -> bool {
+        self.lock().machine.unsaved_since().is_some()
+    }
+
+    /// Flushes the unsaved state without further delay.
+    pub(crate) fn store_soon(self: &Arc<Self>) {
+        self.submit_to_flusher(write_behind::Input::Expedite);
+    }
+
+    /// Gives up the unsaved state, because the next activation may begin.
+    pub(super) fn end_write_behind(self: &Arc<Self>) {
+        self.submit_to_flusher(write_behind::Input::End);
+    }
+
+    /// Encodes the unsaved state, and queues its commit before that of the running turn.
+    ///
+    /// # Errors
+    /// An earlier flush is failing.
+    pub(crate) fn flush(self: &Arc<Self>) -> Result<(), StorageError> {
+        let Some(shared) = self.shared_flusher() else { return Ok(()) };
+        let encoder = lock(&shared.encoder);
+        let Some(snapshot) = self.lock().machine.begin_flush().map_err(after_activation)? else { return Ok(()) };
+        let input = match encoder.upgrade() {
+            Some(encoder) => write_behind::Input::Encoded(encoder.encode(&snapshot)),
+            None => write_behind::Input::End,
+        };
+        self.submit_to_flusher(input);
+        Ok(())
+    }
+
+    /// Like [`flush`](Self::flush), and waits for the commit.
+    pub(super) async fn flush_and_wait(self: &Arc<Self>) -> Result<(), StorageError> {
+        self.flush()?;
+        let mut result = Ok(());
+        let has_ended = || {
+            result = self.check_flushes();
+            result.is_err() || self.lock().machine.flushing_since().is_none()
+        };
+        self.await_progress(has_ended).await;
+        result
+    }
+
+    /// Fails while a flush is being retried, so that a turn need not wait for a backend that is down.
+    pub(super) fn check_flushes(&self) -> Result<(), StorageError> {
+        self.lock().machine.flush_failure().cloned().map_or(Ok(()), |error| Err(after_activation(error)))
+    }
+
+    /// Prevents further turns, and waits until all that have finished are stored or have failed for good.
+    pub(crate) async fn finish(self: &Arc<Self>) {
+        self.close();
+        self.await_progress(|| !self.has_unsaved_state()).await;
+        self.settled().await;
+    }
+
+    async fn await_progress(&self, mut is_done: impl FnMut() -> bool) {
+        let Some(shared) = self.shared_flusher() else { return };
+        loop {
+            let progress = shared.progress.notified();
+            if is_done() {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    fn shared_flusher(&self) -> Option<Arc<Shared>> {
+        Some(Arc::clone(&self.lock().flusher.as_ref()?.shared))
+    }
+
+    fn submit_to_flusher(self: &Arc<Self>, input: write_behind::Input<StorageError>) {
+        let inner = self.lock();
+        if inner.flusher.is_some() {
+            self.submit(inner, Input::WriteBehind(input));
+        }
+    }
+
+    pub(super) fn perform_write_behind(self: &Arc<Self>, effect: Effect<Sql>) {
+        let runtime = &self.cluster.instance().runtime;
+        let this = Arc::clone(self);
+        match effect {
+            Effect::SetTimer(delay) => self.submit_after(delay, || Input::WriteBehind(write_behind::Input::Timer)),
+            Effect::Backoff(delay) => self.submit_after(delay, || Input::Prepare),
+            // If an earlier flush is failing, the machine asks again afterwards.
+            Effect::Encode => drop(runtime.spawn(async move { drop(this.flush()) })),
+            Effect::Commit(write) => drop(runtime.spawn(this.commit_flush(*write))),
+        }
+    }
+
+    fn submit_after(self: &Arc<Self>, delay: u64, input: fn() -> Input) {
+        let this = Arc::downgrade(self);
+        self.cluster.instance().runtime.spawn(async move {
+            sleep(Duration::from_millis(delay)).await;
+            if let Some(this) = this.upgrade() {
+                this.submit(this.lock(), input());
+            }
+        });
+    }
+
+    /// Without the lease, a newer activation may have loaded the state. It would lose its own changes to this commit.
+    async fn commit_flush(self: Arc<Self>, write: Write<Sql>) {
+        let Some(struct_grain) = &self.struct_grain else { return };
+        let committed = tokio::select! {
+            biased;
+            _ = struct_grain.ended.wait() => None,
+            () = self.cluster.lease().held() => self.perform(Io::Commit(write)).await,
+        };
+        let input = match committed {
+            // The turns that fail with this error have stored nothing.
+            Some(Input::Committed(Err(CommitError::Unknown(error)))) => {
+                Input::Committed(Err(CommitError::Unknown(changed_nothing(error))))
+            }
+            Some(input) => input,
+            None => Input::Committed(Err(CommitError::NotStored(StorageError::StaleWriter))),
+        };
+        self.submit(self.lock(), input);
+    }
+
+    pub(super) fn report_write_behind(&self, event: Event<StorageError>) {
+        let node = self.cluster.instance();
+        let identity = &self.grain;
+        match event {
+            Event::Failed(error) => {
+                warn_throttled!(node, %identity, %error, "write-behind changes could not be stored, and are retried");
+            }
+            Event::Invalid(error) => {
+                let problem = "write-behind changes cannot be stored, so only a change that repairs the state succeeds";
+                warn_throttled!(node, %identity, %error, "{problem}");
+                node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
+            }
+            Event::Lost(error) => {
+                let problem = "acknowledged write-behind changes may be lost";
+                let error = error.map_or_else(|| "the activation was stopped".into(), |error| error.to_string());
+                node.telemetry.metrics.lost_unsaved_states.add_one();
+                warn_throttled!(node, %identity, error, "{problem}");
+                node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
+            }
+        }
+    }
+}
