@@ -22,6 +22,7 @@ pub mod generated;
 mod hosted;
 pub(crate) mod intercept;
 mod kind;
+mod local;
 mod reminder;
 pub(crate) mod service;
 mod settings;

@@ -48,6 +48,7 @@ pub(crate) use self::tables::permits::{Limited, Permit};
 pub(crate) use self::tables::send_queue::{
     Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
 };
+use self::tables::singletons::Singletons;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::DRAINED;
 use crate::call::{ActivationHandle, Ended};
@@ -98,6 +99,7 @@ pub(crate) struct Node {
     /// The local activations. Written only by the directory.
     pub(crate) activations: ConcurrentMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
     pub(crate) pids: PidCache,
+    pub(crate) singletons: Singletons,
     pub(crate) backlog: Backlog,
     pub(crate) send_queues: SendQueues,
     pub(crate) peers: Peers,
@@ -232,6 +234,7 @@ impl Node {
         let without_storage = config.storage.is_none();
         Self {
             pids: PidCache::new(config.pid_cache.get()),
+            singletons: Singletons::new(&config.hosting.singletons),
             backlog: Backlog::default(),
             send_queues: SendQueues::default(),
             storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),
@@ -418,7 +421,25 @@ impl Node {
         self.successor.get()
     }
 
+    /// Whether this node has its own activations of a [local kind](crate::Kind::local).
+    pub(crate) fn hosts_locally(&self, kind: &str) -> bool {
+        self.config.hosting.is_local(kind) && self.role == Role::Member && self.hosts()
+    }
+
+    /// The member to which this node sends the next call to a grain. A local grain stays where it is when its owner
+    /// changes.
+    pub(crate) fn destination(&self, identity: &ClusterIdentity) -> Option<MemberId> {
+        match self.pids.get(identity.stable_hash(), identity).as_deref().map(|cached| &cached.pid) {
+            Some(Pid::Local { .. }) => Some(self.me.id),
+            Some(Pid::Remote { endpoint, .. }) => Some(endpoint.peer()),
+            None => self.owner(identity).map(|owner| owner.id),
+        }
+    }
+
     pub(crate) fn owner(&self, identity: &ClusterIdentity) -> Option<Member> {
+        if self.hosts_locally(&identity.kind) {
+            return Some(self.me.clone());
+        }
         self.view.load().owner(identity).cloned()
     }
 

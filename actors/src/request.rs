@@ -375,8 +375,8 @@ impl GrainRef {
 
         let message = outgoing.owned_name();
         let data = outgoing.encode();
-        let context =
-            Running::context_for(self.cluster.id(), &self.identity, CallMode::OneWay, &self.trace).unwrap_or_default();
+        let context = Running::context_for(self.cluster.id(), &self.identity, CallMode::OneWay, &self.trace, || None)
+            .unwrap_or_default();
         let is_sent = match &cached.pid {
             Pid::Local { handle, .. } => {
                 let origin = Origin::new(None, context);

@@ -18,6 +18,8 @@ mod clock;
 pub mod handover;
 pub mod pid_cache;
 pub mod rendezvous;
+#[doc(hidden)]
+pub mod singleton;
 pub mod wire;
 
 use alloc::string::String;

@@ -90,7 +90,7 @@ impl RetryPolicy {
 
     /// The backoff after `failed` attempts, drawn uniformly from the upper half of a ceiling that doubles up to `max`;
     /// `None` if the deadline comes first.
-    fn wait(&self, failed: u32, remaining: Duration, random: u64) -> Option<Duration> {
+    pub(crate) fn wait(&self, failed: u32, remaining: Duration, random: u64) -> Option<Duration> {
         let doubled = self.min.saturating_mul(1_u32.checked_shl(failed).unwrap_or(u32::MAX));
         let ceiling = doubled.min(self.max);
         let least = (ceiling / 2).max(self.min);

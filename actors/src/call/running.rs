@@ -69,6 +69,8 @@ pub(crate) struct Running {
     pub(crate) activates: bool,
     /// Set during a read, a stream or a job, which does not block its grain.
     pub(crate) is_read: bool,
+    /// Set during the turns of a [local](crate::Kind::local) grain.
+    pub(crate) is_local: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
     /// Set during a durable call, for which no caller waits.
@@ -117,11 +119,18 @@ impl Running {
             member,
             activates: false,
             is_read: false,
+            is_local: false,
             panic: String::new(),
             background: None,
             job: None,
             job_depth: 0,
         }
+    }
+
+    /// The entry of this grain in a call chain. A local grain blocks only its activation on this member.
+    #[inline]
+    fn as_caller(&self) -> ClusterIdentity {
+        if self.is_local { on_member(&self.grain, self.member) } else { (*self.grain).clone() }
     }
 
     pub(crate) fn has_callers(&self) -> bool {
@@ -257,7 +266,7 @@ impl Running {
     }
 
     /// Builds the request context for a message from `member` to `grain`. An empty `trace` is replaced by the inherited
-    /// one, unless the message [loops](Self::loops).
+    /// one, unless the message [loops](Self::loops). `destination` returns the member that will handle it.
     ///
     /// # Errors
     /// The call would deadlock, because `grain` is waiting for the caller. The error is the call chain from `grain` to
@@ -267,6 +276,7 @@ impl Running {
         grain: &ClusterIdentity,
         mode: CallMode,
         trace: &str,
+        destination: impl Fn() -> Option<MemberId>,
     ) -> Result<Option<Arc<RequestContext>>, Vec<ClusterIdentity>> {
         let waits = mode != CallMode::OneWay;
         RUNNING.with_borrow(|running| {
@@ -279,10 +289,11 @@ impl Running {
             {
                 callers.extend(inherited.iter().flat_map(|context| &context.callers).cloned());
                 if !running.is_read {
-                    callers.push((*running.grain).clone());
+                    callers.push(running.as_caller());
                 }
                 if mode == CallMode::Turn
-                    && let Some(first) = callers.iter().position(|caller| caller == grain)
+                    && let Some(first) =
+                        callers.iter().position(|caller| is_same_activation(caller, grain, &destination))
                 {
                     return Err(callers.split_off(first));
                 }
@@ -296,4 +307,23 @@ impl Running {
             Ok((!is_empty).then(|| Arc::new(RequestContext { traceparent: trace.into(), callers })))
         })
     }
+}
+
+/// Whether a call to `grain` would reach this entry of its call chain.
+#[inline]
+fn is_same_activation(
+    caller: &ClusterIdentity,
+    grain: &ClusterIdentity,
+    destination: impl Fn() -> Option<MemberId>,
+) -> bool {
+    if caller.kind != grain.kind {
+        return false;
+    }
+    let Some(suffix) = caller.identity.strip_prefix(&grain.identity) else { return false };
+    suffix.is_empty() || suffix.starts_with('@') && destination().is_some_and(|to| *caller == on_member(grain, to))
+}
+
+#[cold]
+fn on_member(grain: &ClusterIdentity, member: MemberId) -> ClusterIdentity {
+    ClusterIdentity::new(&*grain.kind, format!("{}@{member}", grain.identity))
 }

@@ -21,7 +21,7 @@ use crate::call::trace::Propagator;
 use crate::grain::Kind;
 use crate::grain::intercept::{IncomingCall, Interceptor};
 use crate::node::index::AnyIndex;
-use crate::node::settings::{OnEviction, Settings, Timing};
+use crate::node::settings::{Hosting, OnEviction, Settings, Timing};
 use crate::node::store::Store;
 use crate::runtime::control::ControlRuntime;
 use crate::system::admin::health::Health;
@@ -76,6 +76,7 @@ impl ClusterConfig {
                     idempotency_retention: Duration::from_secs(24 * 60 * 60),
                     indexes: Vec::new(),
                     intercepted: Vec::new(),
+                    hosting: Hosting::default(),
                     control: ControlRuntime::default(),
                 },
                 listen: "127.0.0.1:0".into(),
@@ -399,6 +400,7 @@ impl ClusterConfigBuilder {
         }
         let intercepted = config.kinds.iter().filter(|kind| kind.has_interceptors());
         config.settings.intercepted = intercepted.map(|kind| kind.name().clone()).collect();
+        config.settings.hosting = hosting(&config.kinds);
         add_reserved_kinds(&mut config)?;
         config.events = Events::new(event_buffer);
         config.health = Health::default();
@@ -475,6 +477,7 @@ fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
 
         let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
         check("kind", name, is_new, "a member hosts each kind once")?;
+        check_placement(kind)?;
         let rule = "its grains store their state: call storage(), or use #[grain(memory)]";
         check("kind", name, !kind.needs_storage || config.settings.storage.is_some(), rule)?;
 
@@ -486,6 +489,28 @@ fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
         }
     }
     Ok(())
+}
+
+fn check_placement(kind: &Kind) -> Result<(), ConfigError> {
+    if kind.is_local() {
+        let is_stored = kind.needs_storage || !kind.indexes.is_empty();
+        check("kind", kind.name(), !is_stored, "a local kind has no stored state and no index: use #[grain(memory)]")?;
+    }
+    for grain in kind.singletons() {
+        check("singleton", &grain, !kind.is_local(), "a local kind has no singleton: remove one of the two")?;
+        check("singleton", &grain, grain.validate().is_ok(), "its name is empty or too long, or has a NUL")?;
+        let rule = "its name must be a value of the kind's name_type";
+        check("singleton", &grain, (kind.accepts_name)(&grain.identity), rule)?;
+    }
+    Ok(())
+}
+
+fn hosting(kinds: &[Kind]) -> Hosting {
+    Hosting {
+        singletons: kinds.iter().flat_map(Kind::singletons).collect(),
+        local_kinds: kinds.iter().filter(|kind| kind.is_local()).map(Kind::name).cloned().collect(),
+        kinds_with_context: kinds.iter().filter(|kind| kind.needs_context()).map(Kind::name).cloned().collect(),
+    }
 }
 
 fn check_settings(config: &ClusterConfig) -> Result<(), ConfigError> {

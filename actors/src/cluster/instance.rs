@@ -3,6 +3,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gristmill_core::membership::JoinError;
+use gristmill_core::placement::DeactivationReason;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
@@ -13,11 +14,12 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::{DRAINED, FORMAT_8, STORED_TOPIC_KIND, WITNESS_KIND};
+use crate::call::reserved::{DRAINED, FORMAT_8, STORED_TOPIC_KIND, WITNESS_KIND, is_reserved};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
 use crate::cluster::{ClusterMessage, NodeSignal, ShutdownError, StartError};
+use crate::node::context::ClusterContext;
 use crate::node::peers::Peers;
 use crate::node::{
     self, DeliveryMessage, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
@@ -27,7 +29,7 @@ use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::GossipActor;
 use crate::system::member_list::{FollowerActor, MemberListActor};
-use crate::system::placement::{Directory, PidCacheActor, PlacementActor};
+use crate::system::placement::{Directory, PidCacheActor, PlacementActor, keep_singletons_active};
 use crate::system::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
 use crate::system::remoting::{CLOSING, RemotingActor, RemotingArguments, RemotingMessage, Router};
 use crate::system::storage::{
@@ -159,7 +161,7 @@ impl Instance {
     ) -> Result<(), StartError> {
         let node = Arc::clone(&self.node);
         let monitor = self.spawn("background tasks", TaskMonitor, (), root).await?;
-        self.start_parts(root, &monitor).await?;
+        let directory = self.start_parts(root, &monitor).await?;
         let parts = node.parts().ok_or_else(|| failed("cluster", "the parts are not connected"))?;
         parts.gossip.send(GossipMessage::Start);
 
@@ -178,7 +180,22 @@ impl Instance {
         if node.role == Role::Member {
             let compare = compare_settings(Arc::clone(&node), shared_settings(&self.config));
             self.tasks.spawn("settings comparison", compare, &monitor, TaskFailure);
+            self.build_services(&directory)?;
             self.start_hosting(root, parts).await?;
+            if node.hosts() && !node.config.hosting.singletons.is_empty() {
+                let singletons = keep_singletons_active(Arc::clone(&node));
+                self.tasks.spawn("activation of singletons", singletons, &monitor, TaskFailure);
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the services that need a context. Later instances inherit them with the configuration.
+    fn build_services(&mut self, directory: &Directory) -> Result<(), StartError> {
+        for kind in self.config.kinds.iter_mut().filter(|kind| kind.needs_context()) {
+            let context = ClusterContext::new(Arc::clone(&self.node));
+            kind.build_services(context).map_err(|panic| failed("services", panic))?;
+            directory.replace_kind(kind.clone());
         }
         Ok(())
     }
@@ -188,7 +205,7 @@ impl Instance {
         &mut self,
         root: &ActorRef<ClusterMessage>,
         monitor: &ActorRef<TaskFailure>,
-    ) -> Result<(), StartError> {
+    ) -> Result<Arc<Directory>, StartError> {
         let node = Arc::clone(&self.node);
         self.tasks.spawn("PID cache cleanup", sweep_pids(Arc::clone(&node)), monitor, TaskFailure);
         self.tasks.spawn("telemetry", run_telemetry(Arc::clone(&node)), monitor, TaskFailure);
@@ -219,11 +236,11 @@ impl Instance {
             member_list: Inbox::new(member_list),
             gossip: Inbox::new(gossip),
             placement: Inbox::new(placement),
-            directory,
+            directory: Arc::<Directory>::clone(&directory),
             pid_cache: Inbox::new(pid_cache),
             delivery: Inbox::new(delivery),
         });
-        Ok(())
+        Ok(directory)
     }
 
     /// Starts the actors that use the storage backend, and waits until this member may activate grains.
@@ -290,6 +307,8 @@ impl Instance {
         let end_of_steps = deadline_in(grace - (grace / 4).min(MAX_DRAIN_RESERVE));
         // Once this member has left, no activation could record the steps of these kinds.
         let waited = await_jobs(&node, |kind| is_last_host(&node, kind), end_of_steps).await;
+        let grace = grace.saturating_sub(waited);
+        let waited = deactivate_local_grains_early(&node, parts, grace / 4).await;
         let grace = grace.saturating_sub(waited);
 
         parts.member_list.send(MemberListMessage::Leave);
@@ -442,6 +461,30 @@ async fn join_failed(node: &Arc<Node>, error: NotJoined) -> StartError {
 fn is_last_host(node: &Node, kind: &str) -> bool {
     let view = node.view.load();
     !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(kind))
+}
+
+/// On the last host of a kind, lets the local grains flush to that kind's grains, which cannot be called once this
+/// member is leaving. Later calls activate the local grains again. Returns the time that it has waited.
+async fn deactivate_local_grains_early(node: &Node, parts: &node::Parts, limit: Duration) -> Duration {
+    let hosting = &node.config.hosting;
+    let is_lost = |kind: &str| !is_reserved(kind) && !hosting.is_local(kind) && is_last_host(node, kind);
+    if hosting.local_kinds.is_empty() || !node.me.kinds.iter().any(|kind| is_lost(kind.as_str())) {
+        return Duration::ZERO;
+    }
+
+    let local = node.activations.iter().filter(|handle| hosting.is_local(&handle.identity().kind));
+    let mut remaining: Vec<_> = local.map(|handle| *handle.key()).collect();
+    remaining.sort_unstable();
+    for activation in &remaining {
+        parts.placement.send(PlacementMessage::Deactivate(*activation, DeactivationReason::ShuttingDown));
+    }
+
+    let begun = Instant::now();
+    while !remaining.is_empty() && begun.elapsed() < limit {
+        sleep(DRAIN_POLL_INTERVAL).await;
+        remaining.retain(|activation| node.activations.contains_key(activation));
+    }
+    begun.elapsed()
 }
 
 async fn drain_grains(parts: &node::Parts, grace: Duration) -> Result<(), ShutdownError> {

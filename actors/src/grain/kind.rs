@@ -1,16 +1,20 @@
+use std::collections::BTreeSet;
 use std::fmt;
 use std::num::NonZeroUsize;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::KindName;
+use gristmill_messages::ClusterIdentity;
 
 use crate::call::{ActivationHandle, GrainError};
 use crate::grain::cell::{Cell, GrainFactory};
 use crate::grain::hosted::{HostedCall, HostedHandle};
 use crate::grain::intercept::{IncomingCall, Intercepted, Interceptor};
 use crate::grain::settings::{KindSettings, OnPanic};
-use crate::grain::{Grain, GrainContext};
+use crate::grain::{Grain, GrainContext, panic_message};
+use crate::node::context::ClusterContext;
 use crate::node::index::key::Key;
 use crate::node::index::{AnyIndex, Index};
 use crate::request::GrainClient;
@@ -23,7 +27,11 @@ const DEFAULT_MAILBOX: usize = 1_000;
 pub struct Kind {
     name: KindName,
     settings: Arc<KindSettings>,
-    open: Arc<HandleFactory>,
+    factory: Factory,
+    /// The names of the grains that are kept active.
+    singletons: BTreeSet<String>,
+    /// Whether a text is a value of the kind's name type.
+    pub(crate) accepts_name: fn(&str) -> bool,
     interceptors: Arc<[Interceptor]>,
     pub(crate) indexes: Vec<AnyIndex>,
     /// For a struct grain, the number of indexes that its block declares. It can have no others.
@@ -42,7 +50,15 @@ pub trait ProstState: prost::Message + Default + 'static {}
 #[diagnostic::do_not_recommend]
 impl<S: prost::Message + Default + 'static> ProstState for S {}
 
-type HandleFactory = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn ActivationHandle> + Send + Sync;
+#[derive(Clone)]
+pub(super) enum Factory {
+    Ready(Arc<HandleFactory>),
+    /// The services have yet to be built.
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have services"))]
+    NeedsContext(Arc<dyn Fn(ClusterContext) -> Arc<HandleFactory> + Send + Sync>),
+}
+
+pub(super) type HandleFactory = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn ActivationHandle> + Send + Sync;
 
 impl Kind {
     /// Creates a kind whose activations are constructed by `factory`.
@@ -74,10 +90,14 @@ impl Kind {
         kind
     }
 
-    pub(super) fn with_handle_factory<D: ActivationHandle + 'static>(
+    fn with_handle_factory<D: ActivationHandle + 'static>(
         name: KindName,
         open: impl Fn(Arc<KindSettings>, GrainContext) -> Arc<D> + Send + Sync + 'static,
     ) -> Self {
+        Self::with_factory(name, Factory::Ready(Arc::new(move |settings, context| open(settings, context))))
+    }
+
+    pub(super) fn with_factory(name: KindName, factory: Factory) -> Self {
         let settings = KindSettings {
             mailbox: DEFAULT_MAILBOX,
             on_panic: OnPanic::default(),
@@ -90,6 +110,7 @@ impl Kind {
             max_concurrent_durable_calls: None,
             holds_diverged_jobs: false,
             hosted: false,
+            is_local: false,
         };
         Self {
             name,
@@ -98,8 +119,37 @@ impl Kind {
             declared_indexes: None,
             needs_storage: false,
             settings: Arc::new(settings),
-            open: Arc::new(move |settings, context| open(settings, context) as Arc<dyn ActivationHandle>),
+            factory,
+            singletons: BTreeSet::new(),
+            accepts_name: |_| true,
         }
+    }
+
+    /// Keeps the grain with this name active, without a caller and without a storage backend. Call it once for each
+    /// such grain. If the kind has a `name_type`, pass a number or a string as it is, and any other value as JSON.
+    ///
+    /// The grain is never idle. It is activated when the first member starts, and again after a move, a failover, a
+    /// panic or [`stop`](GrainContext::stop). A failed activation is retried with a backoff of up to 30 s. As for any
+    /// grain, two activations may overlap after a partition or a long stall.
+    #[doc(alias("always on", "daemon", "leader"))]
+    #[must_use]
+    pub fn singleton(mut self, name: impl fmt::Display) -> Self {
+        self.singletons.insert(name.to_string());
+        self
+    }
+
+    /// Gives each member that hosts this kind its own activation of each name, for caches and batching. Calls from
+    /// such a member stay on it, and other nodes reach one of the hosts. A local grain never moves, and a shutdown
+    /// deactivates it after the other grains. It handles one change at a time, so use several names for parallelism.
+    ///
+    /// The kind cannot have a stored state, an index, a job or a [singleton](Self::singleton). Its grains can send
+    /// durable calls. They cannot receive or schedule them, take an idempotency key, subscribe or execute SQL:
+    /// the turn that tries fails with [`FailedPrecondition`](crate::ErrorCode::FailedPrecondition).
+    #[doc(alias("stateless worker", "StatelessWorker"))]
+    #[must_use]
+    pub fn local(mut self) -> Self {
+        Arc::make_mut(&mut self.settings).is_local = true;
+        self
     }
 
     /// Sets the mailbox capacity. The default is 1,000, which is not tuned by measurement. When the mailbox is full,
@@ -274,14 +324,44 @@ impl Kind {
         Arc::clone(&self.settings)
     }
 
-    /// Creates the handle of a new activation, which has yet to [begin](ActivationHandle::begin).
-    pub(crate) fn open(&self, context: GrainContext) -> Arc<dyn ActivationHandle> {
+    pub(crate) fn is_local(&self) -> bool {
+        self.settings.is_local
+    }
+
+    pub(crate) fn singletons(&self) -> impl Iterator<Item = ClusterIdentity> {
+        self.singletons.iter().map(|name| ClusterIdentity::new(self.name.as_str(), name))
+    }
+
+    /// Whether no grain can be activated before [`build_services`](Self::build_services).
+    pub(crate) const fn needs_context(&self) -> bool {
+        matches!(self.factory, Factory::NeedsContext(_))
+    }
+
+    /// Runs the user's function that builds the services, unless it has run. The error describes its panic.
+    pub(crate) fn build_services(&mut self, context: ClusterContext) -> Result<(), String> {
+        let Factory::NeedsContext(build) = &self.factory else { return Ok(()) };
+        let open = catch_unwind(AssertUnwindSafe(|| build(context))).map_err(|panic| {
+            format!("the function that builds them for the kind `{}` panicked: {}", self.name, panic_message(&*panic))
+        })?;
+        self.factory = Factory::Ready(open);
+        Ok(())
+    }
+
+    /// Creates the handle of a new activation, which has yet to [begin](ActivationHandle::begin). `None` while the kind
+    /// [needs a context](Self::needs_context).
+    pub(crate) fn open(&self, context: GrainContext) -> Option<Arc<dyn ActivationHandle>> {
+        let Factory::Ready(open) = &self.factory else { return None };
+        let mut settings = self.settings();
+        if self.singletons.contains(&context.identity.identity) {
+            Arc::make_mut(&mut settings).idle_after = None;
+        }
+
         if self.interceptors.is_empty() {
-            return (self.open)(self.settings(), context);
+            return Some(open(settings, context));
         }
         let cluster = context.cluster.clone();
         let interceptors = Arc::clone(&self.interceptors);
-        Arc::new(Intercepted { inner: (self.open)(self.settings(), context), interceptors, cluster })
+        Some(Arc::new(Intercepted { inner: open(settings, context), interceptors, cluster }))
     }
 }
 

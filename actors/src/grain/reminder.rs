@@ -72,6 +72,9 @@ impl GrainContext {
     }
 
     async fn replace_reminder(&self, method: &str, new: Option<Reminder>) -> Result<(), StorageError> {
+        if new.is_some() {
+            self.check_may_load()?;
+        }
         let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?;
         loop {
             let old =

@@ -30,6 +30,8 @@ pub(crate) struct KindSettings {
     pub(crate) holds_diverged_jobs: bool,
     /// Activations are hosted ractor actors.
     pub(crate) hosted: bool,
+    /// Each host has its own activations.
+    pub(crate) is_local: bool,
 }
 
 impl KindSettings {

@@ -110,7 +110,8 @@ impl ClusterContext {
         Arc::clone(self.node().view.load().topology())
     }
 
-    /// Returns the owner of an identity in the current topology, or `None` if no member hosts the kind.
+    /// Returns the owner of an identity in the current topology, or `None` if no member hosts the kind. A host of a
+    /// [local kind](crate::Kind::local) returns itself.
     #[must_use]
     pub fn owner(&self, identity: impl Into<ClusterIdentity>) -> Option<Member> {
         self.node().owner(&identity.into())

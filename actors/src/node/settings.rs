@@ -7,6 +7,7 @@ use std::time::Duration;
 use gristmill_core::membership::Downing;
 use gristmill_core::request::RetryPolicy;
 use gristmill_core::{KindName, gossip, membership};
+use gristmill_messages::ClusterIdentity;
 
 use crate::call::trace::Propagator;
 use crate::node::index::AnyIndex;
@@ -35,8 +36,30 @@ pub(crate) struct Settings {
     pub(crate) indexes: Vec<AnyIndex>,
     /// The kinds that have interceptors.
     pub(crate) intercepted: Vec<KindName>,
+    pub(crate) hosting: Hosting,
     /// Set when the node starts.
     pub(crate) control: ControlRuntime,
+}
+
+/// How the configured kinds are hosted.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Hosting {
+    pub(crate) singletons: Vec<ClusterIdentity>,
+    pub(crate) local_kinds: Vec<KindName>,
+    /// The kinds whose services are built from the cluster context.
+    pub(crate) kinds_with_context: Vec<KindName>,
+}
+
+impl Hosting {
+    #[inline]
+    pub(crate) fn is_local(&self, kind: &str) -> bool {
+        self.local_kinds.iter().any(|local| local.as_str() == kind)
+    }
+
+    #[inline]
+    pub(crate) fn has_context(&self, kind: &str) -> bool {
+        self.kinds_with_context.iter().any(|other| other.as_str() == kind)
+    }
 }
 
 /// The action that a member takes after its eviction.

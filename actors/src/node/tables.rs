@@ -7,3 +7,4 @@ pub(super) mod lease;
 pub(super) mod locations;
 pub(super) mod permits;
 pub(super) mod send_queue;
+pub(super) mod singletons;

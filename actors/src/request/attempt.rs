@@ -54,7 +54,9 @@ impl Attempts<'_> {
         }
         let cached = node.pids.get(*hash, identity).ok_or(NotDispatched::NotCached)?;
         let begun = self.send(node, &cached, now);
-        if let Some(cached_pid) = cached_pid {
+        if let Some(cached_pid) = cached_pid
+            && !may_form_cycle(node, &identity.kind, &cached.pid)
+        {
             cached_pid.store(Some(cached));
         }
         begun
@@ -162,6 +164,13 @@ pub(super) enum NotDispatched {
     /// Earlier messages are waiting, or there is no connection with capacity.
     Blocked,
     Failed(AttemptError),
+}
+
+/// Whether a grain reference must not keep this PID. The handle of an activation holds its services, and those that
+/// have the cluster context may hold the reference.
+#[inline]
+fn may_form_cycle(node: &Node, kind: &str, pid: &Pid) -> bool {
+    node.config.hosting.has_context(kind) && matches!(pid, Pid::Local { .. })
 }
 
 /// The placeholder reply for a one-way message.

@@ -175,7 +175,8 @@ impl<'a> Attempts<'a> {
             Expect::Reply if self.message.is_read() => CallMode::Read,
             Expect::Reply => CallMode::Turn,
         };
-        let context = Running::context_for(grain.cluster.id(), &grain.identity, mode, trace);
+        let destination = || grain.cluster.node().destination(&grain.identity);
+        let context = Running::context_for(grain.cluster.id(), &grain.identity, mode, trace, destination);
         self.context = context.map_err(|path| RequestError::CallCycle { path })?;
 
         if !Running::adds_metadata() && grain.metadata.is_none() {

@@ -46,20 +46,35 @@ impl GrainRef {
 /// if this node has stopped. See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
 async fn resolve(node: &Arc<Node>, identity: Arc<ClusterIdentity>, early: bool) -> Option<Result<Pid, Unresolved>> {
     let parts = node.parts()?;
-    if node.view.load().owner(&identity).is_some_and(|owner| owner.id == node.me.id) {
-        let (request, located) = parts.directory.locate(node, Arc::clone(&identity), early);
-        let located = wait(located, || parts.directory.withdraw(node, request)).await?;
-        return Some(located.and_then(|Location { activation, .. }| {
-            let pid = node.local_pid(activation).ok_or(Unresolved::NotOwner)?;
-            node.cache_pid(identity, pid.clone());
-            Ok(pid)
-        }));
+    if node.hosts_locally(&identity.kind) {
+        let resolved = resolve_here(node, Arc::clone(&identity), early).await?;
+        // Once a shutdown has drained the local grains, another host serves the remaining calls.
+        if !matches!(resolved, Err(Unresolved::ShuttingDown)) || node.fenced().is_some() {
+            return Some(resolved);
+        }
+    } else if node.view.load().owner(&identity).is_some_and(|owner| owner.id == node.me.id) {
+        return resolve_here(node, identity, early).await;
     }
 
     let request = node.request_id();
     let (reply, resolved) = oneshot::channel();
     parts.pid_cache.send(PidCacheMessage::Resolve(request, Arc::clone(&identity), reply));
     wait(resolved, || parts.pid_cache.send(PidCacheMessage::Withdraw(request, Arc::clone(&identity)))).await
+}
+
+async fn resolve_here(
+    node: &Arc<Node>,
+    identity: Arc<ClusterIdentity>,
+    early: bool,
+) -> Option<Result<Pid, Unresolved>> {
+    let directory = &node.parts()?.directory;
+    let (request, located) = directory.locate(node, Arc::clone(&identity), early);
+    let located = wait(located, || directory.withdraw(node, request)).await?;
+    Some(located.and_then(|Location { activation, .. }| {
+        let pid = node.local_pid(activation).ok_or(Unresolved::NotOwner)?;
+        node.cache_pid(identity, pid.clone());
+        Ok(pid)
+    }))
 }
 
 /// Waits for the answer to a request. Dropping the future withdraws the request.

@@ -4,7 +4,9 @@
 mod actor;
 mod directory;
 mod pid_cache;
+mod singletons;
 
 pub(crate) use self::actor::PlacementActor;
 pub(crate) use self::directory::Directory;
 pub(crate) use self::pid_cache::PidCacheActor;
+pub(crate) use self::singletons::keep_singletons_active;

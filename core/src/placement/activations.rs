@@ -5,7 +5,7 @@
 //!   [shutdown](Input::ShutDown) times out).
 //! - Requests that arrive while a grain activates share that activation. Each is answered exactly once, unless it was
 //!   [withdrawn](Input::Withdrawn).
-//! - The node activates only identities that it owns in its own view.
+//! - The node activates only identities that it owns in its own view, and those of its local kinds.
 //!
 //! [`handover`](super::handover) determines whether another node still runs the identity. Requests wait until it has.
 //!
@@ -57,11 +57,13 @@ use crate::time::Timestamp;
 
 #[doc(hidden)]
 pub mod internal;
+mod local;
 mod table;
 #[cfg(test)]
 mod tests;
 
 use internal::{ActivationsOut, InternalEvent, InternalInput};
+use local::LocalKinds;
 use table::{Slot, SlotState, SlotTable};
 
 /// Timeouts and limits of one node's activations.
@@ -186,6 +188,7 @@ pub struct Activations {
     phase: DirectoryPhase,
     rendezvous: Arc<Rendezvous>,
     table: SlotTable,
+    local: LocalKinds,
     /// The requests that wait for an activation to leave [`SlotState::Activating`] or [`SlotState::Draining`].
     waiters: HashMap<ActivationId, Vec<RequestId>, FnvBuildHasher>,
     next: NonZeroU64,
@@ -206,6 +209,7 @@ impl Activations {
             phase: DirectoryPhase::Idle,
             rendezvous: Arc::default(),
             table: SlotTable::new(me),
+            local: LocalKinds::default(),
             waiters: HashMap::default(),
             next: NonZeroU64::MIN,
             handover: Handover::new(me, since_1970),
@@ -316,6 +320,10 @@ impl Activations {
 
     /// Completes a shutdown, requests the confirmations that are due, and sets the timer.
     fn settle(&mut self, now: Timestamp, out: &mut ActivationsOut) {
+        if self.local.is_drain_due(now, self.table.len()) {
+            self.local.end_postponement();
+            self.drain_for_shutdown(out);
+        }
         if let DirectoryPhase::ShuttingDown { abandoned, .. } = self.phase
             && self.is_empty()
         {
@@ -340,6 +348,12 @@ impl Activations {
         if let Some(timer) = self.alarm.wake_at(now, deadline) {
             out.effect(Effect::SetTimer(timer));
         }
+    }
+
+    /// Lets this node activate all identities of a kind, whichever member owns them. Call it before the first input.
+    #[doc(hidden)]
+    pub fn add_local_kind(&mut self, kind: KindName) {
+        self.local.insert(kind);
     }
 
     /// The activation of an identity, whatever its state.
@@ -403,7 +417,9 @@ impl Activations {
             DirectoryPhase::Halted | DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped => return,
         }
         for activation in self.table.lost(&before, &self.rendezvous, self.me) {
-            self.drain(now, activation, DeactivationReason::OwnershipMoved, out);
+            if !self.local.contains(self.table.kind_of(activation)) {
+                self.drain(now, activation, DeactivationReason::OwnershipMoved, out);
+            }
         }
     }
 
@@ -414,7 +430,7 @@ impl Activations {
             running: self
                 .table
                 .iter()
-                .filter(|slot| belongs_to(&slot.identity.kind, slot.hash))
+                .filter(|slot| !self.local.contains(&slot.identity.kind) && belongs_to(&slot.identity.kind, slot.hash))
                 .map(|slot| (slot.hash, slot.activation))
                 .collect(),
             clock: self.clock(),
@@ -452,6 +468,7 @@ impl Activations {
     ) -> Result<Option<Location>, Unresolved> {
         match self.phase {
             DirectoryPhase::Serving => {}
+            DirectoryPhase::ShuttingDown { .. } if self.local.is_drain_postponed(&identity.kind) => {}
             DirectoryPhase::Idle => return Err(Unresolved::NotStarted),
             DirectoryPhase::Halted | DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped => {
                 return Err(Unresolved::ShuttingDown);
@@ -459,7 +476,7 @@ impl Activations {
         }
 
         let hash = identity.stable_hash();
-        if !owns(&self.rendezvous, self.me, &identity.kind, hash) {
+        if !self.may_host(&identity.kind, hash) {
             return Err(not_owned(&self.rendezvous, &identity.kind, hash));
         }
         let Some(slot) = self.table.of_identity(&identity) else {
@@ -492,7 +509,7 @@ impl Activations {
         request: HeldRequest,
         out: &mut ActivationsOut,
     ) -> Result<Option<Location>, Unresolved> {
-        if !self.handover.may_start(&request.identity.kind, hash) {
+        if !self.may_start(&request.identity.kind, hash) {
             let is_held = self.handover.hold(hash, request, self.config.max_waiters);
             return if is_held { Ok(None) } else { Err(Unresolved::Overloaded) };
         }
@@ -510,10 +527,20 @@ impl Activations {
         }
     }
 
+    fn may_host(&self, kind: &str, hash: u64) -> bool {
+        self.local.contains(kind) || self.rendezvous.owner_of_key(kind, hash).is_some_and(|owner| owner.id == self.me)
+    }
+
+    fn may_start(&self, kind: &str, hash: u64) -> bool {
+        // A local grain waits only for the clock that assigns its epoch.
+        if self.local.contains(kind) { self.handover.clock.has_started() } else { self.handover.may_start(kind, hash) }
+    }
+
     fn spawn(&mut self, hash: u64, identity: Arc<ClusterIdentity>, out: &mut ActivationsOut) -> Location {
         let activation = ActivationId::new(self.next);
         self.next = self.next.saturating_add(1);
 
+        self.local.slot_added(&identity.kind);
         let slot = self.table.insert(hash, activation, Arc::clone(&identity), self.handover.clock.take());
         let location = slot.location(self.me);
         out.effect(Effect::Spawn(location, identity));
@@ -553,6 +580,7 @@ impl Activations {
         let location = slot.location(self.me);
         let has_started = slot.has_started();
         let Slot { identity, state, .. } = slot;
+        self.local.slot_removed(&identity.kind);
 
         match end {
             Ok(reason) if has_started => {
@@ -614,6 +642,7 @@ impl Activations {
         if matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving) {
             self.phase = DirectoryPhase::Halted;
         }
+        self.local.end_postponement();
         let held = self.handover.take_held();
         self.release(held, out);
         for activation in self.table.activations() {
@@ -626,14 +655,22 @@ impl Activations {
         if matches!(self.phase, DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped) {
             return;
         }
+        if self.phase == DirectoryPhase::Serving && self.handover.clock.has_started() {
+            self.local.postpone_drain(now, grace);
+        }
         self.phase = DirectoryPhase::ShuttingDown { deadline: now + grace, abandoned: 0 };
         let held = self.handover.take_held();
         self.release(held, out);
         // The grace period replaces the drain timeout, also for grains that are already draining: they lost their owner
         // when the node announced that it is leaving.
         self.draining.clear();
+        self.drain_for_shutdown(out);
+    }
+
+    fn drain_for_shutdown(&mut self, out: &mut ActivationsOut) {
         for activation in self.table.activations() {
-            if self.retire(activation, DeactivationReason::ShuttingDown, out) {
+            let is_postponed = self.local.is_drain_postponed(self.table.kind_of(activation));
+            if !is_postponed && self.retire(activation, DeactivationReason::ShuttingDown, out) {
                 out.effect(Effect::Drain(activation, DeactivationReason::ShuttingDown));
             }
         }
@@ -644,6 +681,7 @@ impl Activations {
             && *deadline <= now
         {
             // Stop and abandon the remaining grains.
+            self.local.end_postponement();
             let left = self.table.activations();
             *abandoned = left.len();
             for activation in left {
@@ -666,7 +704,7 @@ impl Activations {
         }
 
         let shutdown = match self.phase {
-            DirectoryPhase::ShuttingDown { deadline, .. } => Some(deadline),
+            DirectoryPhase::ShuttingDown { deadline, .. } => Some(self.local.drain_at().unwrap_or(deadline)),
             DirectoryPhase::Idle | DirectoryPhase::Serving | DirectoryPhase::Halted | DirectoryPhase::Stopped => None,
         };
         self.draining.front().map(|(at, _)| *at).into_iter().chain(shutdown).chain(self.handover.ask_at()).min()
@@ -683,8 +721,8 @@ impl Activations {
 
     fn check(&self, slot: &Slot) {
         self.table.check(slot);
-        let may_run =
-            self.phase == DirectoryPhase::Serving && owns(&self.rendezvous, self.me, &slot.identity.kind, slot.hash);
+        let serves = self.phase == DirectoryPhase::Serving || self.local.is_drain_postponed(&slot.identity.kind);
+        let may_run = serves && self.may_host(&slot.identity.kind, slot.hash);
         let waiters = self.waiters.get(&slot.activation).map_or(0, Vec::len);
         match slot.state {
             SlotState::Activating => assert!(may_run && waiters <= self.config.max_waiters),
@@ -715,10 +753,6 @@ impl Activations {
             | Input::TimerFired(_) => None,
         }
     }
-}
-
-fn owns(rendezvous: &Rendezvous, me: MemberId, kind: &str, hash: u64) -> bool {
-    rendezvous.owner_of_key(kind, hash).is_some_and(|owner| owner.id == me)
 }
 
 fn not_owned(rendezvous: &Rendezvous, kind: &str, hash: u64) -> Unresolved {

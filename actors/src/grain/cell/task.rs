@@ -435,7 +435,9 @@ impl<G: Grain> Cell<G> {
 
     /// Creates the context for [`run`](Self::run), which moves it out of the `Option` during each poll.
     pub(super) fn running(&self) -> Option<Box<Running>> {
-        Some(Box::new(Running::new(Arc::clone(&self.context.identity), self.context.cluster.id())))
+        let mut running = Box::new(Running::new(Arc::clone(&self.context.identity), self.context.cluster.id()));
+        running.is_local = self.settings.is_local;
+        Some(running)
     }
 
     /// Runs user code with an optional timeout, and catches its panics.

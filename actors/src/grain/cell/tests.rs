@@ -259,6 +259,7 @@ fn settings() -> KindSettings {
         max_concurrent_durable_calls: None,
         holds_diverged_jobs: false,
         hosted: false,
+        is_local: false,
     }
 }
 

@@ -15,7 +15,7 @@ use super::Cell;
 use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
-use crate::grain::Grain;
+use crate::grain::{Grain, local};
 use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
@@ -36,12 +36,19 @@ impl<G: Grain> Cell<G> {
         let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
         match &*message.message {
             TICKET => match self.handle_ticket(driver).await {
+                InternalStep::Call(..) if self.settings.is_local => {
+                    self.end_turn(Err(local::unsupported(&self.context.identity.kind, local::RECEIVE_DURABLE_CALLS)));
+                    InternalStep::Done
+                }
                 InternalStep::Call(call, _) if call.message == SERIES => Box::pin(self.handle_series(driver)).await,
                 InternalStep::Call(call, _) if call.message == DEFERRED => {
                     Box::pin(self.handle_deferred(driver, &call)).await
                 }
                 step => step,
             },
+            KEYED if self.settings.is_local => {
+                self.refuse(local::unsupported(&self.context.identity.kind, local::USE_IDEMPOTENCY_KEYS))
+            }
             KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
             PUBLISHED | PERMITTED | JOB if self.yield_to_callers(message) => InternalStep::Done,
             PUBLISHED | PERMITTED => {

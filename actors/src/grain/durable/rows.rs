@@ -77,6 +77,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
             let problem = format!("a collection name must have 1 to 100 bytes and no NUL: {name:?}");
             return Err(StorageError::Invalid(problem));
         }
+        context.check_may_load()?;
         let driver = context.driver().ok_or(StorageError::NoStorage)?;
         let prefix = driver.open_collection(name).await.map_err(read_error)?;
         Ok(Self { binding: Some(RowsBinding { driver: Arc::clone(driver), prefix }), types: PhantomData })

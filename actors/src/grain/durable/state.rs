@@ -104,6 +104,7 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
     /// they do after an overload.
     pub async fn load(context: &GrainContext) -> Result<Self, StorageError> {
         const { assert!(READS >= SCHEMA, "`READS` must be at least `SCHEMA`, as in `State<T, 1, 2>`") }
+        context.check_may_load()?;
         let driver = Arc::clone(context.driver().ok_or(StorageError::NoStorage)?);
         if driver.has_state() {
             return Err(StorageError::LoadedTwice);

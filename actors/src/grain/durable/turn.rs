@@ -73,7 +73,7 @@ impl Named for () {
 /// A durable call that a turn sends. Use [`or`](Self::or) to add a fallback.
 #[derive(Debug)]
 pub struct Sent<'a> {
-    driver: &'a Driver,
+    turn: &'a Scope,
     /// `None` if the call cannot be sent, in which case the turn fails.
     position: Option<usize>,
 }
@@ -210,7 +210,7 @@ impl<G> Turn<G> {
         self.scope.driver.turn(|turn| {
             // The grain's fields may mirror the change, so a rollback must reload the grain.
             turn.transaction.touch();
-            if let Err(problem) = change(&mut turn.transaction) {
+            if let Err(problem) = self.check_may_store().and_then(|()| change(&mut turn.transaction)) {
                 turn.fail(problem);
             }
         });
@@ -253,6 +253,7 @@ impl Scope {
     }
 
     fn add(&self, call: Result<Outgoing, GrainError>) -> Sent<'_> {
+        let call = call.and_then(|call| self.context.check_outgoing(&call).map(|()| call));
         let position = self.driver.turn(|turn| {
             match call.and_then(|call| turn.transaction.push(call).map_err(GrainError::internal)) {
                 Ok(position) => Some(position),
@@ -262,7 +263,7 @@ impl Scope {
                 }
             }
         });
-        Sent { driver: &self.driver, position: position.flatten() }
+        Sent { turn: self, position: position.flatten() }
     }
 }
 
@@ -271,8 +272,9 @@ impl Sent<'_> {
     /// handled it within a day. Exactly one of the two calls takes effect.
     #[doc(alias("fallback", "compensation"))]
     pub fn or<C: OutgoingCall>(self, call: C) {
-        let call = call.__capture().checked().map(|(call, _)| call);
-        self.driver.turn(|turn| match (call, self.position) {
+        let call =
+            call.__capture().checked().and_then(|(call, _)| self.turn.context.check_target(&call).map(|()| call));
+        self.turn.driver.turn(|turn| match (call, self.position) {
             (Ok(call), Some(position)) => turn.transaction.set_fallback(position, call),
             (Err(problem), _) => turn.fail(problem),
             (Ok(_), None) => {}
@@ -312,7 +314,7 @@ impl<'a> Later<'a> {
         };
         let sent = self.schedule(call, timetable.next());
         if let Some(position) = sent.position {
-            sent.driver.turn(|turn| turn.transaction.set_timetable(position, timetable));
+            self.turn.driver.turn(|turn| turn.transaction.set_timetable(position, timetable));
         }
         sent
     }

@@ -104,8 +104,12 @@ impl Directory {
     pub(crate) fn new(node: &Arc<Node>, kinds: Vec<Kind>) -> (Self, impl Future<Output = ()> + use<>) {
         let (announcements, waiting) = mpsc::channel(MAX_ANNOUNCEMENTS);
         let since_1970 = since_1970().saturating_sub(node.clock.now().since_origin());
+        let mut activations = Activations::new(Config::lan(), node.me.id, since_1970);
+        for kind in kinds.iter().filter(|kind| node.hosts_locally(kind.name().as_str())) {
+            activations.add_local_kind(kind.name().clone());
+        }
         let inner = DirectoryState {
-            activations: Activations::new(Config::lan(), node.me.id, since_1970),
+            activations,
             out: Outbox::new(),
             kinds: kinds.into_iter().map(|kind| (kind.name().clone(), kind)).collect(),
             locals: FnvHashMap::default(),
@@ -116,6 +120,13 @@ impl Directory {
         };
         let directory = Self { inner: Mutex::new(Some(inner)), serves: watch::Sender::default() };
         (directory, announce(Arc::clone(node), waiting))
+    }
+
+    /// Replaces a kind by the same one with its [services](Kind::build_services).
+    pub(crate) fn replace_kind(&self, kind: Kind) {
+        if let Some(inner) = &mut *self.lock() {
+            inner.kinds.insert(kind.name().clone(), kind);
+        }
     }
 
     /// Answers a member's confirmation request once this node has the same topology.
@@ -187,6 +198,7 @@ impl Directory {
                 DeferredAction::End(ended) => self.ended(node, ended),
                 DeferredAction::Forget(activation, identity) => {
                     node.pids.remove(identity.stable_hash(), activation);
+                    node.singletons.activation_ended(&identity);
                     if identity.kind == TOPIC_KIND
                         && let Some(parts) = node.parts()
                     {
@@ -353,7 +365,8 @@ impl DirectoryState {
             Effect::Announce(location, identity, reason) => {
                 let ended =
                     Announcement { location, identity: Arc::clone(&identity), reason, clock: self.activations.clock() };
-                if self.announcements.try_send(ended).is_err() {
+                // No handover waits for a local grain, and the other hosts have not cached it.
+                if !node.hosts_locally(&identity.kind) && self.announcements.try_send(ended).is_err() {
                     node.telemetry.metrics.failed_sends.add_one();
                 }
                 return Some(DeferredAction::Forget(location.activation, identity));
@@ -404,17 +417,18 @@ impl DirectoryState {
                 node.activations.insert(activation, Arc::clone(&handle));
                 DeferredAction::Begin(handle)
             }
-            Err(failure) => DeferredAction::End(Ended::NotActivated(activation, Unresolved::ActivationFailed(failure))),
+            Err(failure) => DeferredAction::End(Ended::NotActivated(activation, failure)),
         }
     }
 
-    fn open(&self, context: GrainContext) -> Result<Arc<dyn ActivationHandle>, String> {
+    fn open(&self, context: GrainContext) -> Result<Arc<dyn ActivationHandle>, Unresolved> {
         let name = &context.identity.kind;
         let Some(kind) = self.kinds.get(name.as_str()) else {
-            return Err(format!("the kind {name} is in the topology but not on this member"));
+            let problem = format!("the kind {name} is in the topology but not on this member");
+            return Err(Unresolved::ActivationFailed(problem));
         };
         let opened = std::panic::catch_unwind(AssertUnwindSafe(|| kind.open(context)));
-        opened.map_err(|_| "the factory panicked".into())
+        opened.map_err(|_| Unresolved::ActivationFailed("the factory panicked".into()))?.ok_or(Unresolved::NotStarted)
     }
 
     fn publish(&mut self, node: &Node, event: Event) {

@@ -137,6 +137,7 @@ impl PidCacheState {
             // Not a new deactivation: this node sent a message to an activation that had already stopped.
             return;
         }
+        self.node.singletons.activation_ended(&identity);
         let identity = Arc::new(identity);
         self.node.telemetry.event(ClusterEvent::ActivationTerminated { identity, member, activation, epoch, reason });
     }
@@ -156,14 +157,8 @@ impl PidCacheState {
                 let node = Arc::clone(&self.node);
                 let myself = myself.clone();
                 tokio::spawn(async move {
-                    let result = match node.parts() {
-                        // This node became the owner after the request checked the topology.
-                        Some(parts) if owner.id == node.me.id => {
-                            let (_, located) = parts.directory.locate(&node, Arc::clone(&identity), false);
-                            located.await.unwrap_or(Err(Unresolved::ShuttingDown))
-                        }
-                        _ => ask_owner(&node, &owner, &identity).await,
-                    };
+                    // This node may have become the owner after the request checked the topology.
+                    let result = request_activation(&node, &owner, &identity).await;
                     drop(myself.cast(PidCacheMessage::LookedUp(lookup, identity, result)));
                 });
             }
@@ -189,6 +184,21 @@ impl PidCacheState {
         let view = self.node.view.load();
         let member = view.topology().member(member)?;
         Some(Pid::Remote { activation, endpoint: self.node.peers.endpoint(member.id, &member.address) })
+    }
+}
+
+/// Asks the owner, which may be this node, for the activation of a grain, and waits until that is active.
+pub(super) async fn request_activation(
+    node: &Arc<Node>,
+    owner: &Member,
+    identity: &Arc<ClusterIdentity>,
+) -> Result<Location, Unresolved> {
+    match node.parts() {
+        Some(parts) if owner.id == node.me.id => {
+            let (_, located) = parts.directory.locate(node, Arc::clone(identity), false);
+            located.await.unwrap_or(Err(Unresolved::ShuttingDown))
+        }
+        _ => ask_owner(node, owner, identity).await,
     }
 }
 

@@ -95,6 +95,11 @@ impl SlotTable {
         self.slots.find(slot_hash(activation), |slot| slot.activation == activation)
     }
 
+    /// The kind of an activation; empty if it has no slot.
+    pub(super) fn kind_of(&self, activation: ActivationId) -> &str {
+        self.of_activation(activation).map_or("", |slot| &slot.identity.kind)
+    }
+
     pub(super) fn of_activation_mut(&mut self, activation: ActivationId) -> Option<&mut Slot> {
         self.slots.find_mut(slot_hash(activation), |slot| slot.activation == activation)
     }

@@ -12,15 +12,16 @@ use tokio::time::Instant;
 
 use super::changes::Changes;
 use crate::call::reserved::JOB;
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KEYED, KeyedCall, Refused};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KEYED, KeyedCall, Refused, json};
 use crate::grain::GrainContext;
 use crate::grain::cell::Cell;
-use crate::grain::kind::Kind;
+use crate::grain::kind::{Factory, HandleFactory, Kind};
 use crate::grain::settings::{KindSettings, OnPanic};
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape};
 use crate::grain::struct_grain::shared::state::Current;
+use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::request::GrainClient;
 
@@ -35,9 +36,23 @@ impl Kind {
     /// activations on this member share it. For a `&dyn Trait`, pass an `Arc<dyn Trait>`.
     #[must_use]
     pub fn with<G: GrainState>(services: G::Services) -> Self {
-        let services = Arc::new(services);
-        let open = move |settings, context| StructHandle::<G>::new(settings, context, Arc::clone(&services));
-        let mut kind = Self::with_handle_factory(G::Client::KIND.into(), open).on_panic(OnPanic::Keep);
+        Self::of_struct::<G>(Factory::Ready(handle_factory::<G>(services)))
+    }
+
+    /// Like [`with`](Self::with), for services that call grains or publish.
+    ///
+    /// Each member calls `build` once, after it has joined and before it activates a grain of this kind. A client does
+    /// not call it. It must not block, and its panic fails the start. The context stays valid across rejoins. Calls
+    /// that the services make during a turn inherit its deadline and metadata, like those of the grain itself.
+    #[doc(alias = "dependency injection")]
+    #[must_use]
+    pub fn with_context<G: GrainState>(build: impl Fn(ClusterContext) -> G::Services + Send + Sync + 'static) -> Self {
+        Self::of_struct::<G>(Factory::NeedsContext(Arc::new(move |context| handle_factory::<G>(build(context)))))
+    }
+
+    fn of_struct<G: GrainState>(factory: Factory) -> Self {
+        let mut kind = Self::with_factory(G::Client::KIND.into(), factory).on_panic(OnPanic::Keep);
+        kind.accepts_name = |name| json::name_from_text::<G::Name>(name).is_some();
         kind.indexes = G::__indexes().into_iter().map(|index| index.0).collect();
         kind.declared_indexes = Some(kind.indexes.len());
         kind.needs_storage = G::__FORMAT.is_some();
@@ -68,6 +83,11 @@ struct StructHandle<G: GrainState> {
     jobs: Option<Arc<JobHost<G>>>,
     max_reads: usize,
     is_draining: AtomicBool,
+}
+
+fn handle_factory<G: GrainState>(services: G::Services) -> Arc<HandleFactory> {
+    let services = Arc::new(services);
+    Arc::new(move |settings, context| StructHandle::<G>::new(settings, context, Arc::clone(&services)))
 }
 
 /// Creates the driver of a struct grain's activation.

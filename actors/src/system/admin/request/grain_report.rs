@@ -157,6 +157,9 @@ async fn activation(node: &Node, grain: &ClusterIdentity) -> Option<Activation> 
 }
 
 fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
+    if node.hosts_locally(&grain.kind) {
+        return None;
+    }
     let views = lock(&node.telemetry.statistics.views).clone();
     let is_owner = |view: &Rendezvous| view.owner(grain).is_some_and(|owner| owner.id == node.me.id);
     let owned = views.iter().rev().take_while(|(_, view)| is_owner(view)).count();

@@ -55,7 +55,7 @@ async fn user_code_does_not_run_under_a_lock() {
         ActivationEpoch::new(1),
         ClusterContext::new(Arc::clone(&node)),
     );
-    let handle = kind.open(context);
+    let handle = kind.open(context).unwrap();
     node.activations.insert(ACTIVATION, Arc::clone(&handle));
     assert!(NODE.set(Arc::clone(&node)).is_ok());
     let router = Router::new(Arc::downgrade(&node));

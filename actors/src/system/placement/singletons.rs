@@ -1,0 +1,78 @@
+//! Keeps [singletons](crate::Kind::singleton) active.
+//!
+//! A member requests the activation as a caller's lookup would, so the handover applies, and owners of all versions
+//! answer. It does so again when the activation ends or the owner changes. The owner reports failed activations.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gristmill_core::Member;
+use gristmill_core::placement::singleton::Backoff;
+use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::random;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::pid_cache::request_activation;
+use crate::node::Node;
+
+/// How often the request is repeated for an active grain, because the announcement of its end may be lost.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs until the node stops.
+pub(crate) async fn keep_singletons_active(node: Arc<Node>) {
+    let keep_active = |(grain, ended): (&ClusterIdentity, _)| {
+        Singleton { node: &node, grain: Arc::new(grain.clone()), ended }.keep_active()
+    };
+    let singletons: Vec<_> = node.singletons.iter().map(keep_active).collect();
+    join_all(singletons).await;
+}
+
+struct Singleton<'a> {
+    node: &'a Arc<Node>,
+    grain: Arc<ClusterIdentity>,
+    ended: &'a Notify,
+}
+
+impl Singleton<'_> {
+    async fn keep_active(self) {
+        let mut topologies = self.node.view_applied.subscribe();
+        while !self.node.is_stopping() {
+            let owner = self.node.owner(&self.grain);
+            let has_moved = |(): &()| self.node.owner(&self.grain) != owner;
+            tokio::select! {
+                biased;
+                _ = topologies.wait_for(has_moved) => {}
+                () = self.keep_active_on(owner.as_ref()) => {}
+            }
+        }
+    }
+
+    async fn keep_active_on(&self, owner: Option<&Member>) {
+        let Some(owner) = owner else { return pending().await };
+        let clock = self.node.clock;
+        let mut backoff = self.backoff(owner);
+        while !self.node.is_stopping() {
+            if let Err(failure) = request_activation(self.node, owner, &self.grain).await {
+                sleep(backoff.after_failure(clock.now(), &failure, random())).await;
+                continue;
+            }
+            backoff.found_active(clock.now());
+            if timeout(CHECK_INTERVAL, self.ended.notified()).await.is_ok() {
+                sleep(backoff.after_end(clock.now(), random())).await;
+            }
+        }
+    }
+
+    fn backoff(&self, owner: &Member) -> Backoff {
+        let policy = self.node.config.timing.retry;
+        if owner.id == self.node.me.id {
+            return Backoff::of_owner(policy);
+        }
+        let view = self.node.view.load();
+        let hosts = view.topology().members().iter().filter(|member| member.kinds.contains(&*self.grain.kind));
+        Backoff::of_peer(policy, hosts.count())
+    }
+}
