@@ -36,7 +36,7 @@
 //! assert!(matches!(out.drain_effects().next(), Some(Effect::Spawn(..))));
 //! ```
 
-use alloc::collections::VecDeque;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -55,6 +55,7 @@ use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 
+mod drain_timeouts;
 #[doc(hidden)]
 pub mod internal;
 mod local;
@@ -62,6 +63,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use drain_timeouts::DrainTimeouts;
 use internal::{ActivationsOut, InternalEvent, InternalInput};
 use local::LocalKinds;
 use table::{Slot, SlotState, SlotTable};
@@ -194,7 +196,8 @@ pub struct Activations {
     next: NonZeroU64,
     handover: Handover,
     /// Drain deadlines. Entries of grains that have stopped are removed lazily, when they reach the front.
-    draining: VecDeque<(Timestamp, ActivationId)>,
+    draining: BTreeSet<(Timestamp, ActivationId)>,
+    drain_timeouts: DrainTimeouts,
     alarm: Alarm,
 }
 
@@ -204,6 +207,7 @@ impl Activations {
     #[must_use]
     pub fn new(config: Config, me: MemberId, since_1970: Duration) -> Self {
         Self {
+            drain_timeouts: DrainTimeouts::new(config.drain_timeout),
             config,
             me,
             phase: DirectoryPhase::Idle,
@@ -213,7 +217,7 @@ impl Activations {
             waiters: HashMap::default(),
             next: NonZeroU64::MIN,
             handover: Handover::new(me, since_1970),
-            draining: VecDeque::new(),
+            draining: BTreeSet::new(),
             alarm: Alarm::new(),
         }
     }
@@ -240,6 +244,11 @@ impl Activations {
     pub fn handle_internal(&mut self, now: Timestamp, input: InternalInput, out: &mut ActivationsOut) {
         match input {
             InternalInput::Public(input) => self.input(now, input, out),
+            InternalInput::SetTimeouts(kind, timeouts) => self.drain_timeouts.set(kind, timeouts),
+            InternalInput::DeactivateOnRequest(activation) => {
+                self.limit_to_default_timeout(now, activation);
+                self.input(now, Input::Deactivate(activation, DeactivationReason::Stopped), out);
+            }
             InternalInput::Discard { kinds, merge } => {
                 if let Some(version) = merge {
                     self.handover.restart(now, version);
@@ -310,8 +319,9 @@ impl Activations {
 
         for activation in &activations {
             if self.retire(*activation, DeactivationReason::Discarded, out) {
-                self.draining.push_back((now + self.config.drain_timeout, *activation));
+                self.start_drain_timeout(now, *activation);
             }
+            self.limit_to_default_timeout(now, *activation);
             out.effect(Effect::Drain(*activation, DeactivationReason::Discarded));
         }
         out.event(InternalEvent::Discarded(activations.len()));
@@ -615,8 +625,24 @@ impl Activations {
         out: &mut ActivationsOut,
     ) {
         if self.retire(activation, reason, out) {
-            self.draining.push_back((now + self.config.drain_timeout, activation));
+            self.start_drain_timeout(now, activation);
             out.effect(Effect::Drain(activation, reason));
+        }
+    }
+
+    fn start_drain_timeout(&mut self, now: Timestamp, activation: ActivationId) {
+        if let Some(slot) = self.table.of_activation(activation) {
+            self.draining.insert((now + self.drain_timeouts.of(&slot.identity.kind), activation));
+        }
+    }
+
+    /// Adds an earlier deadline for a grain whose kind has a long drain timeout. A grace period is not shortened.
+    fn limit_to_default_timeout(&mut self, now: Timestamp, activation: ActivationId) {
+        if self.phase == DirectoryPhase::Serving
+            && let Some(slot) = self.table.of_activation(activation)
+            && self.drain_timeouts.of(&slot.identity.kind) > self.config.drain_timeout
+        {
+            self.draining.insert((now + self.config.drain_timeout, activation));
         }
     }
 
@@ -689,7 +715,10 @@ impl Activations {
                 self.remove(activation, Ok(DeactivationReason::Unresponsive), out);
             }
         }
-        while let Some((_, activation)) = self.draining.pop_front_if(|(deadline, _)| *deadline <= now) {
+        while let Some(&(deadline, activation)) = self.draining.first()
+            && deadline <= now
+        {
+            self.draining.pop_first();
             if self.table.of_activation_mut(activation).is_some() {
                 out.effect(Effect::Stop(activation));
             }
@@ -697,17 +726,17 @@ impl Activations {
     }
 
     fn next_deadline(&mut self) -> Option<Timestamp> {
-        while let Some((_, activation)) = self.draining.front()
+        while let Some((_, activation)) = self.draining.first()
             && self.table.of_activation(*activation).is_none()
         {
-            self.draining.pop_front();
+            self.draining.pop_first();
         }
 
         let shutdown = match self.phase {
             DirectoryPhase::ShuttingDown { deadline, .. } => Some(self.local.drain_at().unwrap_or(deadline)),
             DirectoryPhase::Idle | DirectoryPhase::Serving | DirectoryPhase::Halted | DirectoryPhase::Stopped => None,
         };
-        self.draining.front().map(|(at, _)| *at).into_iter().chain(shutdown).chain(self.handover.ask_at()).min()
+        self.draining.first().map(|(at, _)| *at).into_iter().chain(shutdown).chain(self.handover.ask_at()).min()
     }
 
     /// Panics if the state is inconsistent; for tests. Debug builds also check the affected slot after each input.

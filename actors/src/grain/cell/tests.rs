@@ -254,6 +254,7 @@ fn settings() -> KindSettings {
         activation_timeout: None,
         turn_timeout: None,
         write_behind_delay: Duration::ZERO,
+        drain_timeout: None,
         step_timeout: None,
         max_concurrent_jobs: None,
         max_concurrent_durable_calls: None,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use fnv::FnvHashMap;
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput, KindTimeouts};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
@@ -103,13 +103,8 @@ impl Directory {
     /// Nothing is activated before the first topology. The future announces deactivations to the other members.
     pub(crate) fn new(node: &Arc<Node>, kinds: Vec<Kind>) -> (Self, impl Future<Output = ()> + use<>) {
         let (announcements, waiting) = mpsc::channel(MAX_ANNOUNCEMENTS);
-        let since_1970 = since_1970().saturating_sub(node.clock.now().since_origin());
-        let mut activations = Activations::new(Config::lan(), node.me.id, since_1970);
-        for kind in kinds.iter().filter(|kind| node.hosts_locally(kind.name().as_str())) {
-            activations.add_local_kind(kind.name().clone());
-        }
         let inner = DirectoryState {
-            activations,
+            activations: new_activations(node, &kinds),
             out: Outbox::new(),
             kinds: kinds.into_iter().map(|kind| (kind.name().clone(), kind)).collect(),
             locals: FnvHashMap::default(),
@@ -293,7 +288,7 @@ impl Activator for Directory {
 
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
         self.with(node, |inner| match inner.activations.of_identity(identity) {
-            Some(activation) => inner.step(node, Input::Deactivate(activation, DeactivationReason::Stopped)),
+            Some(activation) => inner.step(node, InternalInput::DeactivateOnRequest(activation)),
             None => Vec::new(),
         });
     }
@@ -461,6 +456,21 @@ impl DirectoryState {
             }
         }
     }
+}
+
+fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
+    let now = node.clock.now();
+    let since_1970 = since_1970().saturating_sub(now.since_origin());
+    let mut activations = Activations::new(Config::lan(), node.me.id, since_1970);
+    for kind in kinds {
+        if node.hosts_locally(kind.name().as_str()) {
+            activations.add_local_kind(kind.name().clone());
+        }
+        let settings = kind.settings();
+        let timeouts = KindTimeouts { drain: settings.drain_timeout, turn: settings.turn_timeout };
+        activations.handle_internal(now, InternalInput::SetTimeouts(kind.name().clone(), timeouts), &mut Outbox::new());
+    }
+    activations
 }
 
 /// Drains the first batch at once, and any others in a task.

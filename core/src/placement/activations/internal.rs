@@ -5,8 +5,9 @@
 
 use alloc::vec::Vec;
 
-use gristmill_messages::TopologyVersion;
+use gristmill_messages::{ActivationId, TopologyVersion};
 
+pub use super::drain_timeouts::KindTimeouts;
 use super::{Effect, Event, Input};
 use crate::member::KindName;
 use crate::outbox::Outbox;
@@ -19,6 +20,11 @@ pub type ActivationsOut = Outbox<Effect, InternalEvent>;
 pub enum InternalInput {
     /// An input of the public API.
     Public(Input),
+    /// Replaces the [default drain timeout](super::Config::drain_timeout) for a kind.
+    SetTimeouts(KindName, KindTimeouts),
+    /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
+    /// if it is already draining.
+    DeactivateOnRequest(ActivationId),
     /// Drains activations as [`Discarded`](crate::placement::DeactivationReason::Discarded), also those that are
     /// draining for another reason.
     Discard {
