@@ -23,6 +23,7 @@ mod hosted;
 pub(crate) mod intercept;
 mod kind;
 mod local;
+mod message_types;
 mod reminder;
 pub(crate) mod service;
 mod settings;

@@ -242,7 +242,8 @@ impl GrainRef {
         let reply = self.call(keyed.as_deref().unwrap_or(&Typed(full_name::<M>(), &message))).await?;
 
         let unexpected = |problem| RequestError::UnexpectedReply { expected: full_name::<R>().into(), problem };
-        if reply.message != full_name::<R>() {
+        // The reply of a method has no name if it was stored for a typed client, or if its type has none on the host.
+        if reply.message != full_name::<R>() && !reply.message.is_empty() {
             return Err(unexpected(format!("it is {}", reply.message)));
         }
         reply.data.decode().map_err(|error| unexpected(error.to_string()))

@@ -67,7 +67,11 @@ fn grain_trait(item: &ItemTrait, kind: &str, calls: &[Call]) -> TokenStream {
             ) -> ::gristmill::Kind {
                 #adapter
 
-                ::gristmill::Kind::new(#kind, move || __Adapter(factory()))
+                ::gristmill::generated::by_type::register(
+                    ::gristmill::Kind::new(#kind, move || __Adapter(factory())),
+                    __METHODS,
+                    <Self as #name>::receive,
+                )
             }
         }
     }
@@ -97,14 +101,14 @@ fn default_methods() -> TokenStream {
             async {}
         }
 
-        /// Handles a message that matches no method, such as one from a topic. The default rejects it.
+        /// Handles a message that names no method, such as one from a topic. Unless this is implemented, such a message
+        /// goes to the only method that takes its type, or is rejected.
         fn receive(
             &mut self,
             call: ::gristmill::Call<'_>,
             context: &::gristmill::GrainContext,
         ) -> impl #future<Output = ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError>> + #send {
-            let refusal = ::gristmill::generated::unknown(&call, context);
-            async { ::core::result::Result::Err(refusal) }
+            ::gristmill::generated::by_type::DefaultReceive::new(&call, context)
         }
     }
 }
@@ -112,7 +116,14 @@ fn default_methods() -> TokenStream {
 /// Generates the `Grain` that dispatches calls to an implementation of the trait `name`.
 fn adapter(name: &Ident, calls: &[Call]) -> TokenStream {
     let arms = calls.iter().map(|call| call.arm(name));
+    let types = calls.iter().map(Call::types);
     quote! {
+        const __METHODS: &[::gristmill::generated::by_type::MethodTypes] = {
+            #[allow(unused_imports)]
+            use ::gristmill::generated::by_type::Unnamed as _;
+            &[#(#types),*]
+        };
+
         struct __Adapter<__Grain>(__Grain);
 
         impl<__Grain: #name> ::gristmill::Grain for __Adapter<__Grain> {
@@ -130,6 +141,9 @@ fn adapter(name: &Ident, calls: &[Call]) -> TokenStream {
             ) -> ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError> {
                 match call.name() {
                     #(#arms)*
+                    _ if ::gristmill::generated::by_type::is_default(<__Grain as #name>::receive) => {
+                        ::gristmill::generated::by_type::dispatch(self, __METHODS, call, context).await
+                    }
                     _ => self.0.receive(call, context).await,
                 }
             }
@@ -310,6 +324,19 @@ impl Call {
             #[allow(dead_code)]
             const #constant: &'static str = #name;
         }
+    }
+
+    /// Generates the names of the types by which a message identifies the method, and its reply is decoded.
+    fn types(&self) -> TokenStream {
+        let method = self.signature.ident.to_string();
+        let name_of = |of: Option<&Type>| match of {
+            _ if self.item.is_some() => quote!(::core::option::Option::None),
+            Some(of) => quote!(::gristmill::generated::by_type::NameOf::<#of>::__FULL_NAME),
+            None => quote!(::gristmill::generated::by_type::NameOf::<()>::__FULL_NAME),
+        };
+        let message = name_of(self.message.as_ref().map(|(_, message)| message));
+        let reply = name_of(self.reply.as_ref());
+        quote!(::gristmill::generated::by_type::MethodTypes { method: #method, message: #message, reply: #reply })
     }
 
     /// Generates the match arm that dispatches the call in the grain.

@@ -10,6 +10,9 @@ use crate::call::{DecodeError, other_codes};
 /// details.
 const LACKS_METHOD: &str = ": they may be an older version";
 
+/// The end of the error for a message that several methods take.
+const AMBIGUOUS: &str = ": call one of them through the grain's client";
+
 /// The key of the detail that names the grain lacking the method. It is removed before the caller sees the error.
 const LACKED_BY: &str = "gristmill:lacked-by";
 
@@ -134,7 +137,21 @@ impl GrainError {
     }
 
     pub(crate) fn unknown_call(grain: &ClusterIdentity, member: &str, method: &str) -> Self {
-        let text = format!("the grains `{}` on {member} do not know the call `{method}`{LACKS_METHOD}", grain.kind);
+        let kind = &grain.kind;
+        let is_type_name = method.contains('.') || method.starts_with(char::is_uppercase);
+        let advice = if is_type_name {
+            ". Use the grain's client, or send a trait grain the message of a method that returns no stream. If you did"
+        } else {
+            ""
+        };
+        let text = format!("the grains `{kind}` on {member} do not know the call `{method}`{advice}{LACKS_METHOD}");
+        Self::new(ErrorCode::Unimplemented, text).with(LACKED_BY, grain.to_string())
+    }
+
+    /// Like [`unknown_call`](Self::unknown_call), for a message that each of these methods takes.
+    pub(crate) fn ambiguous_message(grain: &ClusterIdentity, message: &str, methods: &[&str]) -> Self {
+        let methods = methods.join("`, `");
+        let text = format!("several methods of the grains `{}` take `{message}` (`{methods}`){AMBIGUOUS}", grain.kind);
         Self::new(ErrorCode::Unimplemented, text).with(LACKED_BY, grain.to_string())
     }
 
@@ -159,6 +176,13 @@ impl GrainError {
 
     pub(crate) const fn is_unknown_call(&self) -> bool {
         const END: &[u8] = LACKS_METHOD.as_bytes();
+        let text = self.message.as_bytes();
+        matches!((&self.code, text.split_at(text.len().saturating_sub(END.len())).1), (ErrorCode::Unimplemented, END))
+            || self.is_ambiguous_message()
+    }
+
+    pub(crate) const fn is_ambiguous_message(&self) -> bool {
+        const END: &[u8] = AMBIGUOUS.as_bytes();
         let text = self.message.as_bytes();
         matches!((&self.code, text.split_at(text.len().saturating_sub(END.len())).1), (ErrorCode::Unimplemented, END))
     }

@@ -2,6 +2,7 @@
 //!
 //! A typed call is named after its method, and its reply has no name.
 
+pub mod by_type;
 pub mod simulation;
 
 use std::future::pending;

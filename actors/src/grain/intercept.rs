@@ -14,6 +14,7 @@ use crate::call::outcome::Outcome;
 use crate::call::{
     ActivationHandle, ActivationStatus, DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Refused,
 };
+use crate::grain::message_types::MessageTypes;
 use crate::node::context::ClusterContext;
 use crate::telemetry::warn_throttled;
 
@@ -34,8 +35,8 @@ impl IncomingCall<'_> {
         self.identity
     }
 
-    /// The name of the method, or the full name of an untyped message. It is `+delete` for
-    /// [`GrainRef::delete`](crate::GrainRef::delete).
+    /// The name of the method, also if the caller has sent only its message, or else the full name of an untyped
+    /// message. It is `+delete` for [`GrainRef::delete`](crate::GrainRef::delete).
     #[must_use]
     pub const fn method(&self) -> &str {
         self.method
@@ -52,6 +53,7 @@ impl IncomingCall<'_> {
 pub(super) struct Intercepted {
     pub(super) inner: Arc<dyn ActivationHandle>,
     pub(super) interceptors: Arc<[Interceptor]>,
+    pub(super) message_types: MessageTypes,
     pub(super) cluster: ClusterContext,
 }
 
@@ -61,12 +63,16 @@ impl Intercepted {
         // The grain rejects a malformed call.
         let keyed = (envelope.message == KEYED).then(|| envelope.data.decode::<KeyedCall>().unwrap_or_default());
         let is_internal = envelope.is_reserved() && keyed.is_none() && envelope.message != DELETE;
-        if is_internal || envelope.origin.metadata.is_own() {
+        let name = keyed.as_ref().map_or(&*envelope.message, |call| &call.method);
+        let by_type = self.message_types.find(name);
+        // An untyped topic marks its messages as the grain's own, which must not let any publisher call a method.
+        let is_own = envelope.origin.metadata.is_own() && by_type.is_none();
+        if is_internal || is_own {
             return Some(envelope);
         }
 
         let identity = &**self.identity();
-        let method = keyed.as_ref().map_or(&*envelope.message, |call| &call.method);
+        let method = by_type.map_or(name, |types| types.method);
         let call = IncomingCall { identity, method, metadata: &envelope.origin.metadata };
         // This may be the reader task of a connection.
         let verdict = catch_unwind(AssertUnwindSafe(|| self.interceptors.iter().try_for_each(|check| check(&call))));

@@ -12,6 +12,7 @@ use crate::call::{ActivationHandle, GrainError};
 use crate::grain::cell::{Cell, GrainFactory};
 use crate::grain::hosted::{HostedCall, HostedHandle};
 use crate::grain::intercept::{IncomingCall, Intercepted, Interceptor};
+use crate::grain::message_types::MessageTypes;
 use crate::grain::settings::{KindSettings, OnPanic};
 use crate::grain::{Grain, GrainContext, panic_message};
 use crate::node::context::ClusterContext;
@@ -100,6 +101,7 @@ impl Kind {
     pub(super) fn with_factory(name: KindName, factory: Factory) -> Self {
         let settings = KindSettings {
             mailbox: DEFAULT_MAILBOX,
+            message_types: MessageTypes::default(),
             on_panic: OnPanic::default(),
             idle_after: Some(Duration::from_secs(60)),
             activation_timeout: Some(Duration::from_secs(60)),
@@ -301,6 +303,11 @@ impl Kind {
         self
     }
 
+    pub(super) fn with_message_types(mut self, types: MessageTypes) -> Self {
+        Arc::make_mut(&mut self.settings).message_types = types;
+        self
+    }
+
     /// Adds the interceptors of the node before those of the kind.
     pub(crate) fn intercept_first(&mut self, first: &[Interceptor]) {
         self.interceptors = first.iter().chain(&*self.interceptors).cloned().collect();
@@ -376,7 +383,8 @@ impl Kind {
         }
         let cluster = context.cluster.clone();
         let interceptors = Arc::clone(&self.interceptors);
-        Some(Arc::new(Intercepted { inner: open(settings, context), interceptors, cluster }))
+        let message_types = self.settings.message_types;
+        Some(Arc::new(Intercepted { inner: open(settings, context), interceptors, message_types, cluster }))
     }
 }
 

@@ -3,6 +3,8 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use crate::grain::message_types::MessageTypes;
+
 /// The policy for an activation after a panic in `receive`. The caller receives an error in either case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -19,6 +21,7 @@ pub enum OnPanic {
 #[derive(Debug, Clone)]
 pub(crate) struct KindSettings {
     pub(crate) mailbox: usize,
+    pub(crate) message_types: MessageTypes,
     pub(crate) on_panic: OnPanic,
     pub(crate) idle_after: Option<Duration>,
     pub(crate) activation_timeout: Option<Duration>,

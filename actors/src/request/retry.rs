@@ -167,6 +167,7 @@ impl Attempts<'_> {
             ErrorCode::Aborted | ErrorCode::Unknown if self.grain.key.is_some() => {
                 Failure::UnknownOutcome(error.message).into()
             }
+            _ if error.is_ambiguous_message() => AttemptError::Final(RequestError::Rejected(error)),
             // Any other `Unimplemented` error comes from a method that has run.
             ErrorCode::Unimplemented
                 if self.grain.key.is_some() && (error.is_unknown_call() || error.message.contains(KEYED)) =>

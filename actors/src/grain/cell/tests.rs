@@ -255,6 +255,7 @@ fn settings() -> KindSettings {
         turn_timeout: None,
         write_behind_delay: Duration::ZERO,
         drain_timeout: None,
+        message_types: Default::default(),
         step_timeout: None,
         max_concurrent_jobs: None,
         max_concurrent_durable_calls: None,

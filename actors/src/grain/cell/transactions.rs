@@ -168,7 +168,7 @@ impl<G: Grain> Cell<G> {
     async fn handle_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<InternalStep, GrainError> {
         let malformed = |error: prost::DecodeError| GrainError::new(ErrorCode::InvalidArgument, error.to_string());
         let call: KeyedCall = message.data.decode().map_err(malformed)?;
-        let key = driver.key_of(&call)?;
+        let key = self.key_of(driver, &call)?;
         let deadline = message.origin.deadline.map(|deadline| deadline.end);
         loop {
             let mut caller = self.take_caller().reply;
@@ -207,6 +207,14 @@ impl<G: Grain> Cell<G> {
         }
     }
 
+    /// A call has the same key whether it names its method, or identifies it by the type of its message.
+    fn key_of(&self, driver: &Driver, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
+        match self.settings.message_types.find(&call.method) {
+            Some(types) => driver.key_of(&KeyedCall { method: types.method.into(), ..call.clone() }),
+            None => driver.key_of(call),
+        }
+    }
+
     /// Looks up a key in one batch with the keys of the calls queued behind it.
     async fn look_up(&self, driver: &Arc<Driver>, message: &Envelope, key: IdempotencyKey) -> Result<(), GrainError> {
         let behind: Vec<_> = {
@@ -215,7 +223,7 @@ impl<G: Grain> Cell<G> {
             let waiting = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).take(LOOKUP_BATCH - 1);
             waiting.filter(|other| other.message == KEYED).map(|other| other.data.clone()).collect()
         };
-        let behind = behind.iter().filter_map(|data| driver.key_of(&data.decode().ok()?).ok());
+        let behind = behind.iter().filter_map(|data| self.key_of(driver, &data.decode().ok()?).ok());
         let looked_up = driver.look_up([key].into_iter().chain(behind).collect());
 
         let in_time = || async {
