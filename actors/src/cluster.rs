@@ -14,6 +14,7 @@ mod actor;
 pub(crate) mod config;
 mod instance;
 mod rejoin;
+mod resources;
 mod settings_check;
 mod task_monitor;
 
@@ -36,7 +37,17 @@ use crate::telemetry::event::FenceReason;
 /// The root actor of a node: start one with [`start_member`](Self::start_member) or
 /// [`start_client`](Self::start_client).
 ///
-/// To spawn it as a ractor actor, for example under your own supervisor, pass it [`ClusterArguments`].
+/// To spawn it as a ractor actor, for example under your own supervisor, pass it [`ClusterArguments`]. It ends in
+/// one of these ways:
+///
+/// | cause | effect |
+/// | --- | --- |
+/// | [`ClusterMessage::Shutdown`] | the given [`Shutdown`] |
+/// | ractor's `stop` or `drain` | the shutdown of [`on_stop`](crate::ClusterConfigBuilder::on_stop); default immediate |
+/// | ractor's `kill`, or the exit of its supervisor | like a crash: [`ShutdownError::Aborted`] |
+///
+/// Only a graceful shutdown runs `on_deactivate` and stores write-behind state. After any of them, a supervisor can
+/// start a new node at once, with the same ports and storage backend.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClusterActor;
 

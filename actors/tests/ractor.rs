@@ -11,6 +11,7 @@ use gristmill::{
     DeactivationReason, ErrorCode, GrainContext, GrainError, HostedCall, Kind, MemoryNetwork, NotRunning, Reply,
     RequestError, Shutdown, ShutdownError, StartError, Timing,
 };
+use gristmill_support::log::{capture_log, take_log};
 use gristmill_support::wait::Wait;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio::sync::Semaphore;
@@ -328,5 +329,34 @@ async fn a_failed_start_fails_the_spawn() {
             assert!(matches!(cause.downcast_ref::<StartError>(), Some(StartError::Join(_))), "{cause}");
         }
         other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_that_cuts_grains_off_says_what_to_do() {
+    capture_log();
+    for uses_stop in [true, false] {
+        let hosted = Hosted(Arc::default(), Arc::new(Semaphore::new(0)));
+        let kind = Kind::actor("hosted", move || hosted.clone());
+        let (cluster, context) = ClusterActor::start_member(config(Some(kind))).await.unwrap();
+        count(&context, 1).await.unwrap();
+        if uses_stop {
+            cluster.actor().stop_and_wait(None, None).await.unwrap();
+        } else {
+            cluster.shutdown(Shutdown::immediate()).await.unwrap();
+        }
+        assert_eq!(take_log().contains("configure on_stop(Shutdown::graceful"), uses_stop);
+    }
+}
+
+/// The listener is on the control thread, which closes it concurrently with the next start.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tcp_port_can_be_bound_right_after_a_kill() {
+    let mut address = "127.0.0.1:0".to_owned();
+    for _ in 0..20 {
+        let config = ClusterConfig::builder("test").listen(address).timing(Timing::test()).build().unwrap();
+        let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
+        address = context.address().to_string();
+        cluster.actor().kill_and_wait(None).await.unwrap();
     }
 }

@@ -10,6 +10,7 @@
 //! supervisor: the node has stopped
 //! supervisor: the node is up at 127.0.0.1:43002
 //! hello carl; greetings so far: 1
+//! greeter: deactivated gracefully
 //! supervisor: the node has left the cluster
 //! ok: supervised
 //! ```
@@ -26,12 +27,12 @@ use std::time::Duration;
 
 use gristmill::ractor::{self, Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use gristmill::{
-    Call, ClusterActor, ClusterArguments, ClusterConfig, ClusterContext, ClusterMessage, ErrorCode, Grain,
-    GrainContext, GrainError, Kind, Reply, RequestError, Shutdown,
+    Call, ClusterActor, ClusterArguments, ClusterConfig, ClusterContext, ClusterMessage, DeactivationReason, ErrorCode,
+    Grain, GrainContext, GrainError, Kind, Reply, RequestError, Shutdown,
 };
 use tokio::sync::watch;
 
-const RESTART_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 #[tokio::main]
@@ -42,6 +43,7 @@ async fn main() -> Result<(), ActorProcessingErr> {
     let config = ClusterConfig::builder("supervised-example")
         .listen("127.0.0.1:0")
         .kind(Kind::new("greeter", Greeter::default))
+        .on_stop(Shutdown::graceful(GRACE_PERIOD))
         .build()?;
     let (sender, mut contexts) = watch::channel(None);
     let (supervisor, stopped) = Actor::spawn(None, Supervisor { config, contexts: sender }, ()).await?;
@@ -125,7 +127,7 @@ impl Actor for Supervisor {
         };
         if node.take_if(|node| node.get_id() == child.get_id()).is_some() {
             println!("supervisor: the node has stopped");
-            myself.send_after(RESTART_DELAY, || Restart);
+            myself.cast(Restart)?;
         }
         Ok(())
     }
@@ -140,19 +142,16 @@ impl Actor for Supervisor {
             Ok(started) => *node = Some(started),
             Err(error) => {
                 println!("supervisor: the node did not start: {error}");
-                myself.send_after(RESTART_DELAY, || Restart);
+                myself.send_after(RETRY_DELAY, || Restart);
             }
         }
         Ok(())
     }
 
     /// Without this, ractor would kill the node, and the other members would see a crash.
-    async fn post_stop(&self, _: ActorRef<Restart>, node: &mut Self::State) -> Result<(), ActorProcessingErr> {
-        let Some(node) = node else { return Ok(()) };
-        match ractor::call!(node, ClusterMessage::Shutdown, Shutdown::graceful(GRACE_PERIOD))? {
-            Ok(()) => println!("supervisor: the node has left the cluster"),
-            Err(error) => println!("supervisor: the node did not shut down gracefully: {error}"),
-        }
+    async fn post_stop(&self, myself: ActorRef<Restart>, _: &mut Self::State) -> Result<(), ActorProcessingErr> {
+        myself.stop_children_and_wait(None, None).await;
+        println!("supervisor: the node has left the cluster");
         Ok(())
     }
 }
@@ -172,6 +171,11 @@ impl Grain for Greeter {
         }
         self.count += 1;
         Reply::message(&Greeting { text: format!("hello {name}"), count: self.count })
+    }
+
+    /// Runs when the node is stopped, but not when it is killed.
+    async fn on_deactivate(&mut self, _: DeactivationReason, _: &GrainContext) {
+        println!("greeter: deactivated gracefully");
     }
 }
 

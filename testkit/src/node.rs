@@ -1,8 +1,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gristmill::{
-    Cluster, ClusterActor, ClusterConfig, ClusterContext, ClusterEvent, ClusterIdentity, EventStream, GrainContext,
-    GrainError, GrainStorage, MemberId, Shutdown, StartError, TopologyUpdated, Turn,
+    Cluster, ClusterActor, ClusterConfig, ClusterContext, ClusterEvent, ClusterIdentity, ClusterMessage, EventStream,
+    GrainContext, GrainError, GrainStorage, MemberId, Shutdown, StartError, TopologyUpdated, Turn,
 };
 
 use crate::wire::Wire;
@@ -139,7 +139,9 @@ impl TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         if let Some(cluster) = &self.cluster {
-            cluster.actor().stop(None);
+            // `stop` would follow the `on_stop` of the test's configuration, or warn that there is none.
+            let (reply, _) = tokio::sync::oneshot::channel();
+            drop(cluster.actor().cast(ClusterMessage::Shutdown(Shutdown::immediate(), reply.into())));
         }
     }
 }

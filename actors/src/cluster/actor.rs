@@ -4,19 +4,22 @@ use std::sync::atomic::Ordering;
 use futures_util::FutureExt as _;
 use gristmill_messages::{MemberId, logging};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
+use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::call::reserved::is_reserved;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::instance::{Instance, check_forced_stops};
 use crate::cluster::rejoin::{Rejoin, RejoinCause, RejoinResult};
+use crate::cluster::resources::ResourceGuard;
 use crate::cluster::{
     ClusterActor, ClusterArguments, ClusterMessage, ExitStatus, Internal, NodeSignal, Shutdown, ShutdownError,
     StartError,
 };
 use crate::node::context::ClusterContext;
 use crate::node::settings::OnEviction;
-use crate::node::{Change, Role};
+use crate::node::{Change, JobPhase, Role};
 use crate::runtime::control::ControlThread;
 use crate::runtime::tasks::Tasks;
 use crate::system::admin::health::{Health, HealthPhase};
@@ -28,7 +31,10 @@ const HANG_INTERVALS: u32 = 10;
 
 /// The opaque state of a [`ClusterActor`].
 #[derive(Debug)]
-pub struct ClusterState {
+pub struct ClusterState(Arc<Mutex<Option<RootState>>>);
+
+#[derive(Debug)]
+struct RootState {
     phase: NodePhase,
     /// A change that was requested between two node instances.
     next_change: Option<Change>,
@@ -41,6 +47,9 @@ pub struct ClusterState {
     end: ExitStatus,
     /// Shutdown requests, which are answered when the node has stopped.
     waiting: Vec<RpcReplyPort<Result<(), ShutdownError>>>,
+    on_stop: Option<Shutdown>,
+    /// The successor shares `health`, so it must not start before this node has reported its end.
+    _resources: ResourceGuard,
 }
 
 #[derive(Debug)]
@@ -70,8 +79,9 @@ impl Actor for ClusterActor {
         myself: ActorRef<ClusterMessage>,
         ClusterArguments { config, role, end }: ClusterArguments,
     ) -> Result<ClusterState, ActorProcessingErr> {
+        let resources = ResourceGuard::acquire(config.name(), myself.get_cell()).await;
         let events = config.events.for_new_node();
-        let mut config = ClusterConfig { events: events.clone(), ..config };
+        let mut config = ClusterConfig { events: events.clone(), resources, ..config };
         let health = config.health();
         health.set(HealthPhase::Starting);
         let failed = |error: StartError| {
@@ -102,7 +112,7 @@ impl Actor for ClusterActor {
         if context.topology().members().iter().map(|member| member.id).eq([context.id()]) {
             logging::info!("this node found no other member and formed a new cluster");
         }
-        Ok(ClusterState {
+        let state = RootState {
             phase: NodePhase::Running(Box::new(instance)),
             next_change: None,
             context,
@@ -112,7 +122,10 @@ impl Actor for ClusterActor {
             _control: control,
             end,
             waiting: Vec::new(),
-        })
+            on_stop: config.on_stop,
+            _resources: config.resources,
+        };
+        Ok(ClusterState::new(state, myself))
     }
 
     async fn handle(
@@ -121,6 +134,8 @@ impl Actor for ClusterActor {
         message: ClusterMessage,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
+        let mut state = state.0.lock().await;
+        let Some(state) = &mut *state else { return Ok(()) };
         match message {
             ClusterMessage::Context(reply) => {
                 drop(reply.send(ClusterContext::new(Arc::clone(state.context.node()))));
@@ -147,10 +162,13 @@ impl Actor for ClusterActor {
         myself: ActorRef<ClusterMessage>,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
+        let mut state = state.0.lock().await;
+        let Some(state) = &mut *state else { return Ok(()) };
         // The actor may have been stopped directly, without a shutdown.
-        state.shut_down(&myself, Shutdown::immediate(), Ok(()));
+        state.warn_of_abrupt_stop();
+        state.shut_down(&myself, state.on_stop.unwrap_or(Shutdown::immediate()), Ok(()));
         let how = match std::mem::replace(&mut state.phase, NodePhase::Stopped) {
-            NodePhase::Stopping(stopped, _) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
+            NodePhase::Stopping(stopped, _drain) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
             _ => Err(ShutdownError::Aborted),
         };
         state.checks.shutdown().await;
@@ -167,6 +185,8 @@ impl Actor for ClusterActor {
         event: SupervisionEvent,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
+        let mut state = state.0.lock().await;
+        let Some(state) = &mut *state else { return Ok(()) };
         if let (SupervisionEvent::ActorFailed(cell, error), NodePhase::Running(instance)) = (event, &state.phase) {
             let part = instance.part(&cell).unwrap_or("unknown");
             state.part_failed(&myself, part, error.to_string());
@@ -176,6 +196,40 @@ impl Actor for ClusterActor {
 }
 
 impl ClusterState {
+    /// ractor passes the state of a killed actor to its supervisor, which may keep it while it starts the next node. A
+    /// task therefore drops the contents, and so stops the grains, as soon as the actor has ended.
+    fn new(state: RootState, root: ActorRef<ClusterMessage>) -> Self {
+        let state = Arc::new(Mutex::new(Some(state)));
+        let remaining = Arc::downgrade(&state);
+        tokio::spawn(async move {
+            // Cannot fail without a timeout.
+            let _ = root.wait(None).await;
+            if let Some(state) = remaining.upgrade() {
+                drop(state.lock().await.take());
+            }
+        });
+        Self(state)
+    }
+}
+
+impl RootState {
+    /// Warns if ractor's `stop` or `drain` is about to cut grains off, and the program has not chosen that.
+    fn warn_of_abrupt_stop(&self) {
+        let is_halted = *self.context.node().jobs.phase.borrow() == JobPhase::Stopped;
+        if self.on_stop.is_some() || is_halted {
+            return;
+        }
+        let activations = &self.context.node().activations;
+        let grains = activations.iter().filter(|handle| !is_reserved(&handle.identity().kind)).count();
+        if grains > 0 {
+            logging::warn!(
+                grains,
+                "the ClusterActor was stopped, so its grains skip on_deactivate and lose unsaved write-behind state: \
+                 configure on_stop(Shutdown::graceful(..)), or send ClusterMessage::Shutdown and await its reply"
+            );
+        }
+    }
+
     /// Whether an eviction leads to a rejoin. An eviction that is reported during a rejoin is stale.
     fn rejoins(&self) -> bool {
         match &self.phase {
@@ -353,7 +407,7 @@ async fn serve_health_checks(
     let listener = bound.map_err(|source| StartError::Listen { address: address.to_string(), source })?;
 
     let _runtime = control.runtime.enter();
-    let server = config.health().serve(listener, control.heartbeat.clone());
+    let server = config.health().serve(config.resources.hold_for_listener(listener), control.heartbeat.clone());
     checks.spawn("health check server", server, root, |panic| ClusterMessage::signal(NodeSignal::Panicked(panic)));
     Ok(checks)
 }
@@ -392,7 +446,7 @@ impl Drop for NotifyOnDrop {
     }
 }
 
-impl Drop for ClusterState {
+impl Drop for RootState {
     /// Reports that there was no shutdown, after a kill, a panic or a dropped runtime. A client needs no shutdown.
     fn drop(&mut self) {
         self.finish(match self.context.instance().role {

@@ -18,6 +18,8 @@ pub(crate) use self::host::reachable;
 use crate::call::GrainError;
 use crate::call::reserved::{DRAINED, INDEXES, STORED_TOPIC_KIND, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND};
 use crate::call::trace::Propagator;
+use crate::cluster::Shutdown;
+use crate::cluster::resources::ResourceGuard;
 use crate::grain::Kind;
 use crate::grain::intercept::{IncomingCall, Interceptor};
 use crate::node::index::AnyIndex;
@@ -53,6 +55,9 @@ pub struct ClusterConfig {
     pub(crate) health: Health,
     /// The address of the health check server.
     pub(crate) health_checks: Option<Address>,
+    pub(crate) on_stop: Option<Shutdown>,
+    /// Set when the node starts.
+    pub(crate) resources: ResourceGuard,
 }
 
 impl ClusterConfig {
@@ -91,6 +96,8 @@ impl ClusterConfig {
                 events: Events::new(DEFAULT_EVENT_BUFFER),
                 health: Health::default(),
                 health_checks: None,
+                on_stop: None,
+                resources: ResourceGuard::default(),
             },
             seeds: Vec::new(),
             interceptors: Interceptors::default(),
@@ -297,6 +304,17 @@ impl ClusterConfigBuilder {
     /// This member's reaction to its eviction; default [`OnEviction::Stop`].
     pub const fn on_eviction(mut self, what: OnEviction) -> Self {
         self.config.settings.on_eviction = what;
+        self
+    }
+
+    /// How the node shuts down when its [`ClusterActor`](crate::ClusterActor) gets ractor's `stop` or `drain`, as from
+    /// a supervisor's `stop_children_and_wait`.
+    ///
+    /// By default it shuts down immediately: `on_deactivate` does not run, and unsaved write-behind state is lost. If
+    /// grains are active, that logs a warning, unless you have chosen [`Shutdown::immediate`] here.
+    #[doc(alias("supervisor", "graceful stop"))]
+    pub const fn on_stop(mut self, how: Shutdown) -> Self {
+        self.config.on_stop = Some(how);
         self
     }
 

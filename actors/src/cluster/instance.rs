@@ -116,7 +116,7 @@ impl Instance {
                 Some(advertised) => advertised.clone(),
                 None => reachable(bound.local_address())?,
             });
-            listener = Some(bound);
+            listener = Some(config.resources.hold_for_listener(bound));
         }
 
         let mut kinds: Vec<_> = if hosts { config.kind_names().collect() } else { vec![DRAINED.into()] };
@@ -422,8 +422,7 @@ impl Drop for Instance {
         if let Some(parts) = self.node.parts() {
             parts.directory.close();
         }
-        // Breaks the reference cycle between the node and its grains.
-        self.node.activations.clear();
+        self.config.resources.hold_for_grains(&self.node);
     }
 }
 
