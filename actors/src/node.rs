@@ -43,6 +43,7 @@ pub(crate) use self::tables::jobs::JobPhase;
 use self::tables::jobs::JobSupervisors;
 pub(crate) use self::tables::lease::Lease;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache};
+use self::tables::memory::MemoryActivity;
 use self::tables::permits::Permits;
 pub(crate) use self::tables::permits::{Limited, Permit};
 pub(crate) use self::tables::send_queue::{
@@ -100,6 +101,8 @@ pub(crate) struct Node {
     pub(crate) activations: ConcurrentMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
     pub(crate) pids: PidCache,
     pub(crate) singletons: Singletons,
+    /// Boxed, so that its counters share no cache line with the tables that each call reads.
+    pub(crate) memory: Box<MemoryActivity>,
     pub(crate) backlog: Backlog,
     pub(crate) send_queues: SendQueues,
     pub(crate) peers: Peers,
@@ -235,6 +238,7 @@ impl Node {
         Self {
             pids: PidCache::new(config.pid_cache.get()),
             singletons: Singletons::new(&config.hosting.singletons),
+            memory: Box::default(),
             backlog: Backlog::default(),
             send_queues: SendQueues::default(),
             storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),

@@ -16,6 +16,8 @@
 pub mod activations;
 mod clock;
 pub mod handover;
+#[doc(hidden)]
+pub mod memory;
 pub mod pid_cache;
 pub mod rendezvous;
 #[doc(hidden)]
@@ -91,10 +93,12 @@ pub enum DeactivationReason {
     Unspecified,
     /// Another cluster may have used the storage backend, so its state may be outdated. `on_deactivate` does not run.
     Discarded,
+    /// Its member was above its memory budget, and the grain was among the least recently used.
+    MemoryPressure,
 }
 
 impl DeactivationReason {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Idle,
         Self::Stopped,
         Self::OwnershipMoved,
@@ -103,6 +107,7 @@ impl DeactivationReason {
         Self::Unresponsive,
         Self::Unspecified,
         Self::Discarded,
+        Self::MemoryPressure,
     ];
 
     /// The name used in logs and on the wire.
@@ -117,6 +122,7 @@ impl DeactivationReason {
             Self::Unresponsive => "unresponsive",
             Self::Unspecified => "unspecified",
             Self::Discarded => "discarded",
+            Self::MemoryPressure => "memory_pressure",
         }
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::remote::not_delivered::Reason;
@@ -46,6 +47,16 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// Called periodically to free memory that an idle grain does not need. Returns whether the idle timeout of its
     /// kind has passed. If so, the grain may already refuse messages and must be drained.
     fn sweep(&self, interval: Duration) -> bool;
+
+    /// Returns what the memory budget needs to know.
+    fn memory_use(&self) -> MemoryUse {
+        MemoryUse::PLAIN
+    }
+
+    /// Asks the grain to give up its memory. If it accepts, it refuses messages and must be drained.
+    fn reclaim(&self) -> Reclaim {
+        Reclaim::Refused
+    }
 
     /// Fails the local calls whose deadline has passed, and returns the next deadline. Placement calls this when the
     /// handle asks for it.

@@ -78,6 +78,7 @@ impl ClusterConfig {
                     metrics: true,
                     storage: None,
                     max_state_size: DEFAULT_MAX_STATE_SIZE,
+                    memory_budget: None,
                     idempotency_retention: Duration::from_secs(24 * 60 * 60),
                     indexes: Vec::new(),
                     intercepted: Vec::new(),
@@ -354,6 +355,22 @@ impl ClusterConfigBuilder {
         self
     }
 
+    /// The memory for this member's grains, in bytes; default: no limit. Above it, the member deactivates its least
+    /// recently used stored grains with [`MemoryPressure`](crate::DeactivationReason::MemoryPressure), whatever their
+    /// [idle timeout](Kind::idle_after).
+    ///
+    /// The memory is an estimate: 3 KB for a stored grain, plus three times the size of its stored state. Data that is
+    /// not stored does not count, so start with half of the memory that the process may use.
+    ///
+    /// Grains without a stored state stay active, as do singletons, local kinds, hosted actors, and grains with a
+    /// running call or job, a stream, a timer or a task. During an outage of the storage backend, all stay. If the
+    /// budget cannot be met, the member logs a warning, and no call fails.
+    #[doc(alias("LRU", "passivation", "memory limit"))]
+    pub const fn memory_budget(mut self, bytes: usize) -> Self {
+        self.config.settings.memory_budget = Some(bytes);
+        self
+    }
+
     /// How long the reply to a call with an idempotency key is kept; default one day. Use the same value on all
     /// members.
     ///
@@ -540,6 +557,7 @@ fn check_settings(config: &ClusterConfig) -> Result<(), ConfigError> {
     }
 
     check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;
+    check("memory_budget", "0", config.settings.memory_budget != Some(0), "it must be more than zero")?;
     let retains = !config.settings.idempotency_retention.is_zero();
     check("idempotency_retention", "0", retains, "it must be more than zero")?;
     check("request_timeout", "0", !request_timeout.is_zero(), "it must be more than zero")?;

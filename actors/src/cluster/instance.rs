@@ -29,7 +29,9 @@ use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::GossipActor;
 use crate::system::member_list::{FollowerActor, MemberListActor};
-use crate::system::placement::{Directory, PidCacheActor, PlacementActor, keep_singletons_active};
+use crate::system::placement::{
+    Directory, PidCacheActor, PlacementActor, enforce_memory_budget, keep_singletons_active,
+};
 use crate::system::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
 use crate::system::remoting::{CLOSING, RemotingActor, RemotingArguments, RemotingMessage, Router};
 use crate::system::storage::{
@@ -221,6 +223,12 @@ impl Instance {
         let (directory, announcements) = Directory::new(&node, self.config.kinds.clone());
         self.tasks.spawn("deactivation announcer", announcements, monitor, TaskFailure);
         let directory = Arc::new(directory);
+        if let Some(limit) = node.config.memory_budget
+            && node.role == Role::Member
+        {
+            let budget = enforce_memory_budget(Arc::clone(&node), Arc::clone(&directory), limit);
+            self.tasks.spawn("memory budget", budget, monitor, TaskFailure);
+        }
         let arguments = (Arc::clone(&node), Arc::clone(&directory));
         let placement = self.spawn("placement", PlacementActor, arguments, root).await?;
         let pid_cache = self.spawn("PID cache", PidCacheActor, Arc::clone(&node), root).await?;

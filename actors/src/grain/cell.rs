@@ -6,13 +6,14 @@
 //! Local calls need no timer of their own. While a caller is waiting, the placement actor tracks the cell's earliest
 //! deadline and calls [`expire`](ActivationHandle::expire) when it passes.
 //!
-//! Lock order: `work`, then `inner`.
+//! Lock order: `work`, then `inner`, then the driver.
 
 mod backlog;
 mod deletion;
 mod mailbox;
 mod permit;
 mod published;
+mod reclaim;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
@@ -325,6 +327,14 @@ impl<G: Grain> ActivationHandle for Cell<G> {
         while let Some(envelope) = work.as_mut().and_then(|work| work.queue.pop_back()) {
             inner.mailbox.push_front(envelope);
         }
+    }
+
+    fn memory_use(&self) -> MemoryUse {
+        self.context.known_driver().and_then(|driver| driver.memory_use()).unwrap_or(MemoryUse::PLAIN)
+    }
+
+    fn reclaim(&self) -> Reclaim {
+        self.drain_for_memory()
     }
 
     fn expire(&self, now: Instant) -> Option<Instant> {

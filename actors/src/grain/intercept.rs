@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
@@ -125,6 +126,14 @@ impl ActivationHandle for Intercepted {
 
     fn sweep(&self, interval: Duration) -> bool {
         self.inner.sweep(interval)
+    }
+
+    fn memory_use(&self) -> MemoryUse {
+        self.inner.memory_use()
+    }
+
+    fn reclaim(&self) -> Reclaim {
+        self.inner.reclaim()
     }
 
     fn expire(&self, now: Instant) -> Option<Instant> {

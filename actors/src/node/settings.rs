@@ -32,6 +32,7 @@ pub(crate) struct Settings {
     pub(crate) metrics: bool,
     pub(crate) storage: Option<Store>,
     pub(crate) max_state_size: usize,
+    pub(crate) memory_budget: Option<usize>,
     pub(crate) idempotency_retention: Duration,
     pub(crate) indexes: Vec<AnyIndex>,
     /// The kinds that have interceptors.

@@ -5,6 +5,7 @@ pub(super) mod in_flight;
 pub(super) mod jobs;
 pub(super) mod lease;
 pub(super) mod locations;
+pub(super) mod memory;
 pub(super) mod permits;
 pub(super) mod send_queue;
 pub(super) mod singletons;

@@ -2,6 +2,7 @@
 
 mod actions;
 pub(super) mod deletion;
+mod footprint;
 mod io;
 mod permit;
 mod published;
@@ -31,6 +32,7 @@ use tokio::time::Instant;
 
 use self::actions::Actions;
 use self::deletion::DeletionHooks;
+use self::footprint::Footprint;
 use self::io::Io;
 use self::permit::{MessageQueue, TurnPermit};
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
@@ -58,6 +60,8 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
+    /// `None` if the member has no memory budget.
+    footprint: Option<Box<Footprint>>,
     struct_grain: Option<Box<StructGrain>>,
 }
 
@@ -162,6 +166,7 @@ impl Driver {
         };
         Self {
             storage,
+            footprint: cluster.instance().config.memory_budget.map(|_| Box::default()),
             cluster,
             grain,
             activation,

@@ -2,11 +2,13 @@
 //! [`gristmill_core::placement::activations`] decides.
 
 mod actor;
+mod budget;
 mod directory;
 mod pid_cache;
 mod singletons;
 
 pub(crate) use self::actor::PlacementActor;
+pub(crate) use self::budget::enforce_memory_budget;
 pub(crate) use self::directory::Directory;
 pub(crate) use self::pid_cache::PidCacheActor;
 pub(crate) use self::singletons::keep_singletons_active;

@@ -128,6 +128,12 @@ metrics! {
     activations: Gauge as u64,
     /// Grains whose calls are waiting on this member for a handover from another member.
     held_identities: Gauge as u64,
+    /// Memory budget of this member, or zero without one.
+    memory_budget_bytes: Gauge as u64 in "bytes",
+    /// Estimated memory of this member's grains at the last check of its budget, or zero without one.
+    grain_memory_bytes: Gauge as u64 in "bytes",
+    /// Grains that this member deactivated to meet its memory budget.
+    memory_deactivations: Counter as u64,
     /// Calls and one-way messages started on this node.
     requests: Counter as u64,
     /// Retries of calls and one-way messages.

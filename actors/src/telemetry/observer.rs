@@ -73,6 +73,7 @@ pub(crate) fn delivered(grain: &ClusterIdentity, call: &Envelope) {
 const fn describe(reason: DeactivationReason) -> &'static str {
     match reason {
         DeactivationReason::Idle => "idle",
+        DeactivationReason::MemoryPressure => "its member exceeds its memory budget",
         DeactivationReason::OwnershipMoved => "moves to another member",
         DeactivationReason::ShuttingDown => "its member shuts down",
         DeactivationReason::Panicked => "panicked",

@@ -338,6 +338,7 @@ impl<G: Grain> Cell<G> {
             caller.answer(answer);
             return false;
         };
+        driver.record_use();
         let deadline = deadline.map(|deadline| deadline.end);
         let local = deadline.filter(|_| caller.is_local());
         let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, deadline, answer);

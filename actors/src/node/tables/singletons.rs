@@ -13,6 +13,10 @@ impl Singletons {
         Self(grains.iter().map(|grain| (grain.clone(), Notify::new())).collect())
     }
 
+    pub(crate) fn contains(&self, grain: &ClusterIdentity) -> bool {
+        self.0.contains_key(grain)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClusterIdentity, &Notify)> {
         self.0.iter()
     }

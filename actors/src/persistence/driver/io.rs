@@ -102,6 +102,7 @@ impl Driver {
     ) -> Result<Vec<Appended>, CommitError<StorageError>> {
         let mut commit = Commit::new(state, rows);
         commit.sql = sql;
+        self.record_size_after(commit.state.as_ref());
 
         let is_save = self.lock().machine.is_saving();
         let storage = self.storage.on_behalf_of(self.caller_of_commit());

@@ -16,6 +16,7 @@ impl Driver {
         self.settled().await;
         let purpose = self.lock().machine.begin_load();
         let record = self.record_failure(self.storage.load(&self.grain).await)?;
+        self.record_size(record.as_ref());
         self.submit(self.lock(), Input::Loaded(purpose, Ok(record.as_ref().map(|record| record.version))));
         if self.lock().machine.is_void() { Err(StorageError::StaleWriter) } else { Ok(record) }
     }

@@ -140,6 +140,15 @@ impl StorageMonitor {
         }
     }
 
+    /// Whether the writes are down, or no read has succeeded since a tick in which they all failed or hung.
+    pub(crate) fn may_be_down(&self) -> bool {
+        if lock(&self.writes.condition).down_since().is_some() {
+            return true;
+        }
+        let reads = lock(&self.reads.condition);
+        reads.trouble.is_some() && reads.seen.succeeded == self.reads.successes()
+    }
+
     /// Ends the window that began at `start`.
     pub(super) fn rotate(&self, start: Instant) {
         for Operations { counts, condition, .. } in [&self.reads, &self.writes] {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
@@ -169,6 +170,14 @@ impl<G: GrainState> StructHandle<G> {
         Ok(())
     }
 
+    fn has_running_job(&self) -> bool {
+        if self.jobs.is_none() {
+            return false;
+        }
+        let snapshot = self.activation.driver.latest_snapshot();
+        Current::<G>::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
+    }
+
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
         // The next activation waits for the running change, which may be slow or may itself wait for this read.
         if self.is_draining.load(Ordering::Acquire) && self.activation.driver.turn(|_| ()).is_none() {
@@ -225,12 +234,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn sweep(&self, interval: Duration) -> bool {
-        let has_running_job = || {
-            let snapshot = self.activation.driver.latest_snapshot();
-            Current::<G>::of(snapshot.as_ref())
-                .is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
-        };
-        if self.activation.take_was_read() || self.jobs.is_some() && has_running_job() {
+        if self.activation.take_was_read() || self.has_running_job() {
             self.cell.reset_idle_time();
         }
         // In an outage, the drain timeout would lose the unsaved state.
@@ -238,6 +242,18 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)
+    }
+
+    fn memory_use(&self) -> MemoryUse {
+        self.cell.memory_use()
+    }
+
+    fn reclaim(&self) -> Reclaim {
+        let is_reading = self.activation.reads_in_flight.load(Ordering::Relaxed) > 0;
+        if G::__FORMAT.is_none() || is_reading || self.has_running_job() {
+            return Reclaim::Refused;
+        }
+        self.cell.reclaim()
     }
 
     fn expire(&self, now: Instant) -> Option<Instant> {

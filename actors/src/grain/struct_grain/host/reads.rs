@@ -53,6 +53,7 @@ impl<G: GrainState> Activation<G> {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.was_read.store(true, Ordering::Relaxed);
+        self.driver.record_use();
 
         if method.is_async || method.shape == Shape::Stream {
             read.spawn(method, envelope);

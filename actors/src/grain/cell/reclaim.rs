@@ -1,0 +1,51 @@
+//! Decides whether a grain can be deactivated for the memory budget without losing anything.
+
+use std::time::Duration;
+
+use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::memory::Reclaim;
+
+use super::Cell;
+use crate::call::ActivationHandle as _;
+use crate::call::reserved::is_reserved;
+use crate::grain::Grain;
+
+/// How long a new activation is kept for its first message, which another node sends only once it is active.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl<G: Grain> Cell<G> {
+    pub(super) fn drain_for_memory(&self) -> Reclaim {
+        let Some(driver) = self.context.known_driver() else { return Reclaim::Refused };
+        if !driver.has_state() || self.is_exempt() || self.awaits_first_message() || self.awaits_permit() {
+            return Reclaim::Refused;
+        }
+
+        // Under the lock, no turn can begin and leave unsaved state.
+        let mut inner = self.lock();
+        if inner.drain.is_some() {
+            return Reclaim::AlreadyDeactivating;
+        }
+        if inner.is_busy() || self.context.has_tasks() {
+            return Reclaim::Refused;
+        }
+        if driver.has_unsaved_state() {
+            drop(inner);
+            driver.store_soon();
+            return Reclaim::Storing;
+        }
+        if driver.earlier().is_some() {
+            return Reclaim::Refused;
+        }
+        inner.drain = Some(DeactivationReason::MemoryPressure);
+        Reclaim::Deactivating
+    }
+
+    fn is_exempt(&self) -> bool {
+        let grain = &self.context.identity;
+        is_reserved(&grain.kind) || self.settings.is_local || self.context.cluster.instance().singletons.contains(grain)
+    }
+
+    fn awaits_first_message(&self) -> bool {
+        self.memory_use().last_use == 0 && self.context.since.elapsed() < FIRST_MESSAGE_TIMEOUT
+    }
+}
