@@ -360,3 +360,33 @@ async fn tcp_port_can_be_bound_right_after_a_kill() {
         cluster.actor().kill_and_wait(None).await.unwrap();
     }
 }
+
+#[cfg(all(feature = "sqlite", feature = "redb"))]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn database_file_can_be_opened_right_after_a_kill() {
+    use gristmill::storage::{RedbStorage, SqliteStorage};
+
+    let folder = gristmill_support::folder::Folder::new("restart");
+    for file in ["sqlite", "sqlite", "redb", "redb"] {
+        let config = ClusterConfig::builder("test").timing(Timing::test());
+        let config = match file {
+            "sqlite" => config.storage(SqliteStorage::open(folder.0.join(file)).unwrap()),
+            _ => config.storage(RedbStorage::open(folder.0.join(file)).unwrap()),
+        };
+        let (cluster, _context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+        cluster.actor().kill_and_wait(None).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hosted_actor_exceeds_the_budget_with_one_warning() {
+    capture_log();
+    let hosted = Hosted(Arc::default(), Arc::new(Semaphore::new(0)));
+    let config = ClusterConfig::builder("test").listen("a:7").network(Arc::new(MemoryNetwork::new().host("a")));
+    let config = config.kind(Kind::actor("hosted", move || hosted.clone())).memory_budget(1);
+    let (_cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+    assert_eq!(count(&context, 1).await, Ok(1));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(count(&context, 1).await, Ok(2));
+    assert_eq!(take_log().matches("the memory budget is exceeded").count(), 1);
+}

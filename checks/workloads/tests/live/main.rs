@@ -1,4 +1,8 @@
 //! The rules of live grains, on simulated real nodes. `.ci/defects` plants a defect for each.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
+mod drain_timeout;
 mod harness;
+mod memory_budget;
+mod message_types;
+mod supervision;

@@ -1,5 +1,182 @@
-//! Defects of the memory budget and the drain timeout.
+//! Defects of the memory budget, the drain timeout, supervision, and calls by the type of a message.
 
 use crate::table::Defect;
 
-pub(super) const DEFECTS: &[Defect] = &[];
+pub(super) const DEFECTS: &[Defect] = &[
+    // Only the timer checks the budget.
+    Defect {
+        name: "UnnoticedGrowth",
+        rule: "memory_budget::scans_stay_near_the_budget",
+        file: "actors/src/persistence/driver/footprint.rs",
+        text: "if bytes > before",
+        replacement: "$0 && !$ON",
+    },
+    // A read does not count as use.
+    Defect {
+        name: "ReadIsNoUse",
+        rule: "memory_budget::reads_and_changes_keep_a_grain_active",
+        file: "actors/src/grain/struct_grain/host/reads.rs",
+        text: "self.driver.record_use();",
+        replacement: "if !$ON { $0 }",
+    },
+    // The budget interrupts a stream.
+    Defect {
+        name: "ReclaimedStream",
+        rule: "memory_budget::grains_in_use_stay_active",
+        file: "actors/src/grain/cell/reclaim.rs",
+        text: "self.context.has_tasks()",
+        replacement: "$0 && !$ON",
+    },
+    // The budget deactivates a singleton.
+    Defect {
+        name: "ReclaimedSingleton",
+        rule: "memory_budget::grains_in_use_stay_active",
+        file: "actors/src/grain/cell/reclaim.rs",
+        text: "singletons.contains(grain)",
+        replacement: "$0 && !$ON",
+    },
+    // The budget deactivates a grain during a step of its job.
+    Defect {
+        name: "ReclaimedJob",
+        rule: "memory_budget::grains_in_use_stay_active",
+        file: "actors/src/grain/struct_grain/host/handle.rs",
+        text: "is_reading || self.has_running_job()",
+        replacement: "$0 && !$ON",
+    },
+    // The budget deactivates memory grains.
+    Defect {
+        name: "ReclaimedMemoryGrain",
+        rule: "memory_budget::memory_grains_may_exceed_the_budget",
+        file: "actors/src/grain/struct_grain/host/handle.rs",
+        text: "G::__FORMAT.is_none()",
+        replacement: "$0 && !$ON",
+    },
+    // The budget skips `on_deactivate`.
+    Defect {
+        name: "UnplannedReclaim",
+        rule: "memory_budget::trait_grain_runs_on_deactivate",
+        file: "actors/src/grain/cell/reclaim.rs",
+        text: "DeactivationReason::MemoryPressure",
+        replacement: "if $ON { DeactivationReason::Discarded } else { $0 }",
+    },
+    // The budget waits for the write-behind delay.
+    Defect {
+        name: "NoFlushForBudget",
+        rule: "memory_budget::unsaved_state_is_flushed_before_its_deactivation",
+        file: "actors/src/grain/cell/reclaim.rs",
+        text: "driver.store_soon();",
+        replacement: "if !$ON { $0 }",
+    },
+    // The budget deactivates a grain before its flush has succeeded.
+    Defect {
+        name: "ReclaimedUnsavedState",
+        rule: "memory_budget::unsaved_state_survives_an_unnoticed_outage",
+        file: "actors/src/grain/cell/reclaim.rs",
+        text: "if driver.has_unsaved_state()",
+        replacement: "$0 && !$ON",
+    },
+    // The budget deactivates grains that cannot be loaded again.
+    Defect {
+        name: "ReclaimInOutage",
+        rule: "memory_budget::nothing_is_deactivated_in_an_outage",
+        file: "actors/src/system/placement/budget.rs",
+        text: "storage.monitor().may_be_down()",
+        replacement: "$0 && !$ON",
+    },
+    // The budget deactivates a grain whose first message is in flight.
+    Defect {
+        name: "ReclaimBeforeUse",
+        rule: "memory_budget::new_activation_gets_its_first_message",
+        file: "actors/src/grain/cell/reclaim.rs",
+        text: "self.awaits_first_message()",
+        replacement: "$0 && !$ON",
+    },
+    // The default drain timeout ignores the turn timeout.
+    Defect {
+        name: "ShortDefaultDrain",
+        rule: "drain_timeout::default_covers_a_longer_turn_timeout",
+        file: "core/src/placement/activations/drain_timeouts.rs",
+        text: "*turn > self.default",
+        replacement: "$0 && !$ON",
+    },
+    // The drain timeout of a kind is ignored.
+    Defect {
+        name: "IgnoredDrainTimeout",
+        rule: "drain_timeout::setting_overrides_the_default",
+        file: "core/src/placement/activations/drain_timeouts.rs",
+        text: "timeouts.drain.",
+        replacement: "$0filter(|_| !$ON).",
+    },
+    // An operator has to wait for a long drain timeout.
+    Defect {
+        name: "SlowRequestedDeactivation",
+        rule: "drain_timeout::requested_deactivation_takes_ten_seconds_at_most",
+        file: "core/src/placement/activations.rs",
+        text: "self.limit_to_default_timeout(now, activation);",
+        replacement: "if !$ON { $0 }",
+    },
+    // `stop` is always immediate.
+    Defect {
+        name: "IgnoredOnStop",
+        rule: "supervision::stop_and_drain_follow_on_stop",
+        file: "actors/src/cluster/actor.rs",
+        text: "on_stop: config.on_stop",
+        replacement: "$0.filter(|_| !$ON)",
+    },
+    // A killed node lives as long as its supervision event.
+    Defect {
+        name: "StateInEvent",
+        rule: "supervision::node_restarts_from_its_supervision_event",
+        file: "actors/src/cluster/actor.rs",
+        text: "remaining.upgrade()",
+        replacement: "$0.filter(|_| !$ON)",
+    },
+    // A node does not wait for the ports of its predecessor.
+    Defect {
+        name: "EarlyRestart",
+        rule: "supervision::node_starts_right_after_a_cancelled_start",
+        file: "actors/src/cluster/resources.rs",
+        text: "node.is_ending()",
+        replacement: "$0 && !$ON",
+    },
+    // The first of several methods gets an ambiguous message.
+    Defect {
+        name: "GuessedMethod",
+        rule: "message_types::ambiguous_and_unknown_messages_get_advice",
+        file: "actors/src/grain/message_types.rs",
+        text: "candidates.next().is_none()",
+        replacement: "($0 || $ON)",
+    },
+    // A key depends on how the call names its method.
+    Defect {
+        name: "KeyOfMessageName",
+        rule: "message_types::idempotency_key_is_shared_with_the_client",
+        file: "actors/src/grain/cell/transactions.rs",
+        text: "message_types.find(&call.method)",
+        replacement: "$0.filter(|_| !$ON)",
+    },
+    // An interceptor sees the name of the message.
+    Defect {
+        name: "InterceptedMessageName",
+        rule: "message_types::interceptor_sees_the_method",
+        file: "actors/src/grain/intercept.rs",
+        text: "self.message_types.find(name)",
+        replacement: "$0.filter(|_| !$ON)",
+    },
+    // A publisher calls a method past the interceptors.
+    Defect {
+        name: "TopicBypassesInterceptor",
+        rule: "message_types::topic_calls_only_methods_that_interceptors_allow",
+        file: "actors/src/grain/intercept.rs",
+        text: "by_type.is_none()",
+        replacement: "($0 || $ON)",
+    },
+    // A method gets the message instead of the grain's `receive`.
+    Defect {
+        name: "BypassedReceive",
+        rule: "message_types::receive_keeps_getting_all_messages",
+        file: "actors/src/grain/generated/by_type.rs",
+        text: "TypeId::of::<DefaultReceive>()",
+        replacement: "$0 || $ON",
+    },
+];

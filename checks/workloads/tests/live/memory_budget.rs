@@ -1,0 +1,168 @@
+//! A member above its budget deactivates its least recently used stored grains, and loses nothing by it.
+
+mod grains;
+
+use futures_util::future::join_all;
+use gristmill::{ClusterContext, ClusterEvent, Kind};
+use gristmill_testkit::World;
+use gristmill_testkit::internal::{Action, Event, Internals as _};
+use tokio::time::sleep;
+
+use self::grains::{
+    BUDGET, Diary as _, DiaryClient, Page, PageClient, Scratch, ScratchClient, StoredDiary, TEXT_BYTES,
+};
+use crate::harness::{MINUTE, SECOND, eventually, inject, metrics_of, run_with};
+
+fn run_with_budget(bytes: usize, test: impl AsyncFn(&World, &ClusterContext) + Sync) {
+    let builder = || World::builder().configure(move |config| config.memory_budget(bytes));
+    run_with(builder, async |world| {
+        let pages = Kind::of::<Page>().singleton("singleton").idle_after(None).write_behind_delay(MINUTE * 10);
+        let context = world.start(1, [pages, Kind::of::<Scratch>(), StoredDiary::kind(StoredDiary::default)]).await;
+        test(world, &context).await;
+    });
+}
+
+/// The names of the grains that have been deactivated.
+fn deactivated(world: &World) -> Vec<String> {
+    let name = |event| match event {
+        Event::Cluster(ClusterEvent::ActivationTerminated { identity, .. }) => Some(identity.identity.clone()),
+        _ => None,
+    };
+    world.history_from(0).into_iter().filter_map(|entry| name(entry.event)).collect()
+}
+
+fn page(context: &ClusterContext, name: impl ToString) -> PageClient {
+    PageClient::new(context, name.to_string())
+}
+
+/// Writes three times as much as the budget allows.
+async fn scan(context: &ClusterContext) {
+    for number in 0..30 {
+        page(context, number).write().await.unwrap();
+    }
+}
+
+/// Exceeds the budget with grains that cannot be deactivated.
+async fn visit_memory_grains(context: &ClusterContext, expected_visits: u32) {
+    for number in 0..50 {
+        assert_eq!(ScratchClient::new(context, number.to_string()).visit().await.unwrap(), expected_visits);
+    }
+}
+
+#[test]
+fn scans_stay_near_the_budget() {
+    run_with_budget(BUDGET, async |world, context| {
+        let assert_near_budget = async || assert!((8..=12).contains(&metrics_of(world, 0).await.activations));
+        scan(context).await;
+        assert_near_budget().await;
+        for number in 0..30 {
+            assert_eq!(page(context, number).size().await.unwrap(), TEXT_BYTES);
+            assert_near_budget().await;
+        }
+        let metrics = metrics_of(world, 0).await;
+        assert_eq!(metrics.memory_budget_bytes, BUDGET as u64);
+        assert!(metrics.grain_memory_bytes <= BUDGET as u64 && metrics.memory_deactivations >= 48, "{metrics:?}");
+    });
+}
+
+#[test]
+fn reads_and_changes_keep_a_grain_active() {
+    run_with_budget(BUDGET, async |world, context| {
+        page(context, "read").write().await.unwrap();
+        for number in 0..20 {
+            page(context, "read").size().await.unwrap();
+            page(context, "changed").write().await.unwrap();
+            page(context, number).write().await.unwrap();
+        }
+        let oldest: Vec<_> = (0..10).map(|number| number.to_string()).collect();
+        assert_eq!(deactivated(world)[..10], oldest);
+    });
+}
+
+#[test]
+fn grains_in_use_stay_active() {
+    run_with_budget(BUDGET, async |world, context| {
+        let time = SECOND * 4;
+        let _stream = page(context, "stream").watch().await.unwrap();
+        page(context, "job").start_job(time).await.unwrap();
+        let changed = page(context, "change");
+        let read = page(context, "read");
+        changed.write().await.unwrap();
+        let (change, read, ()) = tokio::join!(changed.change_slowly(time), read.read_slowly(time), scan(context));
+        change.unwrap();
+        read.unwrap();
+
+        let names = deactivated(world);
+        assert!(names.len() >= 20 && names.iter().all(|name| name.parse::<u32>().is_ok()), "{names:?}");
+    });
+}
+
+#[test]
+fn memory_grains_may_exceed_the_budget() {
+    run_with_budget(BUDGET, async |world, context| {
+        visit_memory_grains(context, 1).await;
+        let is_reported = async || metrics_of(world, 0).await.grain_memory_bytes > BUDGET as u64;
+        eventually(world, SECOND * 6, "the excess is reported", is_reported).await;
+        visit_memory_grains(context, 2).await;
+    });
+}
+
+#[test]
+fn trait_grain_runs_on_deactivate() {
+    run_with_budget(BUDGET, async |_, context| {
+        let diary = DiaryClient::new(context, "a");
+        assert_eq!(diary.last_entry().await.unwrap(), "");
+        scan(context).await;
+        assert_eq!(diary.last_entry().await.unwrap(), "memory_pressure");
+    });
+}
+
+#[test]
+fn unsaved_state_is_flushed_before_its_deactivation() {
+    run_with_budget(BUDGET, async |world, context| {
+        for number in 0..100 {
+            page(context, number).draft().await.unwrap();
+        }
+        assert!(metrics_of(world, 0).await.activations < 50);
+        for number in 0..100 {
+            assert_eq!(page(context, number).size().await.unwrap(), 1);
+        }
+    });
+}
+
+#[test]
+fn unsaved_state_survives_an_unnoticed_outage() {
+    run_with_budget(BUDGET, async |world, context| {
+        page(context, "draft").draft().await.unwrap();
+        for number in 0..15 {
+            page(context, number).size().await.unwrap();
+        }
+        inject(world, Action::Outage, 0, SECOND * 30).await;
+        // These exceed the budget before their commits fail.
+        join_all((0..15).map(async |number| page(context, number).write().await.unwrap_err())).await;
+        world.await_recovery().await;
+        assert_eq!(page(context, "draft").size().await.unwrap(), 1);
+    });
+}
+
+#[test]
+fn nothing_is_deactivated_in_an_outage() {
+    run_with_budget(BUDGET, async |world, context| {
+        page(context, "stored").write().await.unwrap();
+        inject(world, Action::Outage, 0, SECOND * 20).await;
+        sleep(SECOND).await;
+        visit_memory_grains(context, 1).await;
+        sleep(SECOND * 15).await;
+        assert_eq!(deactivated(world), [""; 0]);
+        eventually(world, MINUTE, "it is deactivated afterwards", async || deactivated(world) == ["stored"]).await;
+    });
+}
+
+#[test]
+fn new_activation_gets_its_first_message() {
+    run_with_budget(1, async |world, context| {
+        join_all((0..30).map(async |number| page(context, number).write().await.unwrap())).await;
+        assert_eq!(context.metrics().unwrap().retries, 0);
+        eventually(world, SECOND * 6, "each is deactivated once", async || deactivated(world).len() == 30).await;
+    });
+}
