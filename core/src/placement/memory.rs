@@ -17,7 +17,8 @@ use crate::time::Timestamp;
 /// The memory of an idle activation without transactions. Measured.
 const PLAIN_ACTIVATION_BYTES: usize = 900;
 
-/// The memory of an idle struct grain with an empty state. Measured by `checks/benches/tests/memory_budget.rs`.
+/// The memory of an idle struct grain with an empty state: 2.3 KB in `checks/benches/tests/memory_budget.rs`, and an
+/// allowance for the allocator.
 const TRANSACTIONAL_ACTIVATION_BYTES: usize = 3_000;
 
 /// A state is in memory as its encoding, and as a value that is assumed to be twice as large.

@@ -29,14 +29,16 @@ pub(crate) async fn enforce_memory_budget(node: Arc<Node>, directory: Arc<Direct
     let driver = Arc::new(BudgetDriver { node: Arc::clone(&node), directory, limit, budget });
     loop {
         let (done, checked) = oneshot::channel();
-        let driver = Arc::clone(&driver);
+        let checker = Arc::clone(&driver);
         // There may be millions of grains.
-        spawn_blocking(move || _ = done.send(driver.check()));
-        match checked.await {
-            Ok(next) => _ = timeout(next.delay, node.memory.await_growth_beyond(next.allowed_growth)).await,
+        spawn_blocking(move || _ = done.send(checker.check()));
+        let Ok(checked) = checked.await else {
             // The runtime is shutting down, or the destructor of a grain has panicked.
-            Err(_) => sleep(interval).await,
-        }
+            sleep(interval).await;
+            continue;
+        };
+        driver.report(checked);
+        drop(timeout(checked.delay, node.memory.await_growth_beyond(checked.allowed_growth)).await);
     }
 }
 
@@ -47,20 +49,25 @@ impl BudgetDriver {
         let activations = node.activations.iter().map(|handle| (*handle.key(), handle.memory_use())).collect();
 
         // A grain could not be loaded again.
-        let is_outage = node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down());
+        let is_outage = self.is_outage();
         let reclaim = |activation| if is_outage { Reclaim::Refused } else { self.reclaim(activation) };
-        let checked = lock(&self.budget).check(node.clock.now(), activations, reclaim);
+        lock(&self.budget).check(node.clock.now(), activations, reclaim)
+    }
 
-        node.telemetry.metrics.grain_memory_bytes.set(checked.bytes as u64);
+    fn report(&self, checked: Checked) {
+        self.node.telemetry.metrics.grain_memory_bytes.set(checked.bytes as u64);
         if checked.warns {
-            let cause = if is_outage {
+            let cause = if self.is_outage() {
                 "no grain is deactivated until the storage backend responds"
             } else {
                 "the remaining grains are in use or not stored; raise memory_budget or add members"
             };
             logging::warn!(estimate = checked.bytes, budget = self.limit, "the memory budget is exceeded: {cause}");
         }
-        checked
+    }
+
+    fn is_outage(&self) -> bool {
+        self.node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down())
     }
 
     fn reclaim(&self, activation: ActivationId) -> Reclaim {
