@@ -50,6 +50,8 @@ pub(crate) use self::tables::send_queue::{
     Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
 };
 use self::tables::singletons::Singletons;
+use self::tables::stream_peers::StreamPeers;
+pub(crate) use self::tables::stream_peers::{ReaderNode, SourceNode};
 use crate::call::request_error::RequestError;
 use crate::call::reserved::DRAINED;
 use crate::call::{ActivationHandle, Ended};
@@ -110,6 +112,8 @@ pub(crate) struct Node {
     pub(crate) in_flight: InFlight,
     /// The streams that this node reads from each member, and those that it serves under its own id.
     pub(crate) streams: Counts<MemberId>,
+    pub(crate) stream_readers: StreamPeers<ReaderNode>,
+    pub(crate) stream_sources: StreamPeers<SourceNode>,
     /// Interrupts the streams that this node reads, whose idle pulls its shutdown would otherwise wait for.
     pub(crate) end_of_streams: CancellationToken,
     pub(crate) jobs: JobSupervisors,
@@ -258,6 +262,8 @@ impl Node {
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
             streams: Counts::default(),
+            stream_readers: StreamPeers::default(),
+            stream_sources: StreamPeers::default(),
             end_of_streams: CancellationToken::new(),
             jobs: JobSupervisors::default(),
             permits: Permits::default(),

@@ -10,6 +10,9 @@
 //!
 //! Source: the `IAsyncEnumerable` grain calls of Orleans. The numbers are an addition.
 
+mod backoff;
+mod liveness;
+
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,8 +20,11 @@ use core::mem::take;
 use core::time::Duration;
 
 use bytes::Bytes;
+use gristmill_messages::MemberId;
 use prost::Message;
 
+pub use self::backoff::Backoff;
+pub use self::liveness::{Contact, HEARTBEAT_INTERVAL, Liveness, MAX_SILENT_CHECKS};
 use crate::time::Timestamp;
 
 /// The number of items at which a batch is full.
@@ -38,7 +44,7 @@ pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 pub const EXPIRY: Duration = Duration::from_secs(30);
 
 /// Pulls from, renews or closes a stream. It is also the reply that opens one.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Pull {
     /// The id of the stream, which is random.
     #[prost(fixed64, tag = "1")]
@@ -46,6 +52,25 @@ pub struct Pull {
     /// The number of the batch, from 1. Zero only renews the stream.
     #[prost(uint64, tag = "2")]
     pub number: u64,
+    /// The id of the sender. In the reply that opens a stream it asks for heartbeats, and in the first pull it promises
+    /// them. Version 0.1.2 neither sets nor reads it.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub node: Bytes,
+}
+
+impl Pull {
+    /// Creates a message, which may name its sender.
+    #[must_use]
+    pub fn new(stream: u64, number: u64, sender: Option<MemberId>) -> Self {
+        let node = sender.map(|sender| Bytes::copy_from_slice(&sender.to_bytes())).unwrap_or_default();
+        Self { stream, number, node }
+    }
+
+    /// The sender, if the message names it.
+    #[must_use]
+    pub fn sender(&self) -> Option<MemberId> {
+        if self.node.is_empty() { None } else { MemberId::try_from(&*self.node).ok() }
+    }
 }
 
 /// The reply to a pull.

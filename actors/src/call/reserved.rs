@@ -15,6 +15,10 @@ pub(crate) const WITH: &str = "+with";
 pub(crate) const PULL: &str = "+pull";
 /// Ends a stream.
 pub(crate) const CLOSE: &str = "+close";
+/// Tells a member that the sender still reads its streams. It is addressed to no activation.
+pub(crate) const HEARTBEAT: &str = "+heartbeat";
+/// Gives a turn to a typed timer. It never leaves the node.
+pub(crate) const TICK: &str = "+tick";
 /// The name of the reply that opens a stream.
 pub(crate) const STREAM: &str = "+stream";
 /// A message of a job to its grain, or the wake-up of the grain's jobs.

@@ -1,6 +1,8 @@
 //! The grain's side of streaming replies. Each stream has a task that drives a [`Producer`], and ends with the
 //! activation. Pulls bypass the mailbox.
 
+mod readers;
+
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -37,6 +39,9 @@ pub(super) type Streams = Mutex<HashMap<u64, Arc<Mutex<Inbox>>>>;
 pub(super) struct Inbox {
     /// The pull with the highest number. Others are delayed duplicates.
     pull: Option<WaitingPull>,
+    /// The node of the reader, if the first pull has named it.
+    reader: Option<MemberId>,
+    was_pulled: bool,
     is_renewed: bool,
     is_closed: bool,
     /// The method has returned its stream.
@@ -112,7 +117,7 @@ impl Outlet {
         Opening { id: self.id, inbox: Arc::clone(&self.inbox) }
     }
 
-    /// Serves the items until the reader closes the stream or has disconnected.
+    /// Serves the items until the reader closes the stream or is gone.
     pub(crate) async fn serve<S: Stream>(
         self,
         stream: S,
@@ -125,6 +130,7 @@ impl Outlet {
         let mut stream = pin!(Some(stream));
         let mut producer = Serving(Producer::new(self.node.clock.now(), self.node.peers.local().config().frame_limit));
         let mut timer = pin!(sleep_until(self.node.clock.instant(producer.0.deadline())));
+        let mut departure = None;
         poll_fn(|cx| {
             let producer = &mut producer.0;
             let now = self.node.clock.now();
@@ -135,6 +141,12 @@ impl Outlet {
                 if inbox.is_closed || producer.has_expired(now) {
                     return Poll::Ready(());
                 }
+                if let Some(reader) = inbox.reader.take() {
+                    departure = Some(Box::pin(readers::departure(&self.node, reader)));
+                }
+            }
+            if departure.as_mut().is_some_and(|departure| departure.poll_unpin(cx).is_ready()) {
+                return Poll::Ready(());
             }
 
             fill(producer, stream.as_mut(), &encode, &self, cx);
@@ -230,6 +242,19 @@ impl Opening {
         lock(&self.inbox).has_begun
     }
 
+    /// Completes if the first pull does not arrive in time. The reply was then lost, or the caller has given up.
+    #[cfg(feature = "serde")]
+    pub(crate) fn never_pulled(&self, context: &GrainContext) -> impl Future<Output = ()> + use<> {
+        let inbox = Arc::clone(&self.inbox);
+        let timeout = readers::check_interval(context.cluster.instance()) * gristmill_core::stream::MAX_SILENT_CHECKS;
+        async move {
+            tokio::time::sleep(timeout).await;
+            if lock(&inbox).was_pulled {
+                std::future::pending().await
+            }
+        }
+    }
+
     /// Moves the future that [serves](Outlet::serve) the stream to a task, and returns the reply to the running call.
     pub(crate) fn start<F: Future + Send + 'static>(self, context: &GrainContext, serve: Pin<Box<F>>) -> Reply {
         let origin = Origin { metadata: Running::metadata(), ..Origin::traced(&Running::trace()) };
@@ -239,7 +264,8 @@ impl Opening {
         let running = Box::new(running);
         let method = blocking::current_method();
         context.spawn(async move { drop(running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await) });
-        Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&Pull { stream: self.id, number: 0 }) }
+        let opened = Pull::new(self.id, 0, Some(context.cluster.instance().me.id));
+        Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&opened) }
     }
 }
 
@@ -261,7 +287,8 @@ impl GrainContext {
         if ![PULL, CLOSE].contains(&&*envelope.message) {
             return false;
         }
-        let Pull { stream, number } = envelope.data.decode().unwrap_or_default();
+        let pull: Pull = envelope.data.decode().unwrap_or_default();
+        let Pull { stream, number, .. } = pull;
         let caller = envelope.reply.take();
         let streams = lock(&self.background).streams.clone();
         let Some(inbox) = streams.and_then(|streams| lock(&streams).get(&stream).cloned()) else {
@@ -279,6 +306,9 @@ impl GrainContext {
             caller.answer(Reply::empty());
         } else if inbox.pull.as_ref().is_none_or(|waiting| waiting.number <= number) {
             inbox.pull = Some(WaitingPull { number, caller });
+            if !std::mem::replace(&mut inbox.was_pulled, true) {
+                inbox.reader = pull.sender();
+            }
         }
         inbox.wake();
         true

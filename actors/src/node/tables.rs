@@ -9,3 +9,4 @@ pub(super) mod memory;
 pub(super) mod permits;
 pub(super) mod send_queue;
 pub(super) mod singletons;
+pub(super) mod stream_peers;

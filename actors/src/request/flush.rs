@@ -33,7 +33,7 @@ use crate::call::{Envelope, ReplyTo};
 use crate::node::{Node, Pid, not_delivered};
 use crate::runtime::timer::deadline_in;
 
-const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(NonZeroU64::MAX));
+pub(super) const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(NonZeroU64::MAX));
 
 /// The maximum number of forwarding members through which a flush follows the messages. The limit breaks cycles.
 const MAX_HOPS: u32 = 3;

@@ -1,24 +1,26 @@
 //! The reader's side of a streaming reply. A task pulls its batches, up to two ahead of the reader.
 
+#[cfg(feature = "serde")]
+mod follower;
+mod heartbeat;
+mod puller;
+
 use std::fmt;
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
 use bytes::{Buf as _, Bytes};
 use futures_util::Stream;
-use gristmill_core::stream::{Batch, End, Pull, RENEWAL_INTERVAL};
-use gristmill_messages::{MemberId, Payload};
+use gristmill_core::stream::Batch;
+use gristmill_messages::Payload;
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 
-use super::message::{Encoded, Outgoing, Typed};
+use self::puller::{Pulled, Puller, Reader, interrupted, result_of};
+use super::message::{Encoded, Outgoing};
 use super::{GrainRef, RequestError};
-use crate::call::reserved::{CLOSE, PULL, STREAM};
-use crate::call::{ErrorCode, GrainError};
-use crate::runtime::counts::Counted;
 
 /// The encoded items of a streaming reply, from [`GrainRef::stream_encoded`]. Dropping it ends the stream.
 ///
@@ -33,8 +35,6 @@ pub struct EncodedStream {
     end: Option<Result<(), RequestError>>,
 }
 
-type Pulled = Result<Batch, RequestError>;
-
 impl GrainRef {
     /// Calls a method that returns a stream, with an encoded message. The deadline covers only the opening of the
     /// stream. An idempotency key is ignored.
@@ -46,28 +46,28 @@ impl GrainRef {
     }
 
     pub(crate) async fn open_stream(&self, message: &dyn Outgoing) -> Result<EncodedStream, RequestError> {
-        let node = self.cluster.node();
-        let grain = self.without_key();
-        // Each stream has a pull in flight, and the other calls to its member need a share of the connection.
-        let limit = node.peers.local().config().window.div_ceil(4) * 3;
-        let owner = node.owner(&self.identity).map(|owner| owner.id).filter(|owner| *owner != node.me.id);
-        let counted =
-            owner.map(|owner| node.streams.enter(owner, limit).ok_or(RequestError::Overloaded)).transpose()?;
+        let puller = Puller::open(self, message).await?;
+        let (reader, stream) = EncodedStream::channel();
+        self.cluster.node().runtime.spawn(puller.run(reader));
+        Ok(stream)
+    }
 
-        let reply = grain.call_method(message, message.is_read()).await?;
-        let Some(Pull { stream, .. }) = reply.data.decode().ok().filter(|_| reply.message == STREAM) else {
-            let problem = format!("`{}` has a single result", message.name());
-            return Err(RequestError::UnexpectedReply { expected: "a stream".into(), problem });
-        };
-
-        let (sender, batches) = mpsc::channel(1);
-        let grain = self.without_options().idempotent().deadline(RENEWAL_INTERVAL + node.config.request_timeout);
-        node.runtime.spawn(Puller { grain, stream, _counted: counted }.run(sender));
-        Ok(EncodedStream { batches, items: Bytes::new(), lengths: Vec::new().into_iter(), end: None })
+    /// Like [`open_stream`](Self::open_stream), for a stream that is opened again after transient failures.
+    #[cfg(feature = "serde")]
+    pub(crate) async fn follow_stream(&self, message: Box<dyn Outgoing + Send>) -> Result<EncodedStream, RequestError> {
+        let first = Puller::open(self, &*message).await?;
+        let (reader, stream) = EncodedStream::channel();
+        self.cluster.node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
+        Ok(stream)
     }
 }
 
 impl EncodedStream {
+    fn channel() -> (Reader, Self) {
+        let (reader, batches) = mpsc::channel(1);
+        (reader, Self { batches, items: Bytes::new(), lengths: Vec::new().into_iter(), end: None })
+    }
+
     /// Returns the next item. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, RequestError>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
@@ -125,84 +125,5 @@ impl Stream for EncodedStream {
 impl fmt::Debug for EncodedStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EncodedStream").finish_non_exhaustive()
-    }
-}
-
-struct Puller {
-    grain: GrainRef,
-    stream: u64,
-    _counted: Option<Counted<MemberId>>,
-}
-
-impl Puller {
-    async fn run(self, reader: mpsc::Sender<Box<Pulled>>) {
-        let node = self.grain.cluster.node();
-        let is_open = tokio::select! {
-            biased;
-            is_open = self.pull_all(&reader) => is_open,
-            () = reader.closed() => true,
-            () = node.end_of_streams.cancelled() => false,
-        };
-        drop(reader);
-        if is_open {
-            // Otherwise the stream expires.
-            drop(self.call(CLOSE, 0).await);
-        }
-    }
-
-    /// Returns whether the grain may still have the stream.
-    async fn pull_all(&self, reader: &mpsc::Sender<Box<Pulled>>) -> bool {
-        for number in 1.. {
-            // The pull does not wait for room, so that it is in flight while the reader decodes the previous batch.
-            let (last, is_open) = match self.call(PULL, number).await {
-                Ok(batch) if batch.end.is_some() => (Ok(batch), true),
-                Ok(batch) if batch.lengths.is_empty() => continue,
-                Ok(batch) => {
-                    self.deliver(reader, Box::new(Ok(batch))).await;
-                    continue;
-                }
-                Err(RequestError::Rejected(error)) if error.code == ErrorCode::ReplyTooLarge => {
-                    (Err(RequestError::Rejected(error)), true)
-                }
-                Err(error) => (Err(interrupted(error)), false),
-            };
-            drop(reader.send(Box::new(last)).await);
-            return is_open;
-        }
-        true
-    }
-
-    /// Renews the stream until the reader has room for the batch.
-    async fn deliver(&self, reader: &mpsc::Sender<Box<Pulled>>, batch: Box<Pulled>) {
-        loop {
-            match timeout(RENEWAL_INTERVAL, reader.reserve()).await {
-                Ok(Ok(place)) => {
-                    place.send(batch);
-                    return;
-                }
-                Ok(Err(_)) => return pending().await, // `run` sees that the reader is gone
-                // The next pull reports a failure.
-                Err(_) => drop(self.call(PULL, 0).await),
-            }
-        }
-    }
-
-    async fn call(&self, name: &'static str, number: u64) -> Pulled {
-        let reply = self.grain.call_idempotent(&Typed(name, &Pull { stream: self.stream, number })).await?;
-        let malformed = |problem| RequestError::UnexpectedReply { expected: "a batch".into(), problem };
-        reply.data.decode().map_err(|error| malformed(error.to_string()))
-    }
-}
-
-fn interrupted(cause: RequestError) -> RequestError {
-    let detail = if let RequestError::Rejected(error) = cause { error.message } else { cause.to_string() };
-    RequestError::StreamInterrupted { detail }
-}
-
-fn result_of(End { code, message, details }: End) -> Result<(), RequestError> {
-    if code.is_empty() {
-        Ok(())
-    } else {
-        Err(RequestError::Rejected(GrainError { code: code.into(), message, details }))
     }
 }

@@ -432,6 +432,12 @@ impl Events {
         }
     }
 
+    /// Whether the node has stopped for good.
+    #[cfg(feature = "serde")]
+    pub(crate) fn has_ended(&self) -> bool {
+        *lock(&self.closed)
+    }
+
     /// Returns a stream, which is empty if the last event has already been published.
     pub(crate) fn subscribe(&self) -> EventStream {
         let closed = lock(&self.closed);

@@ -13,6 +13,7 @@ use ractor::{ActorRef, MessagingErr};
 use super::RemotingMessage;
 use super::event::ConnectionEvent;
 use crate::call::outcome::Outcome;
+use crate::call::reserved::HEARTBEAT;
 use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo};
 use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
@@ -68,6 +69,7 @@ impl Handler for Router {
         match request.target {
             Target::Activation(activation) => match node.activation_handle(activation) {
                 Some(handle) => deliver(&node, &*handle, envelope(request)),
+                None if request.message == HEARTBEAT => node.stream_readers.heard(peer.member),
                 None => reject_or_flush(&node, request),
             },
             Target::System(actor) => deliver_to_actor(&node, peer, actor, request),

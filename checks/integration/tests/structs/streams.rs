@@ -184,10 +184,25 @@ async fn a_dropped_or_vanished_reader_frees_its_stream() {
 
     let client = cluster.add_client().await;
     let _stream = FeedClient::new(cluster.member(client).context(), "a").count(u64::MAX, 0).await.unwrap();
+    sleep(SECOND / 2).await;
     cluster.crash(client).await;
-    sleep(25 * SECOND).await;
+    sleep(3 * SECOND / 2).await;
     assert_eq!(Arc::strong_count(&produced), closed + 1);
-    sleep(10 * SECOND).await;
+    sleep(5 * SECOND / 2).await;
+    assert_eq!(Arc::strong_count(&produced), closed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_client_loses_its_stream_within_nine_seconds() {
+    let (mut cluster, _, produced) = start(builder()).await;
+    let closed = Arc::strong_count(&produced);
+    let client = cluster.add_client().await;
+    let _stream = FeedClient::new(cluster.member(client).context(), "a").count(u64::MAX, 0).await.unwrap();
+    sleep(SECOND / 2).await;
+    cluster.stall(client);
+    sleep(6 * SECOND).await;
+    assert_eq!(Arc::strong_count(&produced), closed + 1);
+    sleep(3 * SECOND).await;
     assert_eq!(Arc::strong_count(&produced), closed);
 }
 

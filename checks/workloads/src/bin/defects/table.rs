@@ -287,8 +287,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "SilentInterruption",
         rule: "stream_is_complete_or_interrupted",
-        file: "actors/src/request/stream.rs",
-        text: "Err(error) => (Err(interrupted(error)), false),",
-        replacement: "Err(_) if $ON => (Ok(Batch { end: Some(End::default()), ..Batch::default() }), false), $0",
+        file: "actors/src/request/stream/puller.rs",
+        text: "Err(error) => return Some(Err(interrupted(error))),",
+        replacement: "Err(_) if $ON => return Some(Ok(Batch { end: Some(End::default()), ..Batch::default() })), $0",
     },
 ];

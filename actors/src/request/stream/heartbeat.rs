@@ -1,0 +1,41 @@
+//! The heartbeats by which a member knows that the readers of its streams on this node still exist.
+
+use std::sync::Arc;
+
+use gristmill_core::stream::HEARTBEAT_INTERVAL;
+use gristmill_messages::{MemberId, Payload};
+use gristmill_transport::{Lane, Request};
+use smol_str::SmolStr;
+use tokio::time::{Instant, sleep_until};
+
+use crate::call::reserved::HEARTBEAT;
+use crate::node::peers::ContactError;
+use crate::node::{Node, SourceNode};
+use crate::request::flush::NO_ACTIVATION;
+use crate::runtime::timer::deadline_in;
+
+/// Sends heartbeats to a member until the result is dropped. All streams from that member share them.
+pub(super) fn start(node: &Arc<Node>, member: MemberId) -> Arc<SourceNode> {
+    node.stream_sources.hold(member, || {
+        node.runtime.spawn(node.end_of_streams.clone().run_until_cancelled_owned(run(Arc::clone(node), member)));
+    })
+}
+
+async fn run(node: Arc<Node>, member: MemberId) {
+    while node.stream_sources.retain(member, |_| true) {
+        let next = deadline_in(HEARTBEAT_INTERVAL);
+        if send(&node, member, next).await.is_err() {
+            node.telemetry.metrics.failed_sends.add_one();
+        }
+        sleep_until(next).await;
+    }
+}
+
+/// Uses the control lane, because calls may fill the data lane for a long time.
+async fn send(node: &Node, member: MemberId, deadline: Instant) -> Result<(), ContactError> {
+    let Some(endpoint) = node.peers.known(member) else { return Ok(()) };
+    let connection = endpoint.connection(Lane::Control, deadline).await?;
+    let message = SmolStr::new_static(HEARTBEAT);
+    let request = Request { target: NO_ACTIVATION, message, data: Payload::default(), context: None };
+    Ok(connection.notify(request, deadline).await?)
+}
