@@ -24,6 +24,8 @@ pub(crate) mod intercept;
 mod kind;
 mod local;
 mod message_types;
+#[cfg(feature = "serde")]
+mod own_call;
 mod reminder;
 pub(crate) mod service;
 mod settings;
@@ -33,6 +35,8 @@ pub(crate) mod struct_grain;
 #[cfg(test)]
 mod tests;
 mod timer;
+#[cfg(feature = "serde")]
+mod typed_timer;
 
 use std::any::Any;
 use std::fmt::Display;
@@ -128,10 +132,18 @@ const ACTIVE: u8 = 2;
 /// The tasks that a grain has [spawned](GrainContext::spawn).
 #[derive(Debug, Default)]
 struct SpawnedTasks {
-    tasks: Option<Box<JoinSet<()>>>,
+    tasks: Option<Box<TaskSets>>,
     /// The streams that some of the tasks serve.
     streams: Option<Arc<stream::Streams>>,
     ended: bool,
+}
+
+#[derive(Debug, Default)]
+struct TaskSets {
+    spawned: JoinSet<()>,
+    /// Unlike the spawned tasks, they let the grain become idle.
+    #[cfg(feature = "serde")]
+    timers: Option<typed_timer::Timers>,
 }
 
 impl GrainContext {
@@ -258,7 +270,7 @@ impl GrainContext {
         if background.ended {
             return runtime.spawn(async {}).abort_handle();
         }
-        let tasks = background.tasks.get_or_insert_default();
+        let tasks = &mut background.tasks.get_or_insert_default().spawned;
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(Running::on_behalf_of(Some(Arc::clone(&self.identity)), work), runtime)
     }
@@ -344,8 +356,8 @@ impl GrainContext {
     /// Returns `true` if a spawned task is still running.
     pub(crate) fn has_tasks(&self) -> bool {
         lock(&self.background).tasks.as_mut().is_some_and(|tasks| {
-            while tasks.try_join_next().is_some() {}
-            !tasks.is_empty()
+            while tasks.spawned.try_join_next().is_some() {}
+            !tasks.spawned.is_empty()
         })
     }
 
@@ -360,7 +372,7 @@ impl GrainContext {
         self.interrupt_streams();
         let tasks = lock(&self.background).tasks.take();
         if let Some(mut tasks) = tasks {
-            tasks.shutdown().await;
+            tasks.spawned.shutdown().await;
         }
     }
 
@@ -379,6 +391,17 @@ impl GrainContext {
             Some(handle) => handle.drain(DeactivationReason::Stopped),
             None => self.cluster.deactivate(self.activation),
         }
+    }
+
+    /// Runs a part of the activation that has a context of its own, whose [`stop`](Self::stop) is deferred too.
+    #[cfg(feature = "serde")]
+    async fn deferring_stop<F: Future>(&self, turn: &Self, work: F) -> F::Output {
+        turn.phase.store(ACTIVATING, Ordering::Release);
+        let output = work.await;
+        if turn.phase.swap(ACTIVE, Ordering::AcqRel) == STOP_DEFERRED {
+            self.stop();
+        }
+        output
     }
 
     /// Reports that the activation is ready to handle messages.

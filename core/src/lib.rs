@@ -24,6 +24,8 @@ pub mod session;
 #[doc(hidden)]
 pub mod stream;
 pub mod time;
+#[doc(hidden)]
+pub mod timer;
 pub mod topic;
 pub mod topology;
 #[doc(hidden)]

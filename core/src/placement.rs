@@ -110,6 +110,13 @@ impl DeactivationReason {
         Self::MemoryPressure,
     ];
 
+    /// The inverse of [`as_str`](Self::as_str).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_name(name: &[u8]) -> Self {
+        Self::ALL.into_iter().find(|reason| reason.as_str().as_bytes() == name).unwrap_or(Self::Unspecified)
+    }
+
     /// The name used in logs and on the wire.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

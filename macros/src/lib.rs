@@ -49,6 +49,8 @@ use syn::Item;
 /// | `#[call(name = "old")]` | sets the method's name on the wire, to keep it after a rename |
 /// | `#[call(self_only)]` | accepts only calls of the grain itself, through `me()` |
 /// | `#[call(subscriber)]` | handles the messages of topics that have the type of its one argument |
+/// | `#[call(on_activate)]` | runs this change before anything else in each activation. It has no arguments, and is not on the client |
+/// | `#[call(on_deactivate)]` | runs this change at each planned end of an activation. It may take a `DeactivationReason`, and is not on the client |
 /// | `#[call(prost = "pay")]` | serves the calls of a trait grain's `pay`. The method takes at most one prost message, returns one, and is not on the client |
 ///
 /// # Options
@@ -75,7 +77,7 @@ use syn::Item;
 ///
 /// # Trait grains
 /// On a trait, the attribute defines the interface of a *trait grain*, which another type implements. Such a grain
-/// exchanges protobuf messages, runs all its methods one at a time, and has hooks for activation and deactivation.
+/// exchanges protobuf messages, runs all its methods one at a time, and loads and saves its state itself.
 /// `gristmill::State` has an example. Of the options, it takes `kind` and `client`.
 ///
 /// Each method is an `async fn` that takes at most one prost message and optionally a `&GrainContext`, or a `&Turn` to

@@ -3,6 +3,7 @@
 mod block;
 mod client;
 mod contract;
+mod hook;
 mod host;
 mod method;
 mod options;

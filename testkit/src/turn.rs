@@ -1,9 +1,11 @@
 //! Contexts for calling the methods of a struct grain directly.
 
 use std::ops::Deref;
+use std::time::Duration;
 
+use gristmill::calls::Request;
 use gristmill::durable::OutgoingCall;
-use gristmill::generated::structure::{has_sent, name_text, test_view, turn_of};
+use gristmill::generated::structure::{has_sent, name_text, test_view, timer_period, turn_of};
 use gristmill::hosting::GrainState;
 use gristmill::{GrainClient as _, Turn, View};
 
@@ -14,6 +16,7 @@ use crate::node::TestNode;
 /// `Account::LOG.get(&*turn, &key)`.
 ///
 /// Only a hosted grain is rolled back. A method that is called directly keeps what it has changed before an error.
+/// Timers do not tick and hooks do not run, so call their methods directly too.
 #[derive(Debug)]
 pub struct TestTurn<G>(View<G>);
 
@@ -44,6 +47,12 @@ impl<G> TestTurn<G> {
     #[must_use]
     pub fn has_sent(&self, call: impl OutgoingCall) -> bool {
         has_sent(self, call)
+    }
+
+    /// The period of the timer that the turn has started for an equal call, unless it has stopped it again.
+    #[must_use]
+    pub fn timer_period<T, E>(&self, call: Request<T, E>) -> Option<Duration> {
+        timer_period(self, call)
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::call::metadata::Values;
-use crate::call::reserved::{RESERVED_PREFIX, TICKET, WAKE, WITH};
+use crate::call::reserved::{RESERVED_PREFIX, TICK, TICKET, WAKE, WITH};
 use crate::call::{GrainError, Origin, Reply};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
@@ -165,6 +165,12 @@ impl Envelope {
     /// Whether the message need not be redelivered, because the next activation scans for durable calls anyway.
     pub(crate) fn is_hint(&self) -> bool {
         self.is_reserved() && [TICKET, WAKE].contains(&&*self.message)
+    }
+
+    /// Whether this is the placeholder of a typed timer.
+    #[inline]
+    pub(crate) fn is_tick(&self) -> bool {
+        self.is_reserved() && self.message == TICK
     }
 
     /// The deadline, if the caller is on this node.

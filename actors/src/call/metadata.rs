@@ -124,6 +124,9 @@ struct Contents {
     is_own: bool,
     /// The grain has sent this one-way message to itself, through any client. This is neither sent nor inherited.
     is_self_sent: bool,
+    /// The call is a hook, a tick or a presence call. This is neither sent nor inherited.
+    #[cfg(feature = "serde")]
+    is_implicit: bool,
     /// This is not inherited.
     calling_job: Option<CallingJob>,
     /// The names of the values that scope the idempotency key. This is neither sent nor inherited.
@@ -185,6 +188,17 @@ impl Values {
 
     pub(crate) fn set_self_sent(&mut self) {
         Arc::make_mut(self.0.get_or_insert_default()).is_self_sent = true;
+    }
+
+    #[cfg(feature = "serde")]
+    #[inline]
+    pub(crate) fn is_implicit(&self) -> bool {
+        self.0.as_ref().is_some_and(|values| values.is_implicit)
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn set_implicit(&mut self) {
+        Arc::make_mut(self.0.get_or_insert_default()).is_implicit = true;
     }
 
     /// The caller, if that is a job of the called grain.

@@ -248,6 +248,14 @@ impl Running {
         RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| !running.activates))
     }
 
+    /// Whether the running code is the activation of this grain.
+    #[cfg(feature = "serde")]
+    pub(crate) fn is_activating(member: MemberId, grain: &ClusterIdentity) -> bool {
+        RUNNING.with_borrow(|running| {
+            running.as_ref().is_some_and(|it| it.activates && it.member == member && *it.grain == *grain)
+        })
+    }
+
     /// The [trace context](super::trace::w3c) of the running turn's span, or else of its message. May be empty.
     pub(crate) fn trace() -> String {
         RUNNING.with_borrow(|running| {
@@ -270,7 +278,7 @@ impl Running {
     ///
     /// # Errors
     /// The call would deadlock, because `grain` is waiting for the caller. The error is the call chain from `grain` to
-    /// the caller. A read cannot deadlock, because it does not wait for the grain's running turn.
+    /// the caller. A read does not wait for the grain's running turn, but only for its activation.
     pub(crate) fn context_for(
         member: MemberId,
         grain: &ClusterIdentity,
@@ -291,7 +299,7 @@ impl Running {
                 if !running.is_read {
                     callers.push(running.as_caller());
                 }
-                if mode == CallMode::Turn
+                if (mode == CallMode::Turn || running.activates)
                     && let Some(first) =
                         callers.iter().position(|caller| is_same_activation(caller, grain, &destination))
                 {

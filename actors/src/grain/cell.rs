@@ -82,6 +82,8 @@ struct CellState<G> {
     bursts: u8,
     /// The number of sweeps since the grain last did work.
     idle_sweeps: u32,
+    /// The task has work other than the ticks of typed timers, which do not keep a grain active.
+    is_in_use: bool,
 }
 
 enum TaskStart<G> {
@@ -108,6 +110,7 @@ impl<G: Grain> Cell<G> {
                 expires: None,
                 bursts: 0,
                 idle_sweeps: 0,
+                is_in_use: true,
             }),
             stopped: AtomicBool::new(false),
         })
@@ -220,11 +223,15 @@ impl<G: Grain> Cell<G> {
             driver.raise_priority();
         }
         let deadline = envelope.local_deadline();
+        let is_tick = envelope.is_tick();
         queue.push_back(envelope);
         if inner.is_busy() {
             self.expire_at(&mut inner, deadline);
         }
-        inner.idle_sweeps = 0;
+        if !is_tick {
+            inner.idle_sweeps = 0;
+            inner.is_in_use = true;
+        }
         self.wake(inner);
         Ok(())
     }
@@ -377,23 +384,25 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     fn sweep(&self, every: Duration) -> bool {
         let awaits_permit = self.awaits_permit();
         let mut inner = self.lock();
-        if inner.is_busy() || awaits_permit {
-            // A long turn is not idle. Its callers time out on schedule, even if it blocks the thread.
-            inner.idle_sweeps = 0;
+        let is_busy = inner.is_busy() || awaits_permit;
+        // A long turn is not idle, unless it is a tick.
+        let is_in_use = inner.is_busy() && (inner.is_in_use || inner.drain.is_some()) || awaits_permit;
+        inner.idle_sweeps = if is_in_use { 0 } else { inner.idle_sweeps.saturating_add(1) };
+        let is_idle = !is_in_use && self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
+        if is_idle {
+            // Drain now, so that the next message does not start work that is cancelled immediately.
+            inner.drain.get_or_insert(DeactivationReason::Idle);
+        }
+
+        if is_busy {
+            // Its callers time out on schedule, even if the turn blocks the thread.
             let known = inner.expires;
             drop(inner);
             self.register_long_turn();
             if let Some(next) = self.expire(Instant::now()).filter(|next| known.is_none_or(|known| *next < known)) {
                 self.context.cluster.expire_at(self.context.activation, next);
             }
-            return false;
-        }
-
-        inner.idle_sweeps = inner.idle_sweeps.saturating_add(1);
-        let is_idle = self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
-        if is_idle {
-            // Drain now, so that the next message does not start work that is cancelled immediately.
-            inner.drain.get_or_insert(DeactivationReason::Idle);
+            return is_idle;
         }
         if inner.idle_sweeps > 1 {
             inner.bursts = 0;

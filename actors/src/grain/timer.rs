@@ -20,9 +20,11 @@ impl GrainContext {
     /// method runs as a normal turn. The activation is never idle while it has a timer. The timer stops when the
     /// activation ends or the handle is [aborted](AbortHandle::abort). Each call to `timer` starts an additional timer.
     ///
-    /// In a struct grain, the method has no required arguments, and the timer continues even if the change that started
-    /// it is undone. In a trait grain, name the method with its constant, such as `Self::FLUSH` for `flush`; it takes
-    /// either no message or a [`Reminder`](crate::Reminder).
+    /// In a trait grain, name the method with its constant, such as `Self::FLUSH` for `flush`; it takes either no
+    /// message or a [`Reminder`](crate::Reminder).
+    ///
+    /// In a struct grain, prefer `Turn::start_timer`. With this timer, the method has no required arguments, and the
+    /// timer continues even if the change that started it is undone.
     pub fn timer(&self, method: &'static str, period: Duration) -> AbortHandle {
         let cluster = self.cluster.clone();
         let activation = self.activation;

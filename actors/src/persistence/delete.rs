@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_core::request::Unresolved;
+use gristmill_core::transaction::job::Jobs;
 use gristmill_messages::{ActivationEpoch, ActivationId};
 use tokio::sync::oneshot;
 
@@ -12,6 +13,7 @@ use super::Driver;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Reply, ReplyTo, Unanswered};
+use crate::node::store::Store;
 use crate::request::GrainRef;
 
 impl GrainRef {
@@ -28,13 +30,31 @@ impl GrainRef {
             Ok(_) => return Ok(()),
             Err(error) => error,
         };
-        let cannot_activate = matches!(
-            error,
+        let Some(storage) = self.cluster().storage() else { return Err(error) };
+        match &error {
             RequestError::UnknownKind { .. }
-                | RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), .. }
-        );
-        let Some(storage) = self.cluster().storage().filter(|_| cannot_activate) else { return Err(error) };
+            | RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), .. } => {
+                self.delete_from(storage).await
+            }
+            // Only an activation can tell which jobs are complete, so a grain with jobs waits for one.
+            RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::Unavailable(_)), .. }
+                if self.has_no_jobs(&storage).await =>
+            {
+                self.delete_from(storage).await?;
+                // The failure may have passed in the meantime.
+                self.deactivate().await
+            }
+            _ => Err(error),
+        }
+    }
 
+    async fn has_no_jobs(&self, storage: &Store) -> bool {
+        let (range, _) = Jobs::rows(self.identity());
+        storage.first_rows(range, 1).await.is_ok_and(|rows| rows.is_empty())
+    }
+
+    /// Deletes a grain that cannot be activated.
+    async fn delete_from(&self, storage: Store) -> Result<(), RequestError> {
         // No activation has this id. If one starts concurrently, the record's version detects the conflict.
         let activation = (ActivationId::new(NonZeroU64::MAX), ActivationEpoch::default());
         let grain = Arc::new(self.identity().clone());

@@ -59,6 +59,8 @@ pub enum Source {
     Reminder,
     /// An update of a job.
     Job,
+    /// The activation or deactivation of a struct grain.
+    Hook,
 }
 
 impl Source {
@@ -69,6 +71,7 @@ impl Source {
             Self::Topic => " (topic)",
             Self::Timer => " (timer)",
             Self::Reminder => " (reminder)",
+            Self::Hook => " (hook)",
         }
     }
 }

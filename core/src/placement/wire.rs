@@ -149,8 +149,7 @@ pub fn from_terminated(
     let pid = message.pid.ok_or_else(|| InvalidId::new("terminated activation", "nothing"))?;
     let identity = message.cluster_identity.unwrap_or_default();
     identity.validate().map_err(|invalid| InvalidId::new("cluster identity", invalid))?;
-    let reason = DeactivationReason::ALL.into_iter().find(|reason| reason.as_str() == message.reason);
-    let reason = reason.unwrap_or(DeactivationReason::Unspecified);
+    let reason = DeactivationReason::from_name(message.reason.as_bytes());
     Ok((Location::try_from(&pid)?, identity, reason, ActivationEpoch::new(message.clock)))
 }
 

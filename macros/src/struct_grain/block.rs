@@ -133,6 +133,11 @@ impl Block {
                 return Err(Error::new_spanned(own, problem));
             }
         }
+        if let Some(hook) = method.hook.filter(|_| method.conditions.is_empty())
+            && let Some(Method { ident: first, .. }) = self.methods.iter().find(|other| other.hook == method.hook)
+        {
+            return Err(Error::new_spanned(method.ident, format!("a grain has one `{hook}`, and that is `{first}`")));
+        }
         let is_same = |other: &Method| (&other.name, other.is_prost) == (&method.name, method.is_prost);
         if method.conditions.is_empty()
             && self.methods.iter().any(|other| is_same(other) && other.ident != method.ident)

@@ -15,7 +15,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let support = quote!(::gristmill::generated::structure);
     let constructor = constructor(block);
     let docs = format!("A client for a grain of the kind `{kind}`, whose state is `{}`. Cloning is cheap.", text(this));
-    let requests = methods.iter().filter(|method| !method.is_prost).map(|method| request(method, &text(this)));
+    let requests = methods.iter().filter(|method| method.is_on_client()).map(|method| request(method, &text(this)));
     let rejected = rejected.iter().map(|method| &method.request);
     // An `impl` block has no visibility, and the client must be at least as visible as the state.
     quote! {

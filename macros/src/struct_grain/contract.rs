@@ -22,7 +22,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let state = (!memory).then(|| quote!(__visitor.state::<#this>(#schema, #reads_schema);));
     let collections = collections.iter().map(|it| constant(it, &quote!(collection)));
     let indexes = indexes.iter().map(|it| constant(it, &quote!(index)));
-    let methods = methods.iter().filter(|method| !method.is_prost).map(method);
+    let methods = methods.iter().filter(|method| method.is_on_client()).map(method);
     let declarations = block.topics_and_metadata.iter().map(declaration);
     quote! {
         #[automatically_derived]

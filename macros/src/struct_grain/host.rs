@@ -17,7 +17,8 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let name = options.name_type.as_ref().map_or_else(|| quote!(::std::string::String), ToTokens::to_token_stream);
     let services = services(block);
     let format = format(this, options);
-    let table = methods.iter().enumerate().map(table_entry);
+    let table = methods.iter().enumerate().filter(|(_, method)| method.hook.is_none()).map(table_entry);
+    let hooks = methods.iter().enumerate().filter_map(hook_constant);
     let indexes = indexes.iter().map(|Constant { ident, conditions }| {
         let index = quote_spanned!(ident.span()=> Self::#ident);
         quote!(#(#conditions)* #support::DeclaredIndex::new::<Self, _>(#index))
@@ -40,6 +41,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
 
             const __FORMAT: ::core::option::Option<#support::Format<Self>> = #format;
             const __METHODS: &'static [#support::Method] = &[#(#table),*];
+            #(#hooks)*
 
             fn __indexes() -> ::std::vec::Vec<#support::DeclaredIndex> {
                 ::std::vec![#(#indexes),*]
@@ -52,8 +54,26 @@ pub(super) fn expand(block: &Block) -> TokenStream {
 
 /// Generates an element of `__METHODS`.
 fn table_entry((id, method): (usize, &Method)) -> TokenStream {
+    let conditions = &method.conditions;
+    let description = description(id, method);
+    quote!(#(#conditions)* #description)
+}
+
+/// A hook is not in `__METHODS`, so that no message can name it.
+fn hook_constant((id, method): (usize, &Method)) -> Option<TokenStream> {
+    let constant = method.hook?.constant();
+    let conditions = &method.conditions;
+    let description = description(id, method);
+    Some(quote! {
+        #(#conditions)*
+        const #constant: ::core::option::Option<&'static ::gristmill::generated::structure::Method> =
+            ::core::option::Option::Some(&#description);
+    })
+}
+
+fn description(id: usize, method: &Method) -> TokenStream {
     let support = quote!(::gristmill::generated::structure);
-    let Method { name, conditions, is_self_only, is_write_behind, is_async, is_prost, .. } = method;
+    let Method { name, is_self_only, is_write_behind, is_async, is_prost, .. } = method;
     let shape = match method.shape {
         Shape::Change => quote!(Change),
         Shape::Read => quote!(Read),
@@ -63,7 +83,6 @@ fn table_entry((id, method): (usize, &Method)) -> TokenStream {
     let has_context = method.parameters.iter().any(|parameter| matches!(parameter, Parameter::Context(_)));
     let has_arguments = method.arguments().next().is_some();
     quote! {
-        #(#conditions)*
         #support::Method {
             id: #id, name: #name, shape: #support::Shape::#shape, is_self_only: #is_self_only,
             is_write_behind: #is_write_behind, is_async: #is_async, is_prost: #is_prost,
@@ -169,6 +188,11 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
         quote! {
             #(let #variables = ::gristmill::generated::message::<#message>(&__call)?;)*
             ::gristmill::generated::reply::<#value>(&#support::prost_result::<#value, #refusal>(#result)?)
+        }
+    } else if method.hook.is_some() {
+        quote! {
+            #(let #variables = #support::deactivation_reason(&__call);)*
+            #support::ReplyEncoder::new(&__call).reply::<#value, #refusal>(#result)
         }
     } else {
         let signature = method.signature();

@@ -8,6 +8,7 @@ use syn::{
     TypeReference, Visibility,
 };
 
+use super::hook::Hook;
 use super::options::CallOptions;
 use super::output::{Output, Returns};
 use super::steps::step_names;
@@ -37,6 +38,8 @@ pub(super) struct Method {
     pub(super) is_self_only: bool,
     pub(super) is_subscriber: bool,
     pub(super) is_write_behind: bool,
+    /// A hook cannot be called.
+    pub(super) hook: Option<Hook>,
     pub(super) is_async: bool,
     /// It serves the calls of a trait grain, and is not on the client.
     pub(super) is_prost: bool,
@@ -83,6 +86,9 @@ impl Method {
         let ident = &item.sig.ident;
         let options = CallOptions::parse(&options)?;
         let shape = parse_shape(signature)?;
+        if let Some(hook) = options.hook.filter(|_| shape != Shape::Change) {
+            return Err(Error::new_spanned(ident, format!("`{hook}` is a change, so `{ident}` takes `&mut self`")));
+        }
 
         // A private method that cannot be a call is often not meant to be one.
         let with_advice = |error: Error, of: &Type| match item.vis {
@@ -112,6 +118,7 @@ impl Method {
             is_self_only: options.is_self_only,
             is_subscriber: options.is_subscriber,
             is_write_behind: options.is_write_behind,
+            hook: options.hook,
             is_async: signature.asyncness.is_some(),
             is_prost: options.is_prost,
             parameters,
@@ -123,6 +130,11 @@ impl Method {
         };
         method.check_arguments()?;
         Ok(method)
+    }
+
+    /// Whether the client and the contract have it.
+    pub(super) const fn is_on_client(&self) -> bool {
+        !self.is_prost && self.hook.is_none()
     }
 
     /// The parameters that callers send.
@@ -144,6 +156,9 @@ impl Method {
     }
 
     fn check_arguments(&self) -> Result<()> {
+        if let Some(hook) = self.hook {
+            return hook.check(&self.ident, self.arguments().map(|argument| &argument.of), &self.value);
+        }
         if self.is_subscriber && (self.shape != Shape::Change || self.arguments().count() != 1) {
             let problem = "a subscriber takes `&mut self` and one argument, the message of the topic";
             return Err(Error::new_spanned(&self.ident, problem));

@@ -5,6 +5,8 @@ use quote::ToTokens as _;
 use syn::parse::{Parse, ParseStream};
 use syn::{Attribute, Error, Ident, LitInt, LitStr, Result, Token, Type};
 
+use super::hook::Hook;
+
 const KNOWN: &str = "#[grain] takes `kind = \"name\"`, `client = Name`, `name_type = Type`, `memory`, `schema = 1`, \
                      `reads_schema = 2`, `contract`, `writes_prost = Message` and `reads_prost = Message`";
 
@@ -93,6 +95,7 @@ pub(super) struct CallOptions {
     pub(super) is_self_only: bool,
     pub(super) is_subscriber: bool,
     pub(super) is_write_behind: bool,
+    pub(super) hook: Option<Hook>,
 }
 
 impl CallOptions {
@@ -117,22 +120,30 @@ impl CallOptions {
                     "self_only" => options.is_self_only = true,
                     "subscriber" => options.is_subscriber = true,
                     "write_behind" => options.is_write_behind = true,
+                    "on_activate" | "on_deactivate" if options.hook.is_some() => {
+                        return Err(meta.error("a method is either `on_activate` or `on_deactivate`"));
+                    }
+                    "on_activate" => options.hook = Some(Hook::Activate),
+                    "on_deactivate" => options.hook = Some(Hook::Deactivate),
                     _ => {
                         return Err(meta.error(
-                            "expected either `name = \"method\"` or `prost = \"method\"`, `self_only`, `subscriber` or \
-                             `write_behind`",
+                            "expected either `name = \"method\"` or `prost = \"method\"`, `self_only`, `subscriber`, \
+                             `write_behind`, `on_activate` or `on_deactivate`",
                         ));
                     }
                 }
-                if options.is_subscriber && (options.is_self_only || options.is_prost) {
-                    return Err(
-                        meta.error("a `subscriber` is called by its topic, so it cannot be `self_only` or `prost`")
-                    );
-                }
-                Ok(())
+                options.conflict().map_or(Ok(()), |problem| Err(meta.error(problem)))
             })?;
         }
         Ok(options)
+    }
+
+    fn conflict(&self) -> Option<String> {
+        if self.is_subscriber && (self.is_self_only || self.is_prost) {
+            return Some("a `subscriber` is called by its topic, so it cannot be `self_only` or `prost`".into());
+        }
+        let hook = self.hook.filter(|_| self.name.is_some() || self.is_self_only || self.is_subscriber)?;
+        Some(format!("`{hook}` has no caller, so its only other option is `write_behind`"))
     }
 }
 

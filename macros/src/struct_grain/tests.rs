@@ -16,6 +16,8 @@ const ACCOUNT: &str = r#"
         async fn settle(job: &Job<Self>, cents: u64) {}
         #[call(prost = "pay")]
         fn pay_prost(&mut self, payment: Payment) {}
+        #[call(on_deactivate, write_behind)]
+        pub fn close(&mut self, reason: DeactivationReason) {}
     }
 "#;
 
@@ -80,6 +82,13 @@ fn errors_point_at_the_mistake() {
         ("fn get(&self, a: &Db, b: &Bid) {}", "Bid: the host provides one value by reference, here a `Db`"),
         ("fn a(&self) {} #[call(name = \"a\")] fn b(&self) {}", "b: two methods have the name `a`"),
         ("#[call(name = \"1\")] fn get(&self) {}", "\"1\": the name of a method begins with a letter"),
+        ("#[call(on_activate)] fn a(&self) {}", "a: `on_activate` is a change, so `a` takes `&mut self`"),
+        ("#[call(on_activate)] fn a(&mut self, b: u8) {}", "u8: `on_activate` has no caller, so it takes only"),
+        ("#[call(on_activate)] fn a(&mut self) -> u8 {}", "a: `on_activate` has no caller, so it returns `()`"),
+        ("#[call(on_deactivate)] fn a(&mut self, b: u8) {}", "u8: `on_deactivate` takes only the turn"),
+        ("#[call(on_activate, on_deactivate)] fn a(&mut self) {}", "on_deactivate: a method is either"),
+        ("#[call(self_only, on_activate)] fn a(&mut self) {}", "on_activate: `on_activate` has no caller, so its"),
+        ("#[call(on_activate)] fn a(&mut self) {} #[call(on_activate)] fn b(&mut self) {}", "b: a grain has one"),
         ("#[call(once)] fn get(&self) {}", "once: expected either `name"),
         ("#[call(prost = \"a\")] fn get(&self, a: A, b: B) {}", "b: a method with `#[call(prost)]` takes at most one"),
     ] {

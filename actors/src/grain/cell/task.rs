@@ -558,7 +558,7 @@ impl<G> CellState<G> {
         if self.drain.is_some() {
             return Poll::Ready(NextStep::Proceed);
         }
-        if self.bursts > 0 {
+        if std::mem::take(&mut self.is_in_use) {
             self.idle_sweeps = 0;
         }
         if self.bursts > MAX_BURSTS {

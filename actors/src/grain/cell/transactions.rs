@@ -54,6 +54,8 @@ impl<G: Grain> Cell<G> {
             PUBLISHED | PERMITTED => {
                 Box::pin(self.handle_limited(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
             }
+            #[cfg(feature = "serde")]
+            crate::call::reserved::TICK => self.handle_tick(message),
             WAKE => {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
@@ -130,6 +132,26 @@ impl<G: Grain> Cell<G> {
             return Break(DeactivationReason::Stopped);
         }
         Continue(())
+    }
+
+    #[cfg(feature = "serde")]
+    fn handle_tick(&self, placeholder: &Envelope) -> InternalStep {
+        self.end_use_if_only_ticks_wait();
+        let Some(call) = self.context.begin_tick(placeholder) else {
+            self.take_caller().reply.answer(Reply::empty());
+            return InternalStep::Done;
+        };
+        InternalStep::Call(Box::new(call), Source::Timer)
+    }
+
+    /// With slow ticks, the task may never run out of work.
+    #[cfg(feature = "serde")]
+    fn end_use_if_only_ticks_wait(&self) {
+        let work = lock(&self.work);
+        let mut inner = self.lock();
+        if inner.is_in_use && work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).all(Envelope::is_tick) {
+            inner.is_in_use = false;
+        }
     }
 
     async fn handle_series(&self, driver: &Arc<Driver>) -> InternalStep {

@@ -12,5 +12,7 @@
 pub(super) mod changes;
 mod flush;
 pub(super) mod handle;
+mod presence;
 mod reads;
 pub(super) mod reply;
+mod timers;

@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use gristmill_core::placement::DeactivationReason;
 use gristmill_messages::Payload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,7 +16,7 @@ pub use super::shared::codec::Codec;
 pub use super::shared::definition::{DeclaredIndex, Format, Method, Shape, no_method};
 use super::shared::definition::{GrainState, Job, View, has_waiting_caller};
 use super::shared::losses;
-pub use super::testing::{has_sent, name_text, test_view};
+pub use super::testing::{has_sent, name_text, test_view, timer_period};
 use crate::call::call_error::CallError;
 pub use crate::call::call_error::Refusal;
 pub use crate::call::json::Value;
@@ -164,6 +165,12 @@ pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &T
         losses::report_unknown(&grain.scope, format_args!("a call of `{}`", call.name()), unknown);
     }
     Ok(values)
+}
+
+/// Decodes the argument of `on_deactivate`.
+#[must_use]
+pub fn deactivation_reason(call: &Call<'_>) -> DeactivationReason {
+    DeactivationReason::from_name(&call.envelope().data)
 }
 
 /// The turn inside a view, for `arguments`.

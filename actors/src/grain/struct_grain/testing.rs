@@ -1,7 +1,10 @@
 //! Support for the test kit, whose tests call the methods of a grain directly.
 
+use std::time::Duration;
+
 use gristmill_core::transaction::Outgoing;
 
+use super::client::request::Request;
 use super::host::changes::activate;
 use super::host::handle::create_driver;
 use super::shared::definition::{GrainState, View};
@@ -10,6 +13,7 @@ use crate::call::json::{self, Value};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::OutgoingCall;
 use crate::grain::durable::turn::Turn;
+use crate::grain::typed_timer::TimerCommand;
 
 /// Creates the view of a grain that a test calls directly. Its turn is open, and is never committed.
 ///
@@ -37,4 +41,12 @@ pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
         Outgoing::Cancel(..) | Outgoing::Unschedule(_) | Outgoing::Defer(_) | Outgoing::CancelDeferred(_) => false,
     };
     turn.scope.driver.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
+}
+
+/// Returns the period of the timer that the turn has started for an equal call, unless it has stopped it again.
+pub fn timer_period<G, T, E>(turn: &Turn<G>, call: Request<T, E>) -> Option<Duration> {
+    match turn.requested_timer(&call.into_own(turn.identity(), "a timer").ok()?)? {
+        TimerCommand::Start { period } => Some(period),
+        TimerCommand::Stop => None,
+    }
 }

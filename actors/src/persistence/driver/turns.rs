@@ -73,7 +73,7 @@ impl OpenTurn {
 
     /// Runs `action` when the turn is confirmed, and never if it is undone. It runs under the driver's lock, so it must
     /// be brief, and must use neither the driver nor the cell.
-    #[allow(dead_code)]
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have such effects"))]
     pub(crate) fn after_commit(&mut self, action: impl FnOnce() + Send + 'static) {
         self.actions.get_or_insert_default().push(action);
     }

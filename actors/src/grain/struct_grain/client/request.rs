@@ -10,16 +10,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
-use gristmill_messages::Payload;
+use gristmill_messages::{ClusterIdentity, Payload};
 use smol_str::SmolStr;
 
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::{self, Value, arguments};
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
-use crate::call::{GrainError, Reply};
+use crate::call::{GrainError, Reply, Running};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{Captured, OutgoingCall, stored_call};
+use crate::grain::own_call::OwnCall;
 use crate::grain::struct_grain::shared::definition::View;
 use crate::grain::struct_grain::shared::unrecorded::Callee;
 use crate::node::context::ClusterContext;
@@ -81,6 +82,13 @@ pub struct Request<T, E = Never> {
 /// It borrows nothing, and is sent when it is first polled. Dropping it cancels the read at its next await.
 #[must_use = "a request does nothing unless it is awaited"]
 pub struct ReadRequest<T, E = Never>(Request<T, E>);
+
+/// What a stream does when it is interrupted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnInterruption {
+    End,
+    Reopen,
+}
 
 #[derive(Clone)]
 struct JsonCall {
@@ -149,6 +157,11 @@ impl<T, E> Request<T, E> {
     /// The message was not sent.
     pub async fn one_way(self) -> Result<(), CallError> {
         self.check_arguments()?;
+        // The message would wait for the activation that awaits it.
+        if self.grain.metadata().is_own() && Running::is_activating(self.grain.cluster().id(), self.grain.identity()) {
+            let problem = "`on_activate` cannot send to its own grain: use `turn.send` or `turn.start_timer`";
+            return Err(self.message.invalid(problem.into()).into());
+        }
         let arguments = arguments::without_typed_caller(&self.message.arguments);
         Ok(self.grain.tell(JsonCall { arguments, ..self.message }).await?)
     }
@@ -160,6 +173,23 @@ impl<T, E> Request<T, E> {
 
     pub(crate) fn callee(&self) -> Callee {
         Callee { grain: self.grain.identity().clone(), method: self.message.method }
+    }
+
+    /// Converts it to a call that the runtime makes to the running grain `me`. An error names the `subject` that takes
+    /// it.
+    pub(crate) fn into_own(self, me: &ClusterIdentity, subject: &str) -> Result<OwnCall, GrainError> {
+        let JsonCall { method, arguments, .. } = &self.message;
+        self.check_arguments().and_then(|()| self.grain.metadata().check(method)).map_err(GrainError::internal)?;
+        let target = self.grain.identity();
+        if target != me {
+            let problem = format!("{subject} calls its own grain, but `{method}` is for {target}: use `me()`");
+            return Err(GrainError::internal(problem));
+        }
+        if self.grain.has_key() {
+            return Err(GrainError::internal(format_args!("{subject} cannot call `{method}` with an idempotency key")));
+        }
+        let metadata = self.grain.metadata().inheriting(&Running::metadata());
+        Ok(OwnCall::new(method, arguments::without_typed_caller(arguments), metadata))
     }
 
     /// Checks a call that is not sent by awaiting it.
@@ -240,10 +270,11 @@ impl<T, E> ReadRequest<T, E> {
     }
 
     /// Sends the read as the call that opens a stream.
-    pub(super) async fn open_stream(self) -> Result<EncodedStream, RequestError> {
+    pub(super) async fn open_stream(self, on_interruption: OnInterruption) -> Result<EncodedStream, RequestError> {
         let Request { message, grain, progress, .. } = self.0;
         match progress {
             Progress::Invalid(problem) => Err(message.invalid(problem)),
+            _ if on_interruption == OnInterruption::Reopen => grain.follow_stream(Box::new(message)).await,
             _ => grain.open_stream(&message).await,
         }
     }

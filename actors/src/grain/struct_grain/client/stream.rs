@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 
-use super::request::ReadRequest;
+use super::request::{OnInterruption, ReadRequest};
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::{self, Value};
 use crate::call::metadata::{MetadataKey, MetadataValue};
@@ -25,6 +25,7 @@ use crate::request::stream::EncodedStream;
 pub struct StreamRequest<T, E = Never> {
     unsent: Option<ReadRequest<T, E>>,
     opening: Option<Opening>,
+    on_interruption: OnInterruption,
 }
 
 type Opening = Pin<Box<dyn Future<Output = Result<EncodedStream, RequestError>> + Send + Sync>>;
@@ -33,7 +34,7 @@ type Opening = Pin<Box<dyn Future<Output = Result<EncodedStream, RequestError>> 
 ///
 /// Items arrive in order, once and without gaps. An error is the last item, so `None` without one means that the
 /// stream is complete. If the grain moves or its member fails, that error is [`RequestError::StreamInterrupted`]: call
-/// the method again, with arguments that say where to resume.
+/// the method again, with arguments that say where to resume, or use [`StreamRequest::follow`].
 ///
 /// The grain's side is polled only as fast as this one is read, apart from a buffer of four batches, each with up to
 /// 4,096 items or 64 KiB.
@@ -45,7 +46,19 @@ pub struct ReplyStream<T, E = Never> {
 
 impl<T, E> StreamRequest<T, E> {
     pub(crate) const fn new(request: ReadRequest<T, E>) -> Self {
-        Self { unsent: Some(request), opening: None }
+        Self { unsent: Some(request), opening: None, on_interruption: OnInterruption::End }
+    }
+
+    /// Makes the stream call its method again whenever it is interrupted, for as long as it takes. Use it for a stream
+    /// that begins with the current state, such as [`View::changes`](crate::View::changes): items may be skipped or
+    /// repeated at each reopening.
+    ///
+    /// The first opening has its deadline and reports its error as usual. After that, the stream ends only when it is
+    /// complete, when this node shuts down, or with an error of the grain other than `Unavailable` and `Aborted`, such
+    /// as a refusal or a denial.
+    #[doc(alias("reconnect", "reopen", "resubscribe"))]
+    pub fn follow(self) -> Self {
+        Self { on_interruption: OnInterruption::Reopen, ..self }
     }
 
     /// Sets the timeout for opening the stream, including retries. The stream itself has none.
@@ -64,9 +77,9 @@ impl<T: Value, E: Refusal> Future for StreamRequest<T, E> {
     type Output = Result<ReplyStream<T, E>, CallError<E>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { unsent, opening } = self.get_mut();
+        let Self { unsent, opening, on_interruption } = self.get_mut();
         if let Some(request) = unsent.take() {
-            *opening = Some(Box::pin(request.open_stream()));
+            *opening = Some(Box::pin(request.open_stream(*on_interruption)));
         }
         let Some(opening) = opening else { return Poll::Pending };
         let items = ready!(opening.as_mut().poll(context)).map_err(CallError::from_wire)?;

@@ -1,17 +1,19 @@
 //! The grain that the cell of a struct grain runs: it loads the state, and makes each change a transaction.
 
+mod hooks;
+
 use std::sync::Arc;
 
 use gristmill_core::transaction::StoredCall;
 use gristmill_storage::StorageError;
 
 use crate::call::reserved::JOB;
-use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View};
 use crate::grain::struct_grain::shared::state::Current;
-use crate::grain::{Grain, GrainContext};
+use crate::grain::{DeactivationReason, Grain, GrainContext};
 use crate::persistence::Driver;
 
 pub(super) struct Changes<G: GrainState> {
@@ -23,8 +25,12 @@ pub(super) struct Changes<G: GrainState> {
 impl<G: GrainState> Grain for Changes<G> {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         let Activation { driver, view, .. } = &*self.activation;
-        // A struct grain is never reloaded, so this is the only attempt.
-        drop(view.set(activate(context, driver).await?));
+        let loaded = activate(context, driver).await?;
+        if let Some(hook) = G::__ON_ACTIVATE {
+            Box::pin(self.run_on_activate(hook, &loaded, context)).await?;
+        }
+        // Reads and jobs wait for this. A struct grain is never reloaded, so it is the only attempt.
+        drop(view.set(loaded));
         if let Some(host) = &self.jobs {
             let snapshot = driver.latest_snapshot();
             if let Some(jobs) = &Current::<G>::of(snapshot.as_ref())?.jobs {
@@ -74,25 +80,63 @@ impl<G: GrainState> Grain for Changes<G> {
         {
             jobs.act_for(&caller.id, current)?;
         }
+        let envelope = call.envelope();
         let mut state = G::clone(&current.state);
         let reply = state.__change(method.id, call, &view.0, services).await?;
+        self.end_change(method, envelope, current, state, view)?;
+        Ok(reply)
+    }
 
-        if const { Method::has_write_behind::<G>() } && method.is_write_behind {
+    async fn on_deactivate(&mut self, reason: DeactivationReason, _: &GrainContext) {
+        if let Some(hook) = G::__ON_DEACTIVATE {
+            Box::pin(self.run_on_deactivate(hook, reason)).await;
+        }
+    }
+}
+
+impl<G: GrainState> Changes<G> {
+    /// Hands the state that a successful change has left to the machine.
+    #[inline(always)]
+    fn end_change(
+        &self,
+        method: &Method,
+        call: &Envelope,
+        current: &Current<G>,
+        mut state: G,
+        view: &View<G>,
+    ) -> Result<(), GrainError> {
+        let Activation { driver, context, .. } = &*self.activation;
+        let stores_nothing = call.origin.metadata.is_implicit() && self.has_nothing_to_store(method, current, &state);
+        if const { Method::has_write_behind::<G>() } && method.is_write_behind && !stores_nothing {
             match driver.write_behind(state, |state| current.unsaved(state).into_snapshot()) {
-                Ok(()) => return Ok(reply),
+                Ok(()) => return Ok(()),
                 Err(uncommitted) => state = uncommitted,
             }
         }
-        let (next, save) = current.change_to(state, &view.0.scope)?;
+
+        let (next, save) =
+            if stores_nothing { (current.unsaved(state), None) } else { current.change_to(state, &view.0.scope)? };
         if let Some(jobs) = &self.jobs {
-            return jobs.end_change(next, save).map(|()| reply);
+            return jobs.end_change(next, save);
         }
         let needs_commit = driver.end_change(next.into_snapshot(), save);
         // A failed commit would end the activation, and with it the state of a memory grain.
         if needs_commit && context.cluster().instance().config.storage.is_none() {
             return Err(StorageError::NoStorage.into());
         }
-        Ok(reply)
+        Ok(())
+    }
+
+    /// Other changes create the record even if they change nothing. Hooks, ticks and presence calls must not, because
+    /// they also run in a grain that was only read, or was deleted.
+    #[cold]
+    fn has_nothing_to_store(&self, method: &Method, current: &Current<G>, state: &G) -> bool {
+        let driver = &self.activation.driver;
+        // A flush follows anyway, so the tick of a game loop need not encode the state.
+        if method.is_write_behind && driver.has_unsaved_state() {
+            return false;
+        }
+        driver.turn(|turn| turn.transaction.is_empty()).unwrap_or(true) && current.has_same_stored_fields(state)
     }
 }
 

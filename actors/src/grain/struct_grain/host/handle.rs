@@ -239,7 +239,14 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
         }
         // In an outage, the drain timeout would lose the unsaved state.
         if const { Method::has_write_behind::<G>() } && self.activation.driver.has_unsaved_state() {
-            self.cell.reset_idle_time();
+            if !self.activation.context.has_timers() {
+                self.cell.reset_idle_time();
+            }
+            // Ticks may leave unsaved state at every sweep, so such a grain drains without that timeout.
+            if self.cell.sweep(interval) {
+                self.drain(DeactivationReason::Idle);
+            }
+            return false;
         }
         self.cell.sweep(interval)
     }

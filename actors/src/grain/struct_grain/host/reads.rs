@@ -19,6 +19,7 @@ use gristmill_core::transaction::Snapshot;
 use gristmill_storage::StorageError;
 use tokio::time::Instant;
 
+use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Reply, Running};
@@ -160,12 +161,15 @@ impl<G: GrainState> Activation<G> {
             let view = this.view.get().ok_or(StorageError::StaleWriter)?;
             state.__stream(id, Call::new(&envelope), view, &this.services, outlet).await
         });
-        poll_fn(|cx| match serve.as_mut().poll(cx) {
+        let begun = poll_fn(|cx| match serve.as_mut().poll(cx) {
             Poll::Pending if opening.has_begun() => Poll::Ready(Ok(())),
             other => other.map_ok(drop),
-        })
-        .await?;
-        Ok(opening.start(&self.context, serve))
+        });
+        let presences = presence::requested_by(begun).await?;
+        if presences.is_empty() {
+            return Ok(opening.start(&self.context, serve));
+        }
+        presence::start_tracked(opening, &self.context, presences, serve).await
     }
 
     /// Runs the code of a method in the context of its call, and catches its panics.

@@ -121,6 +121,12 @@ impl<G: GrainState> Supervisor<G> {
     /// Supervises the jobs until the activation or the node ends, and then hands them over.
     async fn run(&mut self) {
         let host = Arc::clone(&self.host);
+        // A hook that starts a job has not left its state yet.
+        tokio::select! {
+            biased;
+            _ = host.activation.view.wait() => {}
+            () = host.activation.driver.reads_ended() => return,
+        }
         tokio::select! {
             biased;
             () = host.phase(JobPhase::Finishing) => {}

@@ -13,7 +13,7 @@ pub(crate) struct Activation<G: GrainState> {
     pub(crate) context: GrainContext,
     pub(crate) driver: Arc<Driver>,
     pub(crate) services: Arc<G::Services>,
-    /// Set when the state is loaded.
+    /// Set when the state is loaded, and the change of `on_activate` is confirmed.
     pub(crate) view: SetOnce<View<G>>,
     /// A read has arrived since the last sweep.
     pub(crate) was_read: AtomicBool,

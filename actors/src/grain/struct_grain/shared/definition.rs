@@ -54,6 +54,12 @@ where
     const __METHODS: &'static [Method];
 
     #[doc(hidden)]
+    const __ON_ACTIVATE: Option<&'static Method> = None;
+
+    #[doc(hidden)]
+    const __ON_DEACTIVATE: Option<&'static Method> = None;
+
+    #[doc(hidden)]
     fn __indexes() -> Vec<DeclaredIndex>;
 
     /// Runs the change whose [`Method::id`] is `method`.
@@ -185,7 +191,8 @@ impl Method {
             }
             methods = rest;
         }
-        false
+        matches!(G::__ON_ACTIVATE, Some(hook) if hook.is_write_behind)
+            || matches!(G::__ON_DEACTIVATE, Some(hook) if hook.is_write_behind)
     }
 
     /// Denies the call of another caller if only the grain itself may call this method.

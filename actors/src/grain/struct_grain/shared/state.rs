@@ -126,7 +126,14 @@ impl<G: GrainState> Current<G> {
         Ok((state, Some(Arc::new(stored))))
     }
 
-    /// The successor after a change that is written behind.
+    /// Whether the grain is stored, and `state` differs from this one only in fields that are not.
+    pub(crate) fn has_same_stored_fields(&self, state: &G) -> bool {
+        let Some(Format { codec, .. }) = G::__FORMAT else { return false };
+        codec.json(state).is_ok_and(|json| codec.json(&self.state) == Ok(json))
+            && (codec.check_round_trip)(state, &self.state).is_ok()
+    }
+
+    /// The successor after a change that is written behind, or has nothing to store.
     pub(crate) fn unsaved(&self, state: G) -> Self {
         self.successor(state, self.stored.clone())
     }

@@ -1,0 +1,126 @@
+//! The changes at the start and the end of an activation. No message causes them, so they end their turns themselves.
+
+use std::panic::AssertUnwindSafe;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use gristmill_core::placement::DeactivationReason;
+use gristmill_messages::Payload;
+use gristmill_storage::{Reminder, StorageError};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::Changes;
+use crate::call::metadata::Values;
+use crate::call::outcome::Outcome;
+use crate::call::storage_error::read_error;
+use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo};
+use crate::grain::own_call::{OwnCall, result_of};
+use crate::grain::struct_grain::shared::definition::{GrainState, Method, View};
+use crate::grain::struct_grain::shared::state::Current;
+use crate::grain::{GrainContext, panic_message};
+use crate::persistence::DeletingTurn;
+use crate::telemetry::activity::Source;
+use crate::telemetry::{observer, warn_throttled};
+
+impl<G: GrainState> Changes<G> {
+    pub(super) async fn run_on_activate(
+        &self,
+        hook: &Method,
+        view: &View<G>,
+        context: &GrainContext,
+    ) -> Result<(), GrainError> {
+        let driver = &self.activation.driver;
+        let had_record = driver.has_record();
+        // The lease may have expired while the state was loaded.
+        context.cluster.lease().held().await;
+        if driver.is_discarded() {
+            return Err(aborted());
+        }
+
+        let result = context.deferring_stop(&view.0, self.run_hook(hook, Payload::default(), view)).await;
+        match result {
+            // Its callers would otherwise activate and delete it in a loop.
+            Ok(()) if driver.has_deleted() && !had_record => {
+                Err(GrainError::internal(format_args!("`{}` deletes a grain that has no stored state", hook.name)))
+            }
+            // Whether or not its commit was stored, no call has run, so the callers may retry.
+            Err(error) if error.code == ErrorCode::Unknown => Err(GrainError { code: ErrorCode::Aborted, ..error }),
+            result => result,
+        }
+    }
+
+    pub(super) async fn run_on_deactivate(&self, hook: &Method, reason: DeactivationReason) {
+        let Some(view) = self.activation.view.get() else { return };
+        let reason = Bytes::from_static(reason.as_str().as_bytes());
+        if let Err(error) = self.run_hook(hook, reason.into(), view).await {
+            let GrainContext { cluster, identity, .. } = &self.activation.context;
+            warn_throttled!(cluster.instance(), %identity, method = hook.name, %error, "on_deactivate failed");
+        }
+    }
+
+    /// Runs a hook, and waits for its commit.
+    async fn run_hook(&self, hook: &Method, arguments: Payload, view: &View<G>) -> Result<(), GrainError> {
+        let context = &self.activation.context;
+        let call = OwnCall::new(hook.name, arguments, Values::default()).envelope();
+        let begun = context.begin_call(Instant::now());
+        observer::turn_began(&context.identity, &call, Source::Hook);
+        let ended = AssertUnwindSafe(self.run_change(hook, Call::new(&call), view)).catch_unwind().await;
+
+        // Operators can see the message of a panic, but callers cannot.
+        let panic = ended.as_ref().err().map(|panic| format!("the grain panicked: {}", panic_message(&**panic)));
+        let describe = |error: &GrainError| panic.clone().unwrap_or_else(|| error.to_string());
+        let answer = ended.unwrap_or_else(|_| Err(GrainError::new(ErrorCode::Panicked, "the grain panicked")));
+        observer::turn_ended(&context.identity, &call, || answer.as_ref().err().map(describe));
+
+        let result = self.commit(answer).await;
+        context.count_call(&call.message, begun, result.as_ref().err());
+        if let Err(error) = &result {
+            context.record_error(hook.name, None, Outcome::of(error), &describe(error));
+        }
+        result
+    }
+
+    async fn run_change(&self, hook: &Method, call: Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
+        let envelope = call.envelope();
+        let snapshot = self.activation.driver.begin_change();
+        let current = Current::<G>::of(snapshot.as_ref())?;
+        let mut state = G::clone(&current.state);
+        let reply = state.__change(hook.id, call, &view.0, &self.activation.services).await?;
+        self.end_change(hook, envelope, current, state, view).map(|()| reply)
+    }
+
+    async fn commit(&self, mut answer: Result<Reply, GrainError>) -> Result<(), GrainError> {
+        let driver = &self.activation.driver;
+        let mut reminders = Vec::new();
+        if let Ok(reply) = &answer
+            && driver.is_exclusive()
+        {
+            match self.prepare_exclusive(reply).await {
+                Ok(removed) => reminders = removed,
+                Err(error) => answer = Err(read_error(error).into()),
+            }
+        }
+
+        let (caller, verdict) = oneshot::channel();
+        driver.end_turn(ReplyTo::local(caller), None, answer);
+        let result = result_of(verdict).await;
+        if !reminders.is_empty() {
+            driver.settled().await;
+            driver.restore_reminders(reminders).await;
+        }
+        result.ok_or_else(aborted)?
+    }
+
+    async fn prepare_exclusive(&self, reply: &Reply) -> Result<Vec<Reminder>, StorageError> {
+        let driver = &self.activation.driver;
+        if let Some(jobs) = driver.deletion_hooks().filter(|_| driver.is_deleting()) {
+            jobs.end_jobs(&DeletingTurn { caller: None, reply, queued_messages: &Vec::new }).await?;
+        }
+        driver.prepare_exclusive().await
+    }
+}
+
+fn aborted() -> GrainError {
+    GrainError::new(ErrorCode::Aborted, "the activation has ended")
+}

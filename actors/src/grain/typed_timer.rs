@@ -1,0 +1,195 @@
+//! The typed timers of a struct grain. Each has a task that drives a [`Schedule`].
+//!
+//! The task queues a placeholder, at most one at a time and regardless of the mailbox's capacity. The cell exchanges it
+//! for the call only when its turn has come, so a timer that was stopped in the meantime does not tick.
+//!
+//! Lock order: the driver or the spawned tasks, then the table.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_core::timer::{Schedule, Step};
+use gristmill_messages::ClusterIdentity;
+use smol_str::SmolStr;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+
+use super::GrainContext;
+use super::own_call::{OwnCall, OwnMailbox};
+use crate::call::reserved::TICK;
+use crate::call::{Envelope, json};
+use crate::node::Clock;
+use crate::runtime::hash::HashMap;
+use crate::runtime::sync::lock;
+use crate::telemetry::warn_throttled;
+
+/// The timers of an activation. Dropping it ends them.
+#[derive(Debug, Default)]
+pub(super) struct Timers {
+    table: Arc<Table>,
+    tasks: JoinSet<()>,
+}
+
+/// The timers by [key](key_of). Only its task removes a timer.
+type Table = Mutex<HashMap<Bytes, Box<Timer>>>;
+
+#[derive(Debug)]
+struct Timer {
+    schedule: Schedule,
+    call: OwnCall,
+    changed: Arc<Notify>,
+    /// The latest request, confirmed or not.
+    requested: TimerCommand,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TimerCommand {
+    Start { period: Duration },
+    Stop,
+}
+
+/// A command whose change is not confirmed yet. Its timer is suspended until it is applied or dropped.
+pub(super) struct PendingCommand {
+    table: Arc<Table>,
+    key: Bytes,
+    call: OwnCall,
+    command: TimerCommand,
+    clock: Clock,
+}
+
+struct TimerTask {
+    table: Arc<Table>,
+    key: Bytes,
+    changed: Arc<Notify>,
+    mailbox: OwnMailbox,
+    identity: Arc<ClusterIdentity>,
+    method: &'static str,
+}
+
+impl GrainContext {
+    /// Returns `None` if the command can have no effect.
+    pub(super) fn prepare_timer(&self, call: OwnCall, command: TimerCommand) -> Option<PendingCommand> {
+        let key = key_of(&call);
+        let mut background = lock(&self.background);
+        let timers = match command {
+            _ if background.ended => return None,
+            TimerCommand::Start { .. } => background.tasks.get_or_insert_default().timers.get_or_insert_default(),
+            TimerCommand::Stop => background.tasks.as_mut()?.timers.as_mut()?,
+        };
+
+        let shared = Arc::clone(&timers.table);
+        let mut table = lock(&shared);
+        let timer = match command {
+            TimerCommand::Start { .. } => table.entry(key.clone()).or_insert_with(|| timers.spawn(self, &key, &call)),
+            TimerCommand::Stop => table.get_mut(&key)?,
+        };
+        timer.schedule.suspend();
+        timer.requested = command;
+        drop(table);
+        Some(PendingCommand { table: shared, key, call, command, clock: self.cluster.instance().clock })
+    }
+
+    /// Returns the call for a placeholder, unless its timer was stopped or restarted.
+    pub(super) fn begin_tick(&self, placeholder: &Envelope) -> Option<Envelope> {
+        let now = self.cluster.instance().clock.now();
+        self.with_timer(&placeholder.data, |timer| timer.schedule.begin_tick(now).then(|| timer.call.envelope()))?
+    }
+
+    pub(super) fn has_timers(&self) -> bool {
+        let background = lock(&self.background);
+        let timers = background.tasks.as_ref().and_then(|tasks| tasks.timers.as_ref());
+        timers.is_some_and(|timers| !lock(&timers.table).is_empty())
+    }
+
+    /// The latest command for the timer of a call, for unit tests, whose turn is never confirmed.
+    pub(super) fn requested_timer(&self, call: &OwnCall) -> Option<TimerCommand> {
+        self.with_timer(&key_of(call), |timer| timer.requested)
+    }
+
+    fn with_timer<T>(&self, key: &[u8], access: impl FnOnce(&mut Timer) -> T) -> Option<T> {
+        let background = lock(&self.background);
+        let mut table = lock(&background.tasks.as_ref()?.timers.as_ref()?.table);
+        Some(access(table.get_mut(key)?))
+    }
+}
+
+impl Timers {
+    /// Creates a stopped timer. The table must stay locked until that is inserted and suspended.
+    fn spawn(&mut self, context: &GrainContext, key: &Bytes, call: &OwnCall) -> Box<Timer> {
+        let changed = Arc::default();
+        let task = TimerTask {
+            table: Arc::clone(&self.table),
+            key: key.clone(),
+            changed: Arc::clone(&changed),
+            mailbox: OwnMailbox::of(context),
+            identity: Arc::clone(&context.identity),
+            method: call.method,
+        };
+        while self.tasks.try_join_next().is_some() {}
+        self.tasks.spawn_on(task.run(), &context.cluster.instance().runtime);
+        Box::new(Timer { schedule: Schedule::default(), call: call.clone(), changed, requested: TimerCommand::Stop })
+    }
+}
+
+impl PendingCommand {
+    pub(super) fn apply(mut self) {
+        let mut table = lock(&self.table);
+        let Some(timer) = table.get_mut(&self.key) else { return };
+        match self.command {
+            TimerCommand::Start { period } => {
+                timer.schedule.start(self.clock.now(), period);
+                // An equal call may have other metadata.
+                std::mem::swap(&mut timer.call, &mut self.call);
+            }
+            TimerCommand::Stop => timer.schedule.stop(),
+        }
+    }
+}
+
+impl Drop for PendingCommand {
+    fn drop(&mut self) {
+        if let Some(timer) = lock(&self.table).get_mut(&self.key)
+            && timer.schedule.resume()
+        {
+            timer.changed.notify_one();
+        }
+    }
+}
+
+impl TimerTask {
+    async fn run(self) {
+        let node = self.mailbox.node();
+        loop {
+            match self.next_step() {
+                Step::SleepUntil(due) => drop(timeout_at(node.clock.instant(due), self.changed.notified()).await),
+                Step::Wait => self.changed.notified().await,
+                Step::End => return,
+                Step::Tick => {
+                    let placeholder = Envelope::new(SmolStr::new_static(TICK), self.key.clone().into());
+                    let Some(result) = self.mailbox.call(placeholder).await else { return };
+                    if let Err(error) = result {
+                        let Self { identity, method, .. } = &self;
+                        warn_throttled!(node, %identity, method, %error, "a timer call failed");
+                    }
+                }
+            }
+        }
+    }
+
+    fn next_step(&self) -> Step {
+        let now = self.mailbox.node().clock.now();
+        let mut table = lock(&self.table);
+        let step = table.get_mut(&self.key).map_or(Step::End, |timer| timer.schedule.poll(now));
+        if step == Step::End {
+            table.remove(&self.key);
+        }
+        step
+    }
+}
+
+/// The bytes that equal calls share, however their JSON is ordered.
+fn key_of(call: &OwnCall) -> Bytes {
+    [call.method.as_bytes(), &json::canonical(&call.arguments)].concat().into()
+}
