@@ -122,3 +122,47 @@ async fn an_endless_stream_lets_the_server_shut_down() {
     };
     timeout(Duration::from_secs(60), shutdown).await.unwrap();
 }
+
+#[derive(Default, Clone)]
+struct Page {
+    viewers: i32,
+}
+
+#[gristmill::grain(memory, contract)]
+impl Page {
+    #[call(on_activate)]
+    pub(crate) fn start(&mut self) {}
+
+    pub(crate) fn view(&self, view: &View<Self>) -> impl Stream<Item = i32> {
+        view.track_presence(view.me().count(1), view.me().count(-1));
+        view.changes().map(|page| page.viewers)
+    }
+
+    fn count(&mut self, change: i32) {
+        self.viewers += change;
+    }
+}
+
+#[test]
+fn a_hook_cannot_be_mounted() {
+    assert!(Api::new().grain::<Page>(["start"]).is_err());
+}
+
+#[tokio::test]
+async fn a_closed_tab_leaves_before_the_next_comment() {
+    let cluster = TestCluster::builder().kind(Kind::of::<Page>()).start().await;
+    let context = cluster.member(0).context();
+    let mut viewers = PageClient::new(context, "a").view().await.unwrap();
+    assert_eq!(viewers.next().await, Some(Ok(1)));
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    tokio::spawn(axum::serve(listener, Api::new().grain::<Page>(["view"]).unwrap().router(context)).into_future());
+    socket.write_all(b"GET /page/a/view HTTP/1.1\r\nhost: test\r\n\r\n").await.unwrap();
+    let mut lines = BufReader::new(socket).lines();
+    while lines.next_line().await.unwrap().unwrap() != "data: 2" {}
+    assert_eq!(viewers.next().await, Some(Ok(2)));
+
+    drop(lines);
+    assert_eq!(timeout(Duration::from_secs(10), viewers.next()).await, Ok(Some(Ok(1))));
+}

@@ -2,7 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod drain_timeout;
+mod following;
 mod harness;
+mod hooks;
 mod memory_budget;
 mod message_types;
+mod presence;
 mod supervision;
+mod timers;
