@@ -56,6 +56,8 @@ pub struct Machine<C, S, E> {
     /// The grain's in-memory state differs from the stored state.
     is_void: bool,
     has_deleted: bool,
+    /// See [`commit_turns_singly`](Self::commit_turns_singly).
+    commits_singly: bool,
     /// The state after the last successful turn. None for a grain that keeps its own state.
     snapshot: Option<Snapshot>,
     /// None until the first lookup.
@@ -115,6 +117,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             has_saved: false,
             is_void: false,
             has_deleted: false,
+            commits_singly: false,
             snapshot: None,
             lookups: None,
             activated: None,
@@ -203,7 +206,17 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Whether the next turn has to wait until the machine is settled.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.pipeline.is_full() || self.write_behind.is_some() && self.has_exclusive_turn()
+        self.pipeline.is_full() || self.undoes_unstored_turns() && self.has_exclusive_turn()
+    }
+
+    /// Gives each turn a commit of its own. If that is not stored, the turn is undone and the activation continues. For
+    /// a grain that collects a batch in memory, which the end of its activation would lose.
+    pub const fn commit_turns_singly(&mut self) {
+        self.commits_singly = true;
+    }
+
+    const fn undoes_unstored_turns(&self) -> bool {
+        self.commits_singly || self.write_behind.is_some()
     }
 
     /// Whether the grain has loaded the version of its record, which it must do before it reads rows or tables.

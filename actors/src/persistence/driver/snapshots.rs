@@ -37,6 +37,9 @@ impl Driver {
             is_watched: AtomicBool::new(false),
             deletion_hooks: OnceLock::new(),
         };
+        if self.cluster.instance().config.hosting.is_local(&self.grain.kind) {
+            self.lock().machine.commit_turns_singly();
+        }
         Self { struct_grain: Some(Box::new(struct_grain)), ..self }
     }
 

@@ -82,7 +82,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     #[must_use]
     pub fn survives_failed_commit(&self) -> bool {
         let first = || self.pipeline.batches().next().map(|batch| &batch.kind);
-        self.write_behind.is_some() && matches!(first(), Some(BatchKind::Flush { .. } | BatchKind::Exclusive(_)))
+        self.undoes_unstored_turns() && matches!(first(), Some(BatchKind::Flush { .. } | BatchKind::Exclusive(_)))
     }
 
     pub(super) fn has_exclusive_turn(&self) -> bool {

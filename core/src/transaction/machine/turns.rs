@@ -180,6 +180,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         now: u64,
     ) {
         let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive())
+            || self.commits_singly
             || self.write_behind.as_ref().is_some_and(|it| it.needs_exclusive_commit(now));
         let kind = if is_exclusive { BatchKind::Exclusive(None) } else { BatchKind::Shared };
         match cause.as_deref() {
