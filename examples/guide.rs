@@ -32,6 +32,8 @@ mod guide {
     struct Tables;
     #[doc = include_str!("../docs/guide/scheduling.md")]
     struct Scheduling;
+    #[doc = include_str!("../docs/guide/placement.md")]
+    struct Placement;
     #[doc = include_str!("../docs/guide/topics.md")]
     struct Topics;
     #[doc = include_str!("../docs/guide/errors.md")]

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use gristmill::monitoring::MetricsSnapshot;
-use gristmill::{ClusterContext, ClusterIdentity};
+use gristmill::{ClusterContext, ClusterIdentity, OnEviction};
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
 use gristmill_testkit::{World, WorldBuilder};
 use tokio::time::sleep;
@@ -21,6 +21,18 @@ pub(crate) fn run_with(builder: impl Fn() -> WorldBuilder, test: impl AsyncFn(&W
     for seed in seeds_or(1) {
         run_once(builder(), seed, &test);
     }
+}
+
+pub(crate) fn without_database() -> WorldBuilder {
+    World::builder().without_database()
+}
+
+pub(crate) fn without_witness() -> WorldBuilder {
+    World::builder().without_witness()
+}
+
+pub(crate) fn with_rejoin() -> WorldBuilder {
+    World::builder().configure(|config| config.on_eviction(OnEviction::Rejoin))
 }
 
 /// Waits for a condition, for at most this much simulated time.
