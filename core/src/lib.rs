@@ -22,6 +22,8 @@ pub mod placement;
 pub mod request;
 pub mod session;
 #[doc(hidden)]
+pub mod singleton;
+#[doc(hidden)]
 pub mod stream;
 pub mod time;
 #[doc(hidden)]

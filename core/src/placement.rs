@@ -20,8 +20,6 @@ pub mod handover;
 pub mod memory;
 pub mod pid_cache;
 pub mod rendezvous;
-#[doc(hidden)]
-pub mod singleton;
 pub mod wire;
 
 use alloc::string::String;

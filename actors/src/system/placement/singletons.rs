@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill_core::Member;
-use gristmill_core::placement::singleton::Backoff;
+use gristmill_core::singleton::Backoff;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::random;
 use tokio::sync::Notify;

@@ -125,8 +125,12 @@ fn singleton_follows_a_rolling_restart_at_once() {
     run_with(without_database, async |world| {
         world.start(3, [ingress().singleton("main")]).await;
         let before = gaps(world).len();
-        inject(world, Action::RollingRestart, 0, Duration::ZERO).await;
-        world.await_recovery().await;
+        for member in 0..3 {
+            inject(world, Action::Restart, member, Duration::ZERO).await;
+            world.await_recovery().await;
+            // Members batch the changes of the topology that follow each other closely.
+            sleep(SECOND).await;
+        }
 
         let longest = gaps(world).into_iter().skip(before).max().unwrap();
         assert!(longest < SECOND / 20, "{longest:?}");

@@ -55,7 +55,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "ConstantSingletonBackoff",
         rule: "singletons::failing_singleton_backs_off_and_is_reported",
-        file: "core/src/placement/singleton.rs",
+        file: "core/src/singleton.rs",
         text: "shortest_backoff(self.failures)",
         replacement: "(if $ON { 1_000 } else { $0 })",
     },
@@ -63,7 +63,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "BusySingleton",
         rule: "singletons::singleton_that_keeps_stopping_backs_off",
-        file: "core/src/placement/singleton.rs",
+        file: "core/src/singleton.rs",
         text: "self.retries == 0",
         replacement: "$0 || $ON",
     },
@@ -71,7 +71,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "SlowSingletonAfterOutage",
         rule: "singletons::stored_singleton_is_back_soon_after_an_outage",
-        file: "core/src/placement/singleton.rs",
+        file: "core/src/singleton.rs",
         text: "let delay = if",
         replacement: "$0 $ON ||",
     },

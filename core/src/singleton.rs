@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-use super::Unresolved;
+use crate::placement::Unresolved;
 use crate::request::RetryPolicy;
 use crate::time::Timestamp;
 use crate::work::retry::shortest_backoff;
