@@ -52,6 +52,7 @@ pub(crate) use self::tables::send_queue::{
 use self::tables::singletons::Singletons;
 use self::tables::stream_peers::StreamPeers;
 pub(crate) use self::tables::stream_peers::{ReaderNode, SourceNode};
+pub(crate) use self::tables::topics;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::DRAINED;
 use crate::call::{ActivationHandle, Ended};
@@ -131,6 +132,7 @@ pub(crate) struct Node {
     pub(crate) storage_warnings: ArcSwap<Vec<String>>,
     /// The publication queue of each topic to which this node is publishing.
     pub(crate) publications: ConcurrentMap<String, mpsc::UnboundedSender<Publication>>,
+    pub(crate) topics: Box<topics::Topics>,
     pub(crate) retry_budget: Mutex<RetryBudget>,
     parts: OnceLock<Parts>,
     next_request: AtomicU64,
@@ -274,6 +276,7 @@ impl Node {
             other_settings: ArcSwap::default(),
             storage_warnings: ArcSwap::default(),
             publications: ConcurrentMap::default(),
+            topics: Box::default(),
             retry_budget: Mutex::default(),
             parts: OnceLock::new(),
             next_request: AtomicU64::new(1),

@@ -52,6 +52,10 @@ use crate::time::Timestamp;
 
 mod config;
 #[doc(hidden)]
+pub mod handover;
+#[doc(hidden)]
+pub mod live;
+#[doc(hidden)]
 pub mod log;
 mod wire;
 

@@ -4,8 +4,8 @@
 //! [`ClusterContext::publish`](crate::ClusterContext::publish) and
 //! [`subscribe`](crate::ClusterContext::subscribe).
 
-pub use crate::system::topic::Subscription;
 #[cfg(feature = "serde")]
 pub use crate::system::topic::{OnFailure, PendingMessage, Producer, ProducerConfig, ProducerError, Topic};
+pub use crate::system::topic::{ReceiveError, Subscription};
 #[doc(inline)]
 pub use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};

@@ -72,6 +72,9 @@ pub(crate) struct KeyedCall {
 /// The kind of the grains that implement topics.
 pub(crate) const TOPIC_KIND: &str = "topic";
 
+/// Precedes the name of a typed topic in that of its grain of [`TOPIC_KIND`].
+pub(crate) const LIVE_TOPIC_PREFIX: &str = "gristmill/typed/";
+
 /// The kind of the topics whose subscribers and messages are stored.
 pub(crate) const STORED_TOPIC_KIND: &str = gristmill_core::transaction::STORED_TOPIC_KIND;
 
@@ -87,11 +90,14 @@ pub(crate) const WITNESS_KIND: &str = gristmill_core::membership::witness::KIND;
 /// The kind by which a host of stored topics advertises that it knows storage format 8.
 pub(crate) const FORMAT_8: &str = "gristmill:8";
 
+/// The kind by which a host of topics advertises that it serves typed ones from memory.
+pub(crate) const LIVE_TOPICS: &str = "gristmill:9";
+
 /// The only kind of a drained member, apart from [`WITNESS_KIND`].
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
 pub(crate) fn is_reserved(kind: &str) -> bool {
-    [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, FORMAT_8, DRAINED].contains(&kind)
+    [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, FORMAT_8, LIVE_TOPICS, DRAINED].contains(&kind)
         || kind.starts_with(INDEXES)
 }
 
@@ -104,5 +110,6 @@ mod tests {
         let golden = ["topic", "gristmill/topic", "gristmill/watcher", "gristmill/index/", "gristmill/drained"];
         assert_eq!([TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, INDEXES, DRAINED], golden);
         assert_eq!(FORMAT_8, "gristmill:8");
+        assert_eq!(LIVE_TOPICS, "gristmill:9");
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::{DRAINED, FORMAT_8, STORED_TOPIC_KIND, WITNESS_KIND, is_reserved};
+use crate::call::reserved::{DRAINED, FORMAT_8, LIVE_TOPICS, STORED_TOPIC_KIND, TOPIC_KIND, WITNESS_KIND, is_reserved};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
@@ -127,6 +127,9 @@ impl Instance {
         }
         if kinds.iter().any(|kind| kind.as_str() == STORED_TOPIC_KIND) && kinds.len() < Topology::MAX_KINDS {
             kinds.push(FORMAT_8.into());
+        }
+        if hosts && kinds.len() < Topology::MAX_KINDS {
+            kinds.push(LIVE_TOPICS.into());
         }
         let mut me = Member::new(id, address.clone().unwrap_or_else(|| "".into()), kinds);
         me.weight = config.weight;
@@ -331,6 +334,7 @@ impl Instance {
         self.send_to_storage(StorageMessage::StopHosting);
         await_jobs(&node, |kind| !is_last_host(&node, kind), deadline).await;
         node.jobs.advance(JobPhase::Stopped);
+        drop(timeout(STOP_TIMEOUT.min(grace), flush_topics(&node)).await);
         node.end_of_streams.cancel();
         // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
         // the application's.
@@ -508,6 +512,14 @@ async fn forward_backlog(node: &Arc<Node>) {
         sleep(DRAIN_POLL_INTERVAL).await;
     }
     flush_connections(node).await;
+}
+
+/// Waits until the publications of the drained grains and the state of the drained topics are on other members.
+async fn flush_topics(node: &Node) {
+    node.topics.closing.cancel();
+    while !node.topics.work.is_empty() && !is_last_host(node, TOPIC_KIND) {
+        sleep(DRAIN_POLL_INTERVAL).await;
+    }
 }
 
 /// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the

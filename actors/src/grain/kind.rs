@@ -334,6 +334,19 @@ impl Kind {
         &self.name
     }
 
+    /// Hosts another actor for the grains that meet a condition.
+    pub(crate) fn except<A>(self, condition: fn(&GrainContext) -> bool, actor: fn() -> A) -> Self
+    where
+        A: ractor::Actor<Arguments = Arc<GrainContext>>,
+        A::Msg: From<HostedCall>,
+    {
+        let Factory::Ready(usual) = self.factory.clone() else { return self };
+        let open = move |settings, context| -> Arc<dyn ActivationHandle> {
+            if condition(&context) { HostedHandle::start(settings, context, actor()) } else { usual(settings, context) }
+        };
+        Self { factory: Factory::Ready(Arc::new(open)), ..self }
+    }
+
     pub(crate) fn has_interceptors(&self) -> bool {
         !self.interceptors.is_empty()
     }

@@ -18,6 +18,7 @@ use gristmill_transport::watch;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::tables::topics::misses::Misses;
 use crate::node::inbox::PeerRequest;
 use crate::node::tables::locations::Pid;
 use crate::runtime::ractor_features::local_message;
@@ -199,8 +200,7 @@ local_message!(PidCacheMessage);
 
 pub(crate) enum DeliveryMessage {
     Subscribe {
-        topic: String,
-        sender: mpsc::Sender<Published>,
+        stream: TopicStream,
         added: oneshot::Sender<()>,
     },
     /// A subscription to this topic was dropped.
@@ -227,9 +227,11 @@ pub(crate) enum DeliveryMessage {
 local_message!(DeliveryMessage);
 
 /// The sending end of a subscription.
+#[derive(Clone)]
 pub(crate) struct TopicStream {
     pub(crate) topic: String,
     pub(crate) sender: mpsc::Sender<Published>,
+    pub(crate) misses: Arc<Misses>,
 }
 
 /// One message of a topic, for the subscribers of this node.

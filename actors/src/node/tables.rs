@@ -10,3 +10,4 @@ pub(super) mod permits;
 pub(super) mod send_queue;
 pub(super) mod singletons;
 pub(super) mod stream_peers;
+pub(crate) mod topics;

@@ -10,6 +10,7 @@ mod read;
 mod series;
 #[cfg(feature = "serde")]
 mod snapshots;
+mod subscriptions;
 mod turns;
 pub(super) mod write_behind;
 
@@ -35,6 +36,7 @@ use self::deletion::DeletionHooks;
 use self::footprint::Footprint;
 use self::io::Io;
 use self::permit::{MessageQueue, TurnPermit};
+use self::subscriptions::SubscriptionCache;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
 use self::write_behind::Flusher;
 use super::effects::report;
@@ -98,6 +100,7 @@ struct DriverState {
     awaited_permit: Option<oneshot::Receiver<Box<TurnPermit>>>,
     /// Set once a message of a topic has waited for a permit. Each waiting message has a reference.
     message_queue: Option<Arc<MessageQueue>>,
+    subscriptions: Option<Arc<SubscriptionCache>>,
     /// Set if the kind has write-behind methods.
     flusher: Option<Box<Flusher>>,
 }
@@ -162,6 +165,7 @@ impl Driver {
             must_reload: false,
             awaited_permit: None,
             message_queue: None,
+            subscriptions: None,
             flusher: None,
         };
         Self {

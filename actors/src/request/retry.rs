@@ -12,6 +12,7 @@ use super::error::{AttemptError, is_full_mailbox};
 use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
+use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND};
 use crate::call::{ErrorCode, KEYED, Reply};
 use crate::node::{Dequeued, Dispatched, Node, Pid, Retries};
 use crate::runtime::sync::lock;
@@ -103,7 +104,12 @@ impl Attempts<'_> {
     /// The retry state before the first failure.
     pub(super) fn retries(&self) -> Retries {
         let node = self.grain.cluster.node();
-        let request = Request::new(node.clock.at(self.deadline), node.config.timing.retry, self.idempotent);
+        let mut policy = node.config.timing.retry;
+        // A node has few calls to a live topic, and all its messages wait for them.
+        if self.grain.identity.kind == TOPIC_KIND && self.grain.identity.identity.starts_with(LIVE_TOPIC_PREFIX) {
+            policy.max = policy.max.min(policy.min.saturating_mul(2));
+        }
+        let request = Request::new(node.clock.at(self.deadline), policy, self.idempotent);
         Retries { request, clock: node.clock, topology: node.view.load().topology().hash() }
     }
 

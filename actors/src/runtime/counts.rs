@@ -27,6 +27,10 @@ impl<K: Ord + Clone> Counts<K> {
         Some(Counted { counts: Self(Arc::clone(&self.0)), key })
     }
 
+    pub(crate) fn contains(&self, key: &K) -> bool {
+        lock(&self.0).contains_key(key)
+    }
+
     /// Whether a key that is counted meets the condition.
     pub(crate) fn any(&self, condition: impl FnMut(&K) -> bool) -> bool {
         lock(&self.0).keys().any(condition)

@@ -165,6 +165,8 @@ metrics! {
     durable_calls_refused: Gauge as u64,
     /// Cancellations by grains of this member that found no scheduled call.
     missed_cancellations: Counter as u64,
+    /// Messages of topics that this node could not publish or deliver, or that its streams may have missed.
+    missed_topic_messages: Counter as u64,
     /// Jobs that ended on this member although their replay had diverged from their recorded steps.
     diverged_jobs: Counter as u64,
     /// Age of the oldest write-behind change on this member that is not stored yet.

@@ -57,7 +57,9 @@ pub use self::cursor::Event;
 use self::cursor::{Context, Cursor, Decision};
 pub use self::delivery::{Delivery, Outcome, Report, Source};
 use self::format::Head;
-pub use self::format::{Attempt, Entry, Publish, Published, Subscription, entry_rows, subscriber_rows};
+pub use self::format::{
+    Attempt, Entry, LiveNumber, Publish, Published, Subscription, Subscriptions, entry_rows, subscriber_rows,
+};
 pub use self::subscriber::{Admission, SubscriberState};
 use crate::transaction::subscription::DeferralEnded;
 pub use crate::transaction::subscription::{RESUME, SubscriberKeys};
@@ -170,6 +172,24 @@ impl Log {
     /// The subscribed grains.
     pub fn subscribers(&self) -> impl Iterator<Item = &ClusterIdentity> {
         self.subscribers.values().map(|cursor| &cursor.subscription.grain)
+    }
+
+    /// The subscribed grains with their handlers.
+    #[must_use]
+    pub fn subscriptions(&self) -> Subscriptions {
+        let subscriptions = self.subscribers.values().map(|cursor| Subscription::clone(&cursor.subscription));
+        Subscriptions { subscriptions: subscriptions.collect() }
+    }
+
+    /// Whether the streams have received or missed all messages, so that later ones may take another way.
+    #[must_use]
+    pub const fn has_broadcast_all(&self) -> bool {
+        self.broadcast == self.last && !self.is_broadcasting
+    }
+
+    /// Leaves it to the driver to pass the messages so far on to the streams.
+    pub const fn skip_broadcast(&mut self) {
+        self.broadcast = self.last;
     }
 
     /// Whether the log has messages.

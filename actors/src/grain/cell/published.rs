@@ -1,6 +1,7 @@
-//! The steps of a cell that receive a message of a stored topic.
+//! The steps of a cell that concern typed topics.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use gristmill_core::topic::log::Published;
 use gristmill_core::transaction::subscription::DeferredMessage;
@@ -53,6 +54,14 @@ impl<G: Grain> Cell<G> {
             Ok(Some(call)) => InternalStep::Call(Box::new(call), Source::Topic),
             Ok(None) => self.end_deferred(Reply::empty()),
             Err(error) => self.end_deferred(Err(error)),
+        }
+    }
+
+    /// Delays the end of the activation until its at-most-once publications have left, unless it is stopped by force.
+    pub(super) async fn await_publications(&self) {
+        let node = self.context.cluster.instance();
+        if !self.stopped.load(Ordering::Acquire) {
+            node.topics.work.await_publications(self.context.activation, node.config.request_timeout).await;
         }
     }
 

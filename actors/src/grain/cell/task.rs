@@ -117,6 +117,7 @@ impl<G: Grain> Cell<G> {
             task.end = end;
             if !matches!(task.end, TaskExit::Cold) {
                 task.cell.context.shut_down_tasks().await;
+                Box::pin(task.cell.await_publications()).await;
             }
             drop(task);
         });

@@ -1,8 +1,11 @@
-//! Begins the turn in which a grain handles a message of a stored topic.
+//! Begins the turn in which a grain handles a message of a typed topic.
 
+use std::mem::take;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use gristmill_core::topic::log::{Admission, Attempt, Published, SubscriberKeys, SubscriberState};
 use gristmill_core::transaction::subscription::{DeferredMessage, deferred_key};
 use gristmill_core::transaction::{Entry, StoredCall, keys};
@@ -10,15 +13,40 @@ use gristmill_messages::{ClusterIdentity, Payload};
 use gristmill_storage::{Order, StorageError};
 use prost::Message as _;
 use smol_str::SmolStr;
+use tokio::time::timeout;
 
 use super::Driver;
+use super::subscriptions::SubscriptionCache;
 use super::turns::OpenTurn;
 use crate::call::metadata::Values;
 use crate::call::reserved::{DEFER, EARLY, PASSED, UNSUBSCRIBED};
 use crate::call::{Envelope, GrainError, Origin, Reply, ReplyTo};
 use crate::runtime::clock::wall_clock;
 
+/// How long a subscription waits for its live topic. One that takes longer is failing over, and reads the stored list.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the grain waits for the read of a subscription. In an outage, its callers must not wait with it.
+const READ_TIMEOUT: Duration = Duration::from_millis(50);
+
 impl Driver {
+    pub(crate) fn subscriptions(&self) -> Arc<SubscriptionCache> {
+        Arc::clone(self.lock().subscriptions.get_or_insert_default())
+    }
+
+    /// Makes the next message of a live topic read the subscription again.
+    #[cfg(feature = "serde")]
+    pub(crate) fn forget_subscription(&self, topic: &ClusterIdentity) {
+        if let Some(cache) = &self.lock().subscriptions {
+            cache.forget(&topic.identity);
+        }
+    }
+
+    pub(super) async fn await_announcements(&self) {
+        let announcements = self.turn(|turn| take(&mut turn.announcements)).unwrap_or_default();
+        drop(timeout(ANNOUNCEMENT_TIMEOUT, join_all(announcements)).await);
+    }
+
     /// The number of the last message of a topic that the grain has handled. `None` if it is not subscribed.
     pub(crate) async fn position_in(self: &Arc<Self>, topic: &ClusterIdentity) -> Result<Option<u64>, StorageError> {
         let keys = SubscriberKeys::new(&self.grain, topic);
@@ -37,10 +65,29 @@ impl Driver {
         published: &Published,
     ) -> Result<SubscriberState, StorageError> {
         let topic = &published.topic;
+        if published.live.is_some() {
+            self.cache_subscription(topic).await;
+            return Ok(SubscriberState::default());
+        }
         let deferred = if published.attempt() == Attempt::Probe { self.deferred_number(topic).await? } else { None };
         let position = self.position_in(topic).await?;
         let activated = self.lock().machine.activated().unwrap_or_else(wall_clock);
         Ok(SubscriberState { position, deferred, activated })
+    }
+
+    /// Reads the subscription unless it is known. A slow read continues, and the topic sends its message again.
+    async fn cache_subscription(self: &Arc<Self>, topic: &ClusterIdentity) {
+        let cache = self.subscriptions();
+        let Some(update) = cache.begin_read(&topic.identity) else { return };
+        let this = Arc::clone(self);
+        let topic = topic.clone();
+        let read = self.cluster.instance().runtime.spawn(async move {
+            this.settled().await;
+            let keys = SubscriberKeys::new(&this.grain, &topic);
+            let rows = this.storage.first_rows(keys.range(), SubscriberKeys::ROWS).await;
+            cache.finish(&topic.identity, update, rows.ok().map(|rows| keys.position_in(&rows).is_some()));
+        });
+        drop(timeout(READ_TIMEOUT, read).await);
     }
 
     async fn deferred_number(&self, topic: &ClusterIdentity) -> Result<Option<u64>, StorageError> {
@@ -54,10 +101,14 @@ impl Driver {
         published: Published,
         state: SubscriberState,
     ) -> Result<Envelope, Result<Reply, GrainError>> {
+        let cache = published.live.map(|_| self.subscriptions());
         let mut inner = self.lock();
         let trace = published.entry.trace.as_str().into();
         let turn = inner.turn.get_or_insert_default();
-        let admission = published.admit(&self.grain, state, wall_clock(), &mut turn.transaction);
+        let admission = match cache {
+            Some(cache) => Ok(cache.admit(published, &self.grain)),
+            None => published.admit(&self.grain, state, wall_clock(), &mut turn.transaction),
+        };
         let call = match admission.map_err(|limit| Err(GrainError::internal(limit)))? {
             Admission::Run(call) => call,
             Admission::Passed(number) => return Err(Ok(Reply::encoded(PASSED, number.encode_to_vec().into()))),

@@ -14,6 +14,7 @@ use gristmill_storage::internal::random;
 use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::actions::Actions;
@@ -44,6 +45,8 @@ pub(crate) struct OpenTurn {
     /// A read has failed.
     pub(super) is_interrupted: bool,
     pub(super) permit: Option<Box<TurnPermit>>,
+    /// The calls that tell at-most-once topics of this turn's subscriptions. The commit waits for them.
+    pub(crate) announcements: Vec<JoinHandle<()>>,
     actions: Option<Box<Actions>>,
 }
 
@@ -73,7 +76,6 @@ impl OpenTurn {
 
     /// Runs `action` when the turn is confirmed, and never if it is undone. It runs under the driver's lock, so it must
     /// be brief, and must use neither the driver nor the cell.
-    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have such effects"))]
     pub(crate) fn after_commit(&mut self, action: impl FnOnce() + Send + 'static) {
         self.actions.get_or_insert_default().push(action);
     }
@@ -210,7 +212,7 @@ impl Driver {
     /// Returns `true` if the running turn must end with [`prepare_exclusive`](Self::prepare_exclusive), and commit
     /// before the next turn starts.
     pub(crate) fn is_exclusive(&self) -> bool {
-        self.turn(|turn| turn.transaction.is_exclusive()).unwrap_or(false)
+        self.turn(|turn| turn.transaction.is_exclusive() || !turn.announcements.is_empty()).unwrap_or(false)
     }
 
     /// Loads what the commit of an exclusive turn needs. For a deletion, also removes and returns the reminders: they
@@ -219,6 +221,7 @@ impl Driver {
         let deletes = self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false);
         self.flush_and_wait().await?;
         if !deletes {
+            self.await_announcements().await;
             self.learn_version().await?;
             self.start_series().await?;
             return Ok(Vec::new());

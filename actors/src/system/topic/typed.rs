@@ -6,6 +6,7 @@
 mod dispatcher;
 #[cfg(feature = "serde")]
 mod producer;
+mod relay;
 pub(crate) mod stored;
 #[cfg(feature = "serde")]
 mod topic;
@@ -14,6 +15,3 @@ mod topic;
 pub use self::producer::{OnFailure, PendingMessage, Producer, ProducerConfig, ProducerError};
 #[cfg(feature = "serde")]
 pub use self::topic::Topic;
-
-/// The type name of the messages of a typed topic.
-const JSON: &str = "json";

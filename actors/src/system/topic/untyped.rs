@@ -11,36 +11,36 @@ mod delivery;
 mod grains;
 pub(super) mod publisher;
 mod queue;
+mod receiver;
+mod sessions;
 
-use std::fmt;
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::Stream;
 use futures_util::future::join_all;
 use gristmill_core::topic::PublishReceipt;
+use gristmill_core::topic::handover::Subscribed;
+use gristmill_messages::ClusterIdentity;
 use gristmill_messages::cluster::{
-    ClusterTopology, SubscribeRequest, SubscribeResponse, SubscriberIdentity, TopologyRequest, UnsubscribeRequest,
-    UnsubscribeResponse, subscriber_identity,
+    ClusterTopology, SubscribeRequest, SubscriberIdentity, TopologyRequest, UnsubscribeRequest, UnsubscribeResponse,
+    subscriber_identity,
 };
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{ClusterIdentity, MemberId, full_name, logging};
 use gristmill_transport::Lane;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 #[cfg(test)]
 pub(crate) use self::actor::MAX_BYTES;
-pub(crate) use self::actor::kind;
+pub(super) use self::actor::{TopicRequest, kind, subscribed_members};
 pub(crate) use self::delivery::DeliveryActor;
+pub(super) use self::queue::deliver;
+pub(super) use self::receiver::Receiver;
 use super::protocol::SubscriptionChange;
+use crate::call::NamedMessage;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
-use crate::call::{DecodeError, NamedMessage};
+use crate::node::Node;
 use crate::node::context::ClusterContext;
-use crate::node::{DeliveryMessage, Published};
 use crate::telemetry::warn_throttled;
 
 /// How long to wait for a member where an unresponsive one must not delay the outcome.
@@ -52,98 +52,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 /// The capacity of a stream. When it is full, the topic and its publishers wait.
 pub(crate) const SUBSCRIBER_BUFFER: usize = 1_024;
 
-/// A stream of the messages that are published to a topic after subscribing. Each arrives at most once, and those of
-/// one publisher arrive in order.
-///
-/// The stream applies backpressure: while it holds 1,024 messages, further publishers wait for their receipts. If
-/// nothing is read for 2 s, it misses those messages, and the receipts report that. Dropping it unsubscribes.
-#[must_use = "dropping it unsubscribes"]
-pub struct Subscription<M> {
-    messages: mpsc::Receiver<Published>,
-    topic: String,
-    cluster: ClusterContext,
-    decode: Decode<M>,
-}
-
-type Decode<M> = fn(Published) -> Result<M, DecodeError>;
-
-impl<M> Subscription<M> {
-    /// Returns the next message, or an error if it is not of type `M`. Returns `None` once the node shuts down or
-    /// rejoins after an eviction or an operator's command. Cancel safe.
-    pub async fn next(&mut self) -> Option<Result<M, DecodeError>> {
-        self.messages.recv().await.map(self.decode)
-    }
-}
-
-impl<M> Stream for Subscription<M> {
-    type Item = Result<M, DecodeError>;
-
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
-        this.messages.poll_recv(cx).map(|message| message.map(this.decode))
-    }
-}
-
-impl<M> Drop for Subscription<M> {
-    fn drop(&mut self) {
-        self.messages.close();
-        if let Some(parts) = self.cluster.node().parts() {
-            parts.delivery.send(DeliveryMessage::Unsubscribe(std::mem::take(&mut self.topic)));
-        }
-    }
-}
-
-impl<M> fmt::Debug for Subscription<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription").field("topic", &self.topic).finish_non_exhaustive()
-    }
-}
-
-fn decode<M: NamedMessage + Default>(message: Published) -> Result<M, DecodeError> {
-    if *message.name != *full_name::<M>() {
-        return Err(DecodeError::OtherMessage { name: message.name.to_string() });
-    }
-    let malformed = |source| DecodeError::Malformed { name: message.name.to_string(), source };
-    M::decode(message.data).map_err(malformed)
-}
-
 impl ClusterContext {
-    /// Subscribes to a topic. The stream receives the messages that any node publishes after this method returns.
-    ///
-    /// It waits while members have different topologies, as they briefly do after a join, for at most the [request
-    /// timeout](crate::ClusterConfigBuilder::request_timeout). If this node's last subscription to the topic has just
-    /// been dropped, it first waits until the topic has acknowledged that, or the request has timed out.
-    ///
-    /// # Errors
-    /// Fails if the topic cannot be reached; see [`RequestError`].
-    pub async fn subscribe<M>(&self, topic: impl Into<String>) -> Result<Subscription<M>, RequestError>
-    where
-        M: NamedMessage + Default,
-    {
-        self.subscribe_with(topic.into(), decode).await
-    }
-
-    pub(super) async fn subscribe_with<M>(
-        &self,
-        topic: String,
-        decode: Decode<M>,
-    ) -> Result<Subscription<M>, RequestError> {
-        let (sender, messages) = mpsc::channel(SUBSCRIBER_BUFFER);
-        // If an error follows, dropping this unsubscribes.
-        let subscription = Subscription { messages, topic, cluster: self.clone(), decode };
-        let subscribe =
-            |added| DeliveryMessage::Subscribe { topic: subscription.topic.clone(), sender: sender.clone(), added };
-        self.ask_part(|parts| &parts.delivery, subscribe).await.map_err(|_| RequestError::NotRunning)?;
-
-        let agreed = timeout(self.node().config.request_timeout, self.agreed_topology()).await;
-        if agreed.is_err() {
-            logging::warn!(topic = subscription.topic, "subscribed while members see different topologies");
-        }
-        self.change_subscription(&subscription.topic, stream_subscriber(self.id()), SubscriptionChange::Subscribe)
-            .await?;
-        Ok(subscription)
-    }
-
     /// Waits until every member that answers has the topology of this node, so that all publish to the same activation
     /// of a topic.
     async fn agreed_topology(&self) {
@@ -194,7 +103,7 @@ impl ClusterContext {
                 "this subscription will end when the topic moves: to store it, give the members a storage backend"
             );
         }
-        self.change_subscription(&topic, grain_subscriber(grain), SubscriptionChange::Subscribe).await
+        self.add_subscriber(&topic, grain_subscriber(grain)).await.map(drop)
     }
 
     /// Unsubscribes a grain from a topic.
@@ -209,7 +118,7 @@ impl ClusterContext {
         let topic = topic.into();
         let grain = grain.into();
         grains::store(self, &topic, &grain, SubscriptionChange::Unsubscribe).await?;
-        self.change_subscription(&topic, grain_subscriber(grain), SubscriptionChange::Unsubscribe).await
+        self.remove_subscriber(&topic, grain_subscriber(grain)).await
     }
 
     /// Publishes a message to every subscriber of a topic on any node, with at-most-once delivery.
@@ -244,27 +153,24 @@ impl ClusterContext {
         publisher::publish(self, topic.into(), batch).await
     }
 
-    async fn change_subscription(
-        &self,
-        topic: &str,
-        subscriber: SubscriberIdentity,
-        change: SubscriptionChange,
-    ) -> Result<(), RequestError> {
-        let topic = self.grain((TOPIC_KIND, topic)).idempotent();
-        let subscriber = Some(subscriber);
-        match change {
-            SubscriptionChange::Subscribe => {
-                topic.request(SubscribeRequest { subscriber }).await.map(|_: SubscribeResponse| ())
-            }
-            SubscriptionChange::Unsubscribe => {
-                topic.request(UnsubscribeRequest { subscriber }).await.map(|_: UnsubscribeResponse| ())
-            }
-        }
+    /// Returns the [session](sessions) of a node.
+    async fn add_subscriber(&self, topic: &str, subscriber: SubscriberIdentity) -> Result<u64, RequestError> {
+        let request = SubscribeRequest { subscriber: Some(subscriber) };
+        let Subscribed { session } = self.grain((TOPIC_KIND, topic)).idempotent().request(request).await?;
+        Ok(session)
+    }
+
+    async fn remove_subscriber(&self, topic: &str, subscriber: SubscriberIdentity) -> Result<(), RequestError> {
+        let request = UnsubscribeRequest { subscriber: Some(subscriber) };
+        self.grain((TOPIC_KIND, topic)).idempotent().request(request).await.map(|_: UnsubscribeResponse| ())
     }
 }
 
-fn stream_subscriber(node: MemberId) -> SubscriberIdentity {
-    SubscriberIdentity { identity: Some(subscriber_identity::Identity::MemberId(node.to_string())) }
+pub(super) fn log_missed(node: &Node, topic: &str, count: u64, cause: &str) {
+    if count > 0 {
+        node.telemetry.metrics.missed_topic_messages.add(count);
+        warn_throttled!(node, topic, count, cause, "a stream may have missed messages of a topic");
+    }
 }
 
 pub(super) fn grain_subscriber(grain: ClusterIdentity) -> SubscriberIdentity {

@@ -57,10 +57,13 @@ async fn a_joining_member_comes_up_with_its_kinds() {
             let topology = node.context().topology();
             topology.member(id).unwrap().kinds.iter().map(|kind| kind.as_str().to_owned()).collect::<Vec<_>>()
         };
-        assert_eq!(kinds(id), ["gristmill/topic", "gristmill/watcher", "gristmill:8", "special", "test", "topic"]);
+        assert_eq!(
+            kinds(id),
+            ["gristmill/topic", "gristmill/watcher", "gristmill:8", "gristmill:9", "special", "test", "topic"]
+        );
         assert_eq!(
             kinds(cluster.member(0).id()),
-            ["gristmill/topic", "gristmill/watcher", "gristmill:8", "test", "topic"]
+            ["gristmill/topic", "gristmill/watcher", "gristmill:8", "gristmill:9", "test", "topic"]
         );
         let said: Said = node.context().request(("special", "a"), Say::new("")).await.unwrap();
         assert_eq!(said.member, id.to_string());

@@ -352,3 +352,29 @@ async fn idle_topic_is_deactivated_and_keeps_its_subscribers() {
     NEWS.publish(context, &2).await.unwrap();
     has(&reader, [1, 2]).await;
 }
+
+#[derive(Default, Clone)]
+pub(crate) struct Crier;
+
+#[gristmill::grain(memory)]
+impl Crier {
+    pub(crate) fn cry(&mut self, turn: &Turn<Self>, count: u32) {
+        for number in 0..count {
+            turn.publish(&GOSSIP, &number);
+        }
+    }
+}
+
+#[tokio::test]
+async fn burst_reaches_a_stream_without_a_storage_backend() {
+    let config = gristmill::ClusterConfig::builder("live").kind(Kind::of::<Crier>()).build().unwrap();
+    let (cluster, context) = gristmill::ClusterActor::start_member(config).await.unwrap();
+    let mut stream = GOSSIP.subscribe(&context).await.unwrap();
+    CrierClient::new(&context, "crier").cry(30_000).await.unwrap();
+    GOSSIP.publish(&context, &30_000).await.unwrap();
+    for number in 0..=30_000 {
+        assert_eq!(stream.receive().await, Some(Ok(number)));
+    }
+    cluster.shutdown(gristmill::Shutdown::graceful(10 * SECOND)).await.unwrap();
+    assert_eq!(stream.next().await, None);
+}

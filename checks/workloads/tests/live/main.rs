@@ -13,3 +13,4 @@ mod services;
 mod singletons;
 mod supervision;
 mod timers;
+mod topics;

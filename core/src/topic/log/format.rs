@@ -50,6 +50,14 @@ pub struct Subscription {
     pub deferred: u64,
 }
 
+/// The subscribed grains of a topic.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Subscriptions {
+    /// In the order of their rows.
+    #[prost(message, repeated, tag = "1")]
+    pub subscriptions: Vec<Subscription>,
+}
+
 /// The request to publish.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Publish {
@@ -112,6 +120,20 @@ pub struct Published {
     /// Version 0.1.2 ignores it, and runs the handler.
     #[prost(enumeration = "Attempt", tag = "7")]
     pub attempt: i32,
+    /// Set by a live topic. The entry then has the number 0, so an older member skips it.
+    #[prost(message, optional, tag = "8")]
+    pub live: Option<LiveNumber>,
+}
+
+/// The position of a message in a live topic.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LiveNumber {
+    /// The random id of the numbering.
+    #[prost(fixed64, tag = "1")]
+    pub epoch: u64,
+    /// The first message has 1.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
 }
 
 /// What the topic knows about earlier deliveries of a message.
@@ -127,7 +149,7 @@ pub enum Attempt {
 }
 
 impl Published {
-    pub(super) fn new(topic: &ClusterIdentity, subscription: &Subscription, entry: Entry) -> Self {
+    pub(crate) fn new(topic: &ClusterIdentity, subscription: &Subscription, entry: Entry) -> Self {
         Self {
             topic: topic.clone(),
             entry,

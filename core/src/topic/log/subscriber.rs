@@ -3,7 +3,7 @@
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::format::{Attempt, Published};
+use super::format::{Attempt, LiveNumber, Published};
 use crate::transaction::keys::Table;
 use crate::transaction::subscription::{DeferredMessage, SubscriberKeys, deferred_id, set_number};
 use crate::transaction::{CallEvent, Limit, Outgoing, RowChange, StoredCall, Transaction};
@@ -86,6 +86,21 @@ impl Published {
         let StoredCall { sender, method, .. } = call;
         turn.events.push(CallEvent::DeadLettered { target: grain.clone(), sender, method, error });
         Ok(Admission::Passed(number))
+    }
+
+    /// Decides whether a subscribed `grain` handles a message of a live topic. `last` is the latest that its activation
+    /// has admitted. It need not be stored, because the topic never repeats a message that may have run.
+    pub fn admit_live(self, grain: &ClusterIdentity, last: &mut LiveNumber) -> Admission {
+        let next = self.live.unwrap_or_default();
+        let position = if last.epoch == next.epoch { last.number } else { 0 };
+        if next.number <= position {
+            return Admission::Passed(position);
+        }
+        if position < self.after {
+            return Admission::Early;
+        }
+        *last = next;
+        Admission::Run(self.into_handler_call(grain))
     }
 
     /// False for a probe and for a rejection.

@@ -4,34 +4,27 @@ use std::mem::take;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use gristmill_core::topic::DeliveryStatus::NoLongerReachable;
-use gristmill_core::topic::log::{Delivery, Entry, Event, Outcome, Published, Report, Source, Step};
-use gristmill_messages::cluster::{PubSubBatchTransport, PubSubEnvelope};
+use gristmill_core::topic::log::{Delivery, Entry, Event, Report, Source, Step};
 use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
 use gristmill_storage::StorageError;
-use prost::Message as _;
 use smol_str::SmolStr;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 
-use super::JSON;
-use crate::call::request_error::RequestError;
-use crate::call::reserved::{DEFER, EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
-use crate::call::{Envelope, Origin, Reply, ReplyTo};
+use crate::call::{Envelope, Origin, ReplyTo};
 use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
+use crate::system::topic::handlers::call_handlers;
+use crate::system::topic::protocol::json_batch;
 use crate::system::topic::untyped::publisher;
 use crate::telemetry::warn_throttled;
 
 /// The call of the dispatcher to its own activation.
 pub(super) const STEP: &str = "step";
-
-/// How long a delivery waits for its answer. A handler that takes longer still runs to its end.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest wait for a step that is due at a time of the wall clock, which may jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
@@ -167,14 +160,15 @@ impl Dispatcher {
                 warn_throttled!(node, topic, %grain, backlog, "messages of a topic are waiting for a subscriber");
             }
             Event::Missed { grain, error, count } => {
+                node.telemetry.metrics.missed_topic_messages.add(count);
                 warn_throttled!(node, topic, %grain, error, count, "a subscriber has missed messages of a topic");
             }
         }
     }
 }
 
-/// The untyped topic that passes the messages of a stored one on to streams.
-pub(super) fn streams_of(topic: &ClusterIdentity) -> String {
+/// The untyped topic that passes the messages of a stored one on to streams while the cluster has older members.
+fn streams_of(topic: &ClusterIdentity) -> String {
     format!("gristmill/{}", topic.identity)
 }
 
@@ -189,40 +183,13 @@ async fn deliver(cluster: &ClusterContext, topic: &ClusterIdentity, delivery: &D
         Err(error) => return delivery.unread(error.to_string()),
     };
 
-    // Not idempotent: whether a message may be delivered again is the log's decision.
-    let grain = cluster.grain(&delivery.subscription.grain).deadline(DELIVERY_TIMEOUT);
-    let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
-    let answers = join_all(calls.iter().map(call)).await;
-    let is_reached = answers.first().is_some_and(Result::is_ok);
-    let outcomes = answers.into_iter().map(|answer| outcome(answer, is_reached));
-    delivery.report(&calls, outcomes.collect())
-}
-
-/// `is_reached` is set if the first call of the delivery has succeeded.
-fn outcome(answer: Result<Reply, RequestError>, is_reached: bool) -> Outcome {
-    match answer {
-        Ok(reply) => match reply.name() {
-            EARLY => Outcome::Early,
-            DEFER => Outcome::Defer,
-            UNSUBSCRIBED => Outcome::Unsubscribed,
-            PASSED => reply.data.decode().map_or_else(|error| Outcome::Failed(error.to_string()), Outcome::Passed),
-            _ => Outcome::Handled,
-        },
-        Err(RequestError::Rejected(error)) if error.is_final() => Outcome::Refused(error.to_string()),
-        Err(RequestError::Rejected(error)) => Outcome::Failed(error.to_string()),
-        // The window was longer than the mailbox. The message is sent again, even if it is not durable.
-        Err(error) if is_reached && !error.may_have_run() => Outcome::Early,
-        Err(error) if error.may_have_run() => Outcome::Unanswered(error.to_string()),
-        Err(error) => Outcome::Unreached(error.to_string()),
-    }
+    delivery.report(&calls, call_handlers(cluster, &delivery.subscription.grain, &calls).await)
 }
 
 /// Has no report, because streams receive a message at most once.
 async fn broadcast(cluster: ClusterContext, topic: String, entries: Vec<Arc<Entry>>) -> Completed {
-    let envelope = |entry: &Arc<Entry>| PubSubEnvelope { message_data: entry.message.clone(), ..Default::default() };
-    let batch =
-        PubSubBatchTransport { type_names: vec![JSON.into()], envelopes: entries.iter().map(envelope).collect() };
-    let error = match publisher::publish(&cluster, topic.clone(), batch.encode_to_vec()).await {
+    let batch = json_batch(entries.iter().map(|entry| &entry.message));
+    let error = match publisher::publish(&cluster, topic.clone(), batch).await {
         Ok(receipt) => match receipt.failed.iter().find(|(_, status)| *status != NoLongerReachable) {
             Some(failure) => format!("{failure:?}"),
             None => return Completed::Broadcast,

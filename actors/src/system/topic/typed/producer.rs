@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use gristmill_core::topic::live::Publication;
 use gristmill_storage::internal::random;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -20,9 +21,11 @@ use crate::call::json::Value;
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::runtime::timer::deadline_in;
+use crate::system::topic::live::outbox::Route;
+use crate::system::topic::live::sender::{Sender, lost_with_member};
 use crate::telemetry::warn_throttled;
 
-/// The limits of a batch, which is stored as one durable call.
+/// The limits of a batch, which a durable topic stores as one durable call.
 const MAX_MESSAGES: usize = 1_024;
 const MAX_BYTES: usize = 256 * 1024;
 
@@ -74,7 +77,8 @@ pub struct ProducerConfig {
 pub enum OnFailure {
     /// Sends it again, with a backoff of up to 5 s, until the topic accepts it. It is published once, unless
     /// the retries outlast `idempotency_retention`. A permanent error, such as the shutdown of this node, stops the
-    /// producer. It keeps retrying while no member has a storage backend with transactions.
+    /// producer. For a durable topic, it keeps retrying while no member has a storage backend with transactions. An
+    /// at-most-once topic may lose the batch that is in flight when its member fails.
     #[default]
     Retry,
     /// Fails its messages, and continues with the next batch.
@@ -214,6 +218,7 @@ async fn run<M>(
     config: ProducerConfig,
     mut queue: mpsc::Receiver<Queued>,
 ) -> Result<(), ProducerError> {
+    let mut sender = Sender::new(&cluster, topic.name());
     while let Some(first) = queue.recv().await {
         let mut batch = fill_batch(first, &mut queue, &config).await;
         batch.retain(|queued| !queued.is_taken.swap(true, Ordering::Relaxed));
@@ -221,7 +226,8 @@ async fn run<M>(
             continue;
         }
 
-        let result = publish(&cluster, &topic, &batch, config.on_failure).await;
+        let result = publish(&cluster, &topic, &mut sender, &batch, config.on_failure).await;
+        sender.publisher.advance(batch.len());
         let stops = result.is_err() && config.on_failure != OnFailure::Skip;
         if stops {
             queue.close();
@@ -254,14 +260,22 @@ async fn fill_batch(first: Queued, queue: &mut mpsc::Receiver<Queued>, config: &
 async fn publish<M>(
     cluster: &ClusterContext,
     topic: &Topic<M>,
+    sender: &mut Sender,
     batch: &[Queued],
     policy: OnFailure,
 ) -> Result<(), RequestError> {
+    // Decided once, because neither way recognizes a duplicate from the other.
+    let is_live = topic.is_live(cluster.node());
     let key = random();
     let mut backoff = FIRST_BACKOFF;
     loop {
         let messages = batch.iter().map(|queued| queued.message.clone()).collect();
-        let Err(error) = topic.send(cluster, messages, key).await else { return Ok(()) };
+        let result = if is_live {
+            send_live(cluster, sender, messages, policy).await
+        } else {
+            topic.send(cluster, messages, key).await
+        };
+        let Err(error) = result else { return Ok(()) };
         let is_retried = policy == OnFailure::Retry && !is_permanent(&error);
         let topic = topic.name();
         warn_throttled!(cluster.node(), topic, %error, is_retried, "a producer failed to publish a batch");
@@ -271,6 +285,20 @@ async fn publish<M>(
         sleep(backoff).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
     }
+}
+
+async fn send_live(
+    cluster: &ClusterContext,
+    sender: &mut Sender,
+    messages: Vec<Bytes>,
+    policy: OnFailure,
+) -> Result<(), RequestError> {
+    let node = cluster.node();
+    Route::Direct.resumed(node).await;
+    let messages = messages.into_iter().map(|json| Publication { json, ..Publication::default() }).collect();
+    let in_doubt = sender.send(messages, deadline_in(node.config.request_timeout)).await?;
+    // No retry can help, and the readers are told. It is as if the topic had failed just after its answer.
+    if in_doubt == 0 || policy == OnFailure::Retry { Ok(()) } else { Err(lost_with_member()) }
 }
 
 const fn is_permanent(error: &RequestError) -> bool {

@@ -5,8 +5,9 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use gristmill_core::topic::live::Publication;
 use gristmill_core::topic::log::{self, Entry, Log, MAX_SUBSCRIBERS, Publish, RESUME, SubscribeError};
-use gristmill_core::transaction::subscription::Unsubscribe;
+use gristmill_core::transaction::subscription::{Unsubscribe, topic_name};
 use gristmill_core::transaction::{Due, Outgoing, StoredCall, Transaction};
 use gristmill_messages::ClusterIdentity;
 use gristmill_messages::cluster::Subscribers;
@@ -15,16 +16,22 @@ use gristmill_storage::{Order, Sql, StorageError};
 use prost::Message as _;
 
 use super::dispatcher::{Dispatcher, Exchange, STEP, Shared};
+use super::relay::Relay;
 use crate::call::reserved::{FORMAT_8, STORED_TOPIC_KIND};
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
 use crate::call::{Call, ErrorCode, GrainError, Reply, Running};
 use crate::grain::{DeactivationReason, Grain, GrainContext, Kind};
+use crate::persistence::OpenTurn;
 use crate::persistence::effects::wake;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 use crate::system::topic::CONFIG;
-use crate::system::topic::protocol::{ENQUEUE, FULL, PUBLISH, SUBSCRIBE, SUBSCRIBERS, UNSUBSCRIBE};
+use crate::system::topic::live::protocol::{encode_context, is_supported};
+use crate::system::topic::live::subscribers;
+use crate::system::topic::protocol::{
+    ENQUEUE, FULL, PUBLISH, SUBSCRIBE, SUBSCRIBERS, SUBSCRIPTIONS, SubscriptionChange, UNSUBSCRIBE,
+};
 use crate::system::topic::untyped::grain_subscriber;
 
 /// The kind that members with a storage backend host.
@@ -67,15 +74,19 @@ impl Grain for StoredTopic {
             let subscribers = log.subscribers().cloned().map(grain_subscriber).collect();
             return Ok(Reply::encoded("", Subscribers { subscribers }.encode_to_vec().into()));
         }
+        if call.name() == SUBSCRIPTIONS {
+            return Ok(Reply::encoded("", log.subscriptions().encode_to_vec().into()));
+        }
 
         let entry = Entry { metadata: Running::metadata().entries(), trace: Running::trace(), ..Entry::default() };
         let exchange = self.dispatcher.as_deref().map(|shared| &shared.exchange);
         driver.begin_turn();
         let next = driver.turn(|turn| match call.name() {
             ENQUEUE => enqueue(context.identity(), &call, entry, &mut turn.transaction),
-            PUBLISH => {
-                let id = may_assign_ids(context).then(|| turn.id());
-                publish(log, &call, &entry, id, &mut turn.transaction)
+            PUBLISH => publish(context, log, call.decode_unnamed()?, &entry, turn).map(Some),
+            SUBSCRIBE | UNSUBSCRIBE => {
+                notify_live_topic(context, &call, turn)?;
+                apply(log, &call, exchange, &mut turn.transaction)
             }
             _ => apply(log, &call, exchange, &mut turn.transaction),
         });
@@ -143,25 +154,68 @@ fn may_assign_ids(context: &GrainContext) -> bool {
     topology.members().iter().all(|member| member.kinds.contains(FORMAT_8) || !member.kinds.contains(STORED_TOPIC_KIND))
 }
 
-/// `publisher` has what a message takes from the call. The ids of the messages follow from `id`, that of the durable
-/// call, so they are the same if a restored backup still has that call.
+/// The name of the live topic, if this topic has one and all members support it.
+fn live_topic(context: &GrainContext) -> Option<&str> {
+    topic_name(context.identity()).filter(|topic| is_supported(context.cluster().instance(), topic))
+}
+
+fn notify_live_topic(context: &GrainContext, call: &Call<'_>, turn: &mut OpenTurn) -> Result<(), GrainError> {
+    let Some(topic) = live_topic(context).map(String::from) else { return Ok(()) };
+    // Both requests begin with the grain.
+    let Unsubscribe { grain } = call.decode_unnamed()?;
+    let change = if call.name() == SUBSCRIBE { SubscriptionChange::Subscribe } else { SubscriptionChange::Unsubscribe };
+    let cluster = context.cluster().clone();
+    turn.after_commit(move || subscribers::confirm(&cluster, &topic, change, &grain));
+    Ok(())
+}
+
+/// `publisher` has what a message takes from the call.
 fn publish(
+    context: &GrainContext,
     log: &mut Log,
-    call: &Call<'_>,
+    request: Publish,
+    publisher: &Entry,
+    turn: &mut OpenTurn,
+) -> Result<Next, GrainError> {
+    let id = may_assign_ids(context).then(|| turn.id());
+    let Some(topic) = live_topic(context).filter(|_| log.has_broadcast_all()) else {
+        append(log, &request, publisher, id, &mut turn.transaction)?;
+        return Ok(Next::Dispatch);
+    };
+
+    let mut template = Publication { is_for_streams_only: request.is_durable, ..Publication::default() };
+    let next = if request.is_durable {
+        append(log, &request, publisher, id, &mut turn.transaction)?;
+        log.skip_broadcast();
+        Next::Dispatch
+    } else {
+        // It is from an older node. Grains must get it in one order with the messages that bypass this grain.
+        template.context = encode_context(publisher.metadata.clone(), publisher.trace.clone());
+        Next::Nothing
+    };
+    let messages = request.messages.into_iter().map(|json| Publication { json, ..template.clone() });
+    let relay = Relay::new(context, topic, messages.collect());
+    turn.after_commit(move || relay.send());
+    Ok(next)
+}
+
+/// The ids of the messages follow from `id`, that of the durable call, so they are the same if a restored backup still
+/// has that call.
+fn append(
+    log: &mut Log,
+    request: &Publish,
     publisher: &Entry,
     id: Option<u128>,
     turn: &mut Transaction<Sql>,
-) -> Result<Option<Next>, GrainError> {
-    let Publish { messages, is_durable } = call.decode_unnamed()?;
-    let entries = messages.iter().zip(0..).map(|(message, index)| Entry {
+) -> Result<(), GrainError> {
+    let entries = request.messages.iter().zip(0..).map(|(message, index)| Entry {
         // A copy, so that a message in memory does not keep the buffer of a connection alive.
         message: Bytes::copy_from_slice(message),
         id: id.map(|id| Bytes::copy_from_slice(&id.wrapping_add(index).to_be_bytes())),
-        is_durable,
+        is_durable: request.is_durable,
         ..publisher.clone()
     });
-    log.publish(entries, wall_clock(), turn).map_err(GrainError::internal)?;
-    Ok(Some(Next::Dispatch))
+    log.publish(entries, wall_clock(), turn).map_err(GrainError::internal)
 }
 
 /// Applies any other call to the log. `None` if the method is unknown.

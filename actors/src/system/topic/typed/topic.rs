@@ -3,30 +3,40 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use gristmill_core::topic::live::Publication;
 use gristmill_core::topic::log::{self, Publish, SubscriberKeys};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::subscription::Unsubscribe;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::random;
 use prost::Message;
+use tokio::sync::oneshot;
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout};
 
-use super::JSON;
-use super::dispatcher::streams_of;
 use crate::call::json::{self, Value, round_trip};
 use crate::call::request_error::RequestError;
-use crate::call::{DecodeError, GrainError};
+use crate::call::{DecodeError, GrainError, Running};
 use crate::grain::durable::outgoing::{Captured, MAX_CALL_BYTES, OutgoingCall, stored_call};
 use crate::grain::durable::turn::Turn;
 use crate::grain::struct_grain::GrainState;
 #[cfg(feature = "contract")]
 use crate::grain::struct_grain::contract::{Declaration, Described, Visitor};
 use crate::grain::struct_grain::support::Handles;
-use crate::node::Published;
+use crate::node::Node;
 use crate::node::context::ClusterContext;
-use crate::system::topic::protocol::{self, ENQUEUE, PUBLISH, SubscriptionChange, UNSUBSCRIBE};
-use crate::system::topic::untyped::Subscription;
+use crate::node::topics::outbox::Source;
+use crate::node::topics::work::TopicWork;
+use crate::request;
+use crate::system::topic::live::outbox::{self, Route};
+use crate::system::topic::live::protocol::{encode_context, is_supported};
+use crate::system::topic::live::reader::Reader;
+use crate::system::topic::live::subscribers;
+use crate::system::topic::protocol::{self, PUBLISH, SubscriptionChange, UNSUBSCRIBE, enqueue};
+use crate::system::topic::subscription::{self, Subscription};
 
 /// The maximum size of a message's JSON. With its envelope, it fits into a durable call.
 const MAX_MESSAGE_BYTES: usize = MAX_CALL_BYTES - 1024;
@@ -64,9 +74,9 @@ const MAX_MESSAGE_BYTES: usize = MAX_CALL_BYTES - 1024;
 /// }
 /// ```
 ///
-/// Its subscribers are stored, so the cluster needs a storage backend with transactions. A message is sent as JSON, of
-/// at most 63 KiB. The name identifies the topic, so do not change it. It is unrelated to the untyped topic of
-/// [`ClusterContext::publish`] with the same name.
+/// Durable messages and subscribed grains are stored, so they need a storage backend with transactions. A message is
+/// sent as JSON, of at most 63 KiB. The name identifies the topic, so do not change it. It is unrelated to the untyped
+/// topic of [`ClusterContext::publish`] with the same name.
 #[doc(alias("pubsub", "event"))]
 pub struct Topic<M> {
     name: Cow<'static, str>,
@@ -87,8 +97,10 @@ impl<M: Value> Topic<M> {
         Self { name: Cow::Borrowed(name), is_durable: true, message: PhantomData }
     }
 
-    /// Declares a topic that keeps messages only in memory, and **loses** them: a grain misses a message if its handler
-    /// returns an error, if it is too slow or unreachable, or if the topic moves. Subscriptions are not lost.
+    /// Declares a topic that keeps messages only in memory. Publishing needs no commit, and continues in an outage.
+    ///
+    /// It **loses** messages: a grain misses one if its handler returns an error, if it is too slow or unreachable, or
+    /// if a member crashes. A graceful deploy loses none. Subscriptions are not lost.
     #[must_use]
     pub const fn at_most_once(name: &'static str) -> Self {
         Self { name: Cow::Borrowed(name), is_durable: false, message: PhantomData }
@@ -113,16 +125,26 @@ impl<M: Value> Topic<M> {
         let topic = self.clone();
         let cluster = cluster.clone();
         let message = encode(message);
-        async move { topic.send(&cluster, vec![message?], random()).await }
+        // The rare paths are boxed, because a publisher may hold thousands of these futures.
+        async move {
+            if !topic.is_live(cluster.node()) {
+                Box::pin(topic.send(&cluster, vec![message?], random())).await
+            } else if Running::is_grain() {
+                Box::pin(topic.send_live_from_grain(&cluster, message?)).await
+            } else {
+                topic.send_live(&cluster, message?).await
+            }
+        }
     }
 
-    /// Returns a stream of the messages that are published from now on. Like the stream of an
-    /// [untyped topic](ClusterContext::subscribe), it receives each **at most once**, also if the topic is durable.
+    /// Returns a stream of the messages that are published from now on. It receives each **at most once**, also if the
+    /// topic is durable, and counts those that it has [missed](Subscription::missed). It needs no storage backend.
     ///
     /// # Errors
     /// Fails if the topic cannot be reached; see [`RequestError`].
     pub async fn subscribe(&self, cluster: &ClusterContext) -> Result<Subscription<M>, RequestError> {
-        cluster.subscribe_with(streams_of(&self.grain()), decode).await
+        let reader = Reader::subscribe(cluster, &self.name).await?;
+        Ok(Subscription { source: subscription::Source::Typed { reader, decode } })
     }
 
     /// Removes a subscriber that cannot [unsubscribe](Turn::unsubscribe) itself, for example because its kind no longer
@@ -135,8 +157,12 @@ impl<M: Value> Topic<M> {
         cluster: &ClusterContext,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let request = Unsubscribe { grain: grain.into() }.encode_to_vec();
-        cluster.grain(self.grain()).idempotent().request_encoded(UNSUBSCRIBE, request.into()).await.map(drop)
+        let request = Unsubscribe { grain: grain.into() };
+        cluster.grain(self.grain()).idempotent().request_encoded(UNSUBSCRIBE, request.encode_to_vec().into()).await?;
+        if self.is_live(cluster.node()) {
+            subscribers::remove(cluster, &self.name, &request.grain).await?;
+        }
+        Ok(())
     }
 }
 
@@ -147,15 +173,46 @@ impl<M> Topic<M> {
         &self.name
     }
 
-    /// Publishes encoded messages, once for each key.
+    /// Whether messages bypass the stored topic.
+    pub(super) fn is_live(&self, node: &Node) -> bool {
+        !self.is_durable && is_supported(node, &self.name)
+    }
+
+    /// Publishes encoded messages through the stored topic, once for each key.
     pub(super) async fn send(
         &self,
         cluster: &ClusterContext,
         messages: Vec<Bytes>,
         key: u128,
     ) -> Result<(), RequestError> {
-        let request = Publish { messages, is_durable: self.is_durable }.encode_to_vec().into();
-        cluster.grain(self.grain()).once(format!("{key:032x}")).request_encoded(ENQUEUE, request).await.map(drop)
+        let result = enqueue(cluster, &self.name, &Publish { messages, is_durable: self.is_durable }, key).await;
+        if !self.is_durable {
+            outbox::pause(cluster.node(), &self.name);
+        }
+        result
+    }
+
+    /// Publishes an encoded message through the outbox of the node.
+    async fn send_live(&self, cluster: &ClusterContext, json: Bytes) -> Result<(), RequestError> {
+        let node = cluster.node();
+        let (caller, outcome) = oneshot::channel();
+        Route::Direct.push(node, &self.name, publication(json), Source::Caller(caller));
+        // Otherwise a task with many publications would poll each repeatedly once it has used up its Tokio budget.
+        let outcome = unconstrained(outcome).await;
+        outcome.unwrap_or_else(|_| Err(RequestError::UnknownOutcome { detail: "the runtime has ended".into() }))
+    }
+
+    /// Like any call of a grain, it follows the grain's earlier commits and inherits its deadline.
+    async fn send_live_from_grain(&self, cluster: &ClusterContext, json: Bytes) -> Result<(), RequestError> {
+        let inherited = Running::deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let after = inherited.unwrap_or(cluster.node().config.request_timeout);
+        let sent = async {
+            if let Some(earlier) = Running::earlier() {
+                request::stored(earlier).await?;
+            }
+            self.send_live(cluster, json).await
+        };
+        timeout(after, sent).await.unwrap_or(Err(RequestError::DeadlineExceeded { after }))
     }
 
     fn grain(&self) -> ClusterIdentity {
@@ -187,10 +244,28 @@ impl<G> Turn<G> {
     /// Publishes a message when this turn commits. If the turn fails, no subscriber sees it. The messages of one grain
     /// keep their order, and their handlers inherit the [metadata](crate::calls::MetadataKey) of this turn.
     ///
-    /// It counts as one [durable call](Self::send), however many subscribers the topic has.
+    /// For a durable topic, it counts as one [durable call](Self::send), however many subscribers the topic has. For an
+    /// at-most-once topic it needs no commit, and the turn's reply does not wait for the topic.
     pub fn publish<M: Value>(&self, topic: &Topic<M>, message: &M) {
+        let node = self.cluster().instance();
+        if topic.is_live(node) {
+            self.publish_live(topic.name.clone(), encode(message));
+            return;
+        }
+        if !topic.is_durable {
+            outbox::pause(node, &topic.name);
+        }
         let request = |message| Publish { messages: vec![message], is_durable: topic.is_durable };
         self.send(self.call(topic, PUBLISH, encode(message).map(request)));
+    }
+
+    fn publish_live(&self, topic: Cow<'static, str>, json: Result<Bytes, RequestError>) {
+        let node = Arc::clone(self.cluster().instance());
+        let source = Source::Turn { _work: node.topics.work.begin(TopicWork::Publication(self.activation())) };
+        self.scope.driver.turn(|turn| match json.map(publication) {
+            Ok(message) => turn.after_commit(move || Route::Direct.push(&node, &topic, message, source)),
+            Err(error) => turn.fail(GrainError::internal(error)),
+        });
     }
 
     fn call<M>(&self, topic: &Topic<M>, method: &str, request: Result<impl Message, RequestError>) -> TopicCall {
@@ -215,6 +290,11 @@ impl<G: GrainState> Turn<G> {
             argument: G::ARGUMENT.into(),
             ..log::Subscription::default()
         };
+        if topic.is_live(self.cluster().instance()) {
+            self.announce(topic, &request);
+        } else {
+            self.scope.driver.forget_subscription(&topic.grain());
+        }
         self.change_subscription(topic, SubscriptionChange::Subscribe, request);
     }
 
@@ -222,7 +302,20 @@ impl<G: GrainState> Turn<G> {
     /// was published before.
     pub fn unsubscribe<M>(&self, topic: &Topic<M>) {
         let request = Unsubscribe { grain: self.identity().clone() };
+        self.scope.driver.forget_subscription(&topic.grain());
         self.change_subscription(topic, SubscriptionChange::Unsubscribe, request);
+    }
+
+    /// Messages would overtake the durable call, so the live topic is told before the commit.
+    fn announce<M>(&self, topic: &Topic<M>, subscription: &log::Subscription) {
+        let announcement = subscribers::announce(self.cluster(), &topic.name, subscription);
+        self.scope.driver.turn(|turn| turn.announcements.push(announcement));
+
+        let cache = self.scope.driver.subscriptions();
+        let topic = topic.grain().identity;
+        if let Some(update) = cache.begin_commit(&topic) {
+            self.scope.driver.turn(|turn| turn.after_commit(move || cache.finish(&topic, update, Some(true))));
+        }
     }
 
     fn change_subscription<M>(&self, topic: &Topic<M>, change: SubscriptionChange, request: impl Message) {
@@ -245,19 +338,26 @@ impl OutgoingCall for TopicCall {
 pub(super) fn encode<M: Value>(message: &M) -> Result<Bytes, RequestError> {
     let invalid = |problem| RequestError::InvalidArguments { method: PUBLISH.into(), problem };
     let json = json::encode(message).map_err(invalid)?;
-    // A handler decodes it inside its arguments, one level closer to the recursion limit.
-    let nested = json::decode(&[b"[", &*json, b"]"].concat()).map(|[decoded]: [M; 1]| decoded);
-    round_trip::check_decoding(message, nested).map_err(invalid)?;
+    if !round_trip::is_lossless::<M>() {
+        // A handler decodes it inside its arguments, one level closer to the recursion limit.
+        let nested = json::decode(&[b"[", &*json, b"]"].concat()).map(|[decoded]: [M; 1]| decoded);
+        round_trip::check_decoding(message, nested).map_err(invalid)?;
+    }
     if json.len() > MAX_MESSAGE_BYTES {
         return Err(RequestError::TooLarge { bytes: json.len(), limit: MAX_MESSAGE_BYTES });
     }
     Ok(json.into())
 }
 
-fn decode<M: Value>(message: Published) -> Result<M, DecodeError> {
-    if *message.name != *JSON {
-        return Err(DecodeError::OtherMessage { name: message.name.to_string() });
+fn decode<M: Value>(json: &[u8]) -> Result<M, DecodeError> {
+    json::decode(json).map_err(|error| DecodeError::InvalidJson { problem: json::describe(&error) })
+}
+
+/// Adds the metadata and the trace context of the running grain.
+fn publication(json: Bytes) -> Publication {
+    let mut publication = Publication { json, ..Publication::default() };
+    if Running::is_grain() {
+        publication.context = encode_context(Running::metadata().entries(), Running::trace());
     }
-    json::decode(&message.data)
-        .map_err(|error| DecodeError::InvalidJson { problem: crate::call::json::describe(&error) })
+    publication
 }

@@ -1,25 +1,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use fnv::FnvHashMap;
 use futures_util::future::join_all;
 use gristmill_core::alarm::TimerEpoch;
 use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::topic::handover::Subscribed;
 use gristmill_core::topic::{self, DeliveryStatus, Effect, Event, Input, Subscriber, Topic};
 use gristmill_core::{Member, Outbox, RequestId};
 use gristmill_messages::cluster::{
-    PubSubBatchTransport, Publications, PublicationsResponse, PublishResponse, SubscribeRequest, SubscribeResponse,
-    SubscriberIdentity, UnsubscribeRequest, UnsubscribeResponse,
+    PubSubBatchTransport, Publications, PublicationsResponse, PublishResponse, SubscribeRequest, SubscriberIdentity,
+    UnsubscribeRequest, UnsubscribeResponse,
 };
-use gristmill_messages::{TopologyVersion, logging};
+use gristmill_messages::{MemberId, TopologyVersion, logging};
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::queue::{Accepted, DeliveryOutcome, SubscriberQueue, deliver};
+use super::sessions::NodeSessions;
 use super::{RESPONSE_TIMEOUT, grains};
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{Call, ErrorCode, GrainError, Reply};
@@ -32,7 +35,10 @@ use crate::telemetry::warn_throttled;
 /// The limit on the total size of the publications in flight. A single publication may exceed it.
 pub(crate) const MAX_BYTES: usize = 64 * 1024 * 1024;
 
-/// The kind that every member hosts; a topic's identity is its name.
+/// How long publications wait for a client to follow the topic. It is shorter than the delivery timeout.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A topic's identity is its name.
 pub(crate) fn kind() -> Kind {
     let mailbox = NonZeroUsize::new(CONFIG.max_publications).unwrap_or(NonZeroUsize::MAX);
     Kind::actor(TOPIC_KIND, || TopicActor).idle_after(None).mailbox(mailbox)
@@ -83,6 +89,9 @@ pub(super) struct TopicState {
     is_owner: bool,
     /// Until the stored subscribers are loaded: the grains that have unsubscribed, and may still be among them.
     unsubscribed: Option<BTreeSet<Subscriber>>,
+    sessions: NodeSessions,
+    /// Until then, deliveries wait for the clients of the previous activation.
+    reconnect_by: Instant,
     timer: Timer,
     _idle_check: Timer,
 }
@@ -90,6 +99,8 @@ pub(super) struct TopicState {
 /// An unanswered request.
 struct PendingRequest {
     answer: Answer,
+    /// The node that subscribes.
+    node: Option<MemberId>,
     /// Encoded publications, which count as one for the state machine; none for other requests.
     batch: Arc<[Bytes]>,
     /// For [`Publications`]: the number that each subscriber accepted, if it did not accept all.
@@ -115,7 +126,13 @@ impl Actor for TopicActor {
         idle_check.repeat(&myself, CONFIG.lease, || TopicMessage::StopIfIdle);
 
         let load = timeout(RESPONSE_TIMEOUT, grains::load(context.cluster(), &context.identity().identity));
-        let (members, grains) = tokio::join!(subscribed_members(&context), load);
+        let (mut nodes, mut sessions, grains) =
+            tokio::join!(subscribed_members(&context), NodeSessions::take_over(&context), load);
+        let clients = sessions.clients(&context);
+        let reconnect_by = Instant::now() + if clients.is_empty() { Duration::ZERO } else { RECONNECT_TIMEOUT };
+        nodes.extend(clients);
+        sessions.retain(&nodes);
+
         let grains = grains.unwrap_or_else(|elapsed| Err(GrainError::internal(elapsed)));
         if let Err(error) = &grains {
             load_later(&context, &myself, error);
@@ -135,10 +152,12 @@ impl Actor for TopicActor {
             seen: TopologyVersion::default(),
             is_owner: true,
             unsubscribed: grains.is_err().then(BTreeSet::new),
+            sessions,
+            reconnect_by,
             timer: Timer::default(),
             _idle_check: idle_check,
         };
-        state.restore(&myself, members.into_iter().chain(grains.into_iter().flatten()));
+        state.restore(&myself, nodes.into_iter().chain(grains.into_iter().flatten()));
         Ok(state)
     }
 
@@ -155,7 +174,12 @@ impl Actor for TopicActor {
                 state.delivered(&myself, report);
             }
         };
-        drop(timeout(RESPONSE_TIMEOUT, answered).await);
+        if timeout(RESPONSE_TIMEOUT, answered).await.is_err() {
+            for subscriber in state.topic.subscribers() {
+                state.sessions.record_loss(subscriber);
+            }
+        }
+        state.sessions.hand_over(&state.context);
         Ok(())
     }
 
@@ -196,7 +220,7 @@ impl Actor for TopicActor {
 
 /// Finds the members that have streams of this topic, possibly from an earlier activation. A member that does not
 /// respond renews its subscription later.
-async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
+pub(crate) async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
     let cluster = context.cluster();
     let topic = &context.identity().identity;
     let view = cluster.topology();
@@ -228,7 +252,7 @@ fn load_later(context: &GrainContext, myself: &ActorRef<TopicMessage>, error: &G
     });
 }
 
-enum TopicRequest {
+pub(crate) enum TopicRequest {
     Subscribe(Subscriber),
     Unsubscribe(Subscriber),
     Publish(Bytes),
@@ -236,7 +260,7 @@ enum TopicRequest {
 }
 
 impl TopicRequest {
-    fn read(call: &Call<'_>) -> Result<Self, GrainError> {
+    pub(crate) fn read(call: &Call<'_>) -> Result<Self, GrainError> {
         let subscriber = |subscriber: Option<SubscriberIdentity>| {
             let invalid = |error| GrainError::new(ErrorCode::InvalidArgument, format!("subscriber: {error}"));
             Subscriber::try_from(subscriber.unwrap_or_default()).map_err(invalid)
@@ -303,6 +327,7 @@ impl TopicState {
 
         let request = self.context.cluster().node().request_id();
         let taken = matches!(asked, TopicRequest::PublishMany(_)).then(BTreeMap::new);
+        let node = if let TopicRequest::Subscribe(Subscriber::Member(node)) = asked { Some(node) } else { None };
         let (batch, input) = match asked {
             TopicRequest::Subscribe(subscriber) => (Vec::new(), Input::Subscribe { request, subscriber }),
             TopicRequest::Unsubscribe(subscriber) => (Vec::new(), Input::Unsubscribe { request, subscriber }),
@@ -318,13 +343,16 @@ impl TopicState {
         }
         self.bytes = bytes;
         self.publications = publications;
-        self.open.insert(request, PendingRequest { answer, batch: batch.into(), taken });
+        self.open.insert(request, PendingRequest { answer, node, batch: batch.into(), taken });
         self.step(myself, input);
     }
 
     fn delivered(&mut self, myself: &ActorRef<TopicMessage>, report: DeliveryReport) {
         let DeliveryReport { subscriber, outcomes } = report;
-        for DeliveryOutcome { publication, accepted: Accepted { count, status } } in outcomes {
+        for DeliveryOutcome { publication, accepted: Accepted { count, status }, is_skipped } in outcomes {
+            if is_skipped {
+                self.sessions.record_loss(&subscriber);
+            }
             if status != DeliveryStatus::Delivered
                 && let Some(PendingRequest { taken: Some(taken), .. }) = self.open.get_mut(&publication)
             {
@@ -347,6 +375,7 @@ impl TopicState {
                 Event::Unsubscribed(subscriber, reason) => {
                     logging::debug!(?subscriber, ?reason, "unsubscribed");
                     self.queues.remove(&subscriber);
+                    self.sessions.end(&subscriber);
                 }
             }
         }
@@ -369,7 +398,7 @@ impl TopicState {
             let myself = myself.clone();
             let reporter = self.reporter.clone();
             let of = subscriber.clone();
-            SubscriberQueue::open(&self.context, subscriber, move |outcomes| {
+            SubscriberQueue::open(&self.context, subscriber, self.reconnect_by, move |outcomes| {
                 let is_running = reporter.send(DeliveryReport { subscriber: of.clone(), outcomes }).is_ok();
                 let _ = myself.cast(TopicMessage::Delivered);
                 is_running
@@ -383,8 +412,17 @@ impl TopicState {
         self.bytes -= size(&open.batch);
         self.publications -= open.batch.len();
 
+        if let topic::Answer::Published(receipt) = &answer {
+            // A node knows which of its streams were full.
+            for (subscriber, _) in receipt.failed.iter().filter(|(_, status)| *status != DeliveryStatus::Overloaded) {
+                self.sessions.record_loss(subscriber);
+            }
+        }
+
         let reply = match answer {
-            topic::Answer::Subscribed => Reply::message(&SubscribeResponse {}),
+            topic::Answer::Subscribed => {
+                Reply::message(&Subscribed { session: open.node.map_or(0, |node| self.sessions.id_of(node)) })
+            }
             topic::Answer::Unsubscribed => Reply::message(&UnsubscribeResponse {}),
             topic::Answer::Published(receipt) => match (PublishResponse::from(&receipt), open.taken) {
                 (response, None) => Reply::message(&response),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use gristmill_core::topic::Subscriber;
+use gristmill_core::topic::handover::TakeState;
 use gristmill_messages::cluster::{
     DeliverBatchRequestTransport, DeliverBatchResponse, DeliveryStatus, SubscriberDeliveryReport, SubscriberIdentity,
 };
@@ -16,12 +17,14 @@ use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use super::batch::DecodedPublications;
-use super::{RENEWAL_INTERVAL, stream_subscriber};
+use super::{RENEWAL_INTERVAL, log_missed};
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
-use crate::node::{DeliveryMessage, Node, Published, TopicStream, refuse_unknown};
+use crate::node::topics::misses::Misses;
+use crate::node::{DeliveryMessage, Node, Published, Role, TopicStream, refuse_unknown};
 use crate::runtime::timer::Timer;
-use crate::system::topic::protocol::SubscriptionChange;
+use crate::system::topic::handover;
+use crate::system::topic::protocol::stream_subscriber;
 
 /// How long a delivery waits for a subscriber to have capacity. The topic's own timeout is longer.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,9 +74,7 @@ impl Actor for DeliveryActor {
         match message {
             // The subscriber then asks the next instance.
             DeliveryMessage::Subscribe { .. } if state.is_exported => {}
-            DeliveryMessage::Subscribe { topic, sender, added } => {
-                state.subscribe(TopicStream { topic, sender }, added)
-            }
+            DeliveryMessage::Subscribe { stream, added } => state.subscribe(stream, added),
             DeliveryMessage::Unsubscribe(topic) => state.unsubscribe(&myself, topic),
             DeliveryMessage::Unsubscribed(topic) => state.unsubscribed(&topic),
             DeliveryMessage::Deliver(request, reply) => {
@@ -85,17 +86,17 @@ impl Actor for DeliveryActor {
                     Err(_) => refuse_unknown(&state.node, request),
                 }
             }
+            DeliveryMessage::FromPeer(request) if request.is::<TakeState>() => match request.decode() {
+                Ok(take) => request.answer(&handover::next_part(&state.node, &take)),
+                Err(_) => refuse_unknown(&state.node, request),
+            },
             DeliveryMessage::FromPeer(request) => refuse_unknown(&state.node, request),
             DeliveryMessage::Renew => state.renew(),
             DeliveryMessage::TopologyChanged(applied) => {
                 state.renew();
                 let _ = applied.send(Ok(()));
             }
-            DeliveryMessage::RenewTopic(topic) => {
-                if state.subscribers.contains_key(&topic) {
-                    state.renew_topic(&topic);
-                }
-            }
+            DeliveryMessage::RenewTopic(topic) => state.renew_topic(&topic),
             DeliveryMessage::Export(reply) => {
                 let _ = reply.send(state.export());
             }
@@ -116,8 +117,8 @@ impl DeliveryState {
         self.add(stream);
     }
 
-    fn add(&mut self, TopicStream { topic, sender }: TopicStream) {
-        let stream = SubscriberStream { messages: sender, is_stuck: AtomicBool::new(false) };
+    fn add(&mut self, TopicStream { topic, sender, misses }: TopicStream) {
+        let stream = SubscriberStream { messages: sender, misses, is_stuck: AtomicBool::new(false) };
         self.subscribers.entry(topic).or_default().push(Arc::new(stream));
     }
 
@@ -126,7 +127,11 @@ impl DeliveryState {
         self.is_exported = true;
         let mut exported = Vec::new();
         for (topic, streams) in std::mem::take(&mut self.subscribers) {
-            exported.extend(streams.iter().map(|it| TopicStream { topic: topic.clone(), sender: it.messages.clone() }));
+            exported.extend(streams.iter().map(|it| TopicStream {
+                topic: topic.clone(),
+                sender: it.messages.clone(),
+                misses: Arc::clone(&it.misses),
+            }));
         }
         exported
     }
@@ -144,11 +149,23 @@ impl DeliveryState {
         }
     }
 
+    /// After a failure, the next renewal retries.
     fn renew_topic(&self, topic: &str) {
-        // Otherwise the new subscriber does it.
-        if !self.leaving.contains_key(topic) {
-            self.update_subscription(topic, SubscriptionChange::Subscribe, || {});
-        }
+        // While the node is leaving the topic, the new subscriber does it.
+        let streams = self.subscribers.get(topic).filter(|_| !self.leaving.contains_key(topic));
+        let Some(streams) = streams else { return };
+        let misses: Vec<_> = streams.iter().map(|stream| Arc::clone(&stream.misses)).collect();
+        let cluster = ClusterContext::new(Arc::clone(&self.node));
+        let topic = topic.to_owned();
+        tokio::spawn(async move {
+            match cluster.add_subscriber(&topic, stream_subscriber(cluster.id())).await {
+                Ok(session) => {
+                    let count = misses.iter().map(|misses| misses.renewed(session)).sum();
+                    log_missed(cluster.node(), &topic, count, "the topic has failed, or could not reach this node");
+                }
+                Err(error) => logging::debug!(%topic, %error, "failed to renew a subscription"),
+            }
+        });
     }
 
     fn unsubscribe(&mut self, myself: &ActorRef<DeliveryMessage>, topic: String) {
@@ -164,9 +181,7 @@ impl DeliveryState {
         self.leaving.insert(topic.clone(), Vec::new());
         let myself = myself.clone();
         let left = topic.clone();
-        self.update_subscription(&topic, SubscriptionChange::Unsubscribe, move || {
-            drop(myself.cast(DeliveryMessage::Unsubscribed(left)))
-        });
+        self.leave(&topic, move || drop(myself.cast(DeliveryMessage::Unsubscribed(left))));
     }
 
     /// Answers the new subscribers that have waited for the topic's acknowledgement.
@@ -181,18 +196,17 @@ impl DeliveryState {
         let closed = Arc::new(closed);
         for topic in std::mem::take(&mut self.subscribers).into_keys() {
             let closed = Arc::clone(&closed);
-            self.update_subscription(&topic, SubscriptionChange::Unsubscribe, move || drop(closed));
+            self.leave(&topic, move || drop(closed));
         }
     }
 
-    /// Subscribes or unsubscribes this node, in a task. After a failure, a renewal retries or the lease expires.
-    fn update_subscription(&self, topic: &str, change: SubscriptionChange, done: impl FnOnce() + Send + 'static) {
+    /// Unsubscribes this node, in a task. After a failure, the lease expires.
+    fn leave(&self, topic: &str, done: impl FnOnce() + Send + 'static) {
         let cluster = ClusterContext::new(Arc::clone(&self.node));
         let topic = topic.to_owned();
         tokio::spawn(async move {
-            if let Err(error) = cluster.change_subscription(&topic, stream_subscriber(cluster.id()), change).await {
-                let subscribes = change == SubscriptionChange::Subscribe;
-                logging::debug!(%topic, subscribes, %error, "failed to reach a topic");
+            if let Err(error) = cluster.remove_subscriber(&topic, stream_subscriber(cluster.id())).await {
+                logging::debug!(%topic, %error, "failed to end a subscription");
             }
             done();
         });
@@ -200,6 +214,10 @@ impl DeliveryState {
 
     /// Delivers publications to the subscribers. Completes when each has accepted them or timed out.
     fn deliver(&self, request: DeliverBatchRequestTransport) -> impl Future<Output = DeliverBatchResponse> + use<> {
+        // A topic that is moving prompts its clients in this way.
+        if request.batch.is_empty() && self.node.role == Role::Client {
+            self.renew_topic(&request.topic);
+        }
         let cluster = ClusterContext::new(Arc::clone(&self.node));
         let streams = self.subscribers.get(&request.topic).cloned().unwrap_or_default();
         async move {
@@ -213,7 +231,7 @@ impl DeliveryState {
                 }
                 (Ok(publications), None) => {
                     let open = streams.iter().filter(|stream| !stream.messages.is_closed());
-                    join_all(open.map(|stream| stream.take(publications))).await
+                    join_all(open.map(|stream| stream.take(cluster.node(), &request.topic, publications))).await
                 }
             };
 
@@ -259,13 +277,14 @@ impl AcceptedCount {
 
 struct SubscriberStream {
     messages: mpsc::Sender<Published>,
+    misses: Arc<Misses>,
     /// The stream had no capacity for the last delivery. Deliveries do not wait for it until it has capacity again.
     is_stuck: AtomicBool,
 }
 
 impl SubscriberStream {
     /// Enqueues each publication completely or not at all.
-    async fn take(&self, publications: &[&[Published]]) -> AcceptedCount {
+    async fn take(&self, node: &Node, topic: &str, publications: &[&[Published]]) -> AcceptedCount {
         let mut taken = 0;
         let all = async {
             for &messages in publications {
@@ -286,6 +305,10 @@ impl SubscriberStream {
         let max_wait = if self.is_stuck.load(Ordering::Relaxed) { Duration::ZERO } else { CAPACITY_TIMEOUT };
         let late = timeout(max_wait, unconstrained(all)).await.is_err();
         self.is_stuck.store(late && taken == 0, Ordering::Relaxed);
+
+        let dropped = publications.iter().skip(taken as usize).map(|messages| messages.len() as u64).sum();
+        self.misses.add(dropped);
+        log_missed(node, topic, dropped, "its reader is too slow");
 
         let missed = (taken as usize) < publications.len();
         let status = if missed { DeliveryStatus::Overloaded } else { DeliveryStatus::Delivered };

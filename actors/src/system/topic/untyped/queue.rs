@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::RequestId;
@@ -8,7 +9,7 @@ use gristmill_messages::cluster::{self, DeliverBatchRequestTransport, DeliverBat
 use gristmill_messages::remote::SystemActor;
 use gristmill_transport::Lane;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
@@ -20,6 +21,8 @@ const BATCH: usize = 1_024;
 
 /// The size limit of a delivery. A single publication may exceed it.
 const BATCH_BYTES: usize = 256 * 1024;
+
+const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The deliveries from a topic to one subscriber. While one is in flight, publications accumulate for the next, which
 /// keeps them in order.
@@ -35,16 +38,18 @@ struct QueuedPublication {
 }
 
 /// The publications that a subscriber has accepted.
-pub(super) struct Accepted {
+pub(crate) struct Accepted {
     pub(super) count: usize,
     /// The reason that it did not accept the rest.
-    pub(super) status: DeliveryStatus,
+    pub(crate) status: DeliveryStatus,
 }
 
 /// The outcome for the publications of one call.
 pub(super) struct DeliveryOutcome {
     pub(super) publication: RequestId,
     pub(super) accepted: Accepted,
+    /// They were not sent, so the node does not know of them.
+    pub(super) is_skipped: bool,
 }
 
 /// Empties a [`SubscriberQueue`].
@@ -57,10 +62,12 @@ struct DeliveryTask {
 }
 
 impl SubscriberQueue {
-    /// Spawns the delivery task, which stops when `delivered` returns false.
+    /// Spawns the delivery task, which stops when `delivered` returns false. Until `reconnect_by`, it waits for a
+    /// client that is not connected.
     pub(super) fn open(
         context: &GrainContext,
         subscriber: &Subscriber,
+        reconnect_by: Instant,
         delivered: impl Fn(Vec<DeliveryOutcome>) -> bool + Send + 'static,
     ) -> Self {
         let (sender, publications) = mpsc::unbounded_channel();
@@ -70,7 +77,10 @@ impl SubscriberQueue {
             subscriber: subscriber.clone(),
             skip_until: None,
         };
-        tokio::spawn(task.run(publications, delivered));
+        tokio::spawn(async move {
+            task.await_client(reconnect_by).await;
+            task.run(publications, delivered).await;
+        });
         Self(sender)
     }
 
@@ -95,6 +105,14 @@ impl Accepted {
 }
 
 impl DeliveryTask {
+    async fn await_client(&self, deadline: Instant) {
+        let Subscriber::Member(node) = self.subscriber else { return };
+        let is_connected = || self.cluster.node().peers.known(node).is_some_and(|peer| peer.is_connected());
+        while Instant::now() < deadline && !self.cluster.is_alive(node) && !is_connected() {
+            sleep(CONNECTION_POLL_INTERVAL).await;
+        }
+    }
+
     async fn run(
         mut self,
         mut publications: mpsc::UnboundedReceiver<QueuedPublication>,
@@ -110,22 +128,22 @@ impl DeliveryTask {
 
             let calls = calls_that_fit(&queue);
             let batch = queue.iter().take(calls).flat_map(|queued| queued.batch.iter().cloned()).collect();
-            let mut accepted = self.deliver_unless_stuck(batch).await;
+            let is_skipped = self.skip_until.is_some_and(|until| Instant::now() < until);
+            let mut accepted =
+                if is_skipped { Accepted::none(DeliveryStatus::Overloaded) } else { self.deliver(batch).await };
 
-            let outcomes = queue
-                .drain(..calls)
-                .map(|queued| DeliveryOutcome { publication: queued.id, accepted: accepted.take(queued.batch.len()) });
+            let outcomes = queue.drain(..calls).map(|queued| DeliveryOutcome {
+                publication: queued.id,
+                accepted: accepted.take(queued.batch.len()),
+                is_skipped,
+            });
             if !delivered(outcomes.collect()) {
                 return;
             }
         }
     }
 
-    async fn deliver_unless_stuck(&mut self, batch: Vec<Bytes>) -> Accepted {
-        if self.skip_until.is_some_and(|until| Instant::now() < until) {
-            return Accepted::none(DeliveryStatus::Overloaded);
-        }
-
+    async fn deliver(&mut self, batch: Vec<Bytes>) -> Accepted {
         let accepted = deliver(&self.cluster, &self.subscriber, &self.topic, batch).await;
         let is_grain = matches!(self.subscriber, Subscriber::Grain(_));
         let is_stuck =
@@ -150,7 +168,7 @@ fn calls_that_fit(queue: &[QueuedPublication]) -> usize {
 }
 
 /// Sends publications to the node of a subscriber.
-pub(super) async fn deliver(
+pub(crate) async fn deliver(
     cluster: &ClusterContext,
     subscriber: &Subscriber,
     topic: &str,

@@ -1,13 +1,14 @@
 use std::sync::Arc;
-use std::task::Waker;
+use std::task::{Context, Waker};
 
 use gristmill_messages::cluster::{DeliverBatchRequestTransport, PubSubBatchTransport, PubSubEnvelope};
 use gristmill_transport::MemoryNetwork;
 use prost::{Message as _, Name as _};
-use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{mpsc, oneshot};
 
 use super::*;
+use crate::node::{DeliveryMessage, TopicStream};
 use crate::{Cluster, ClusterActor, ClusterConfig, Downing, Shutdown, Timing};
 
 async fn start() -> (Cluster, ClusterContext) {
@@ -68,7 +69,8 @@ async fn new_subscription_waits_for_the_pending_unsubscribe() {
     let (sender, _messages) = mpsc::channel(1);
     let (added, mut subscribed) = oneshot::channel();
     let delivery = &here.node().parts().unwrap().delivery;
-    delivery.send(DeliveryMessage::Subscribe { topic: room.clone(), sender, added });
+    let stream = TopicStream { topic: room.clone(), sender, misses: Arc::default() };
+    delivery.send(DeliveryMessage::Subscribe { stream, added });
     assert!(is_subscribed(here, &room).await);
     assert_eq!(subscribed.try_recv(), Err(TryRecvError::Empty), "the requests may overtake each other");
     network.heal();

@@ -164,7 +164,8 @@ async fn subscribing_fails_without_a_storage_backend() {
         let (_cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
         let followed = FleetingClient::new(&context, "a").follow().await;
         assert_eq!(followed.is_err_and(|error| error.to_string().contains("no storage backend")), !has_storage);
-        assert_eq!(GOSSIP.publish(&context, &1).await.is_ok(), has_storage);
+        assert_eq!(NEWS.publish(&context, &1).await.is_ok(), has_storage);
+        assert_eq!(GOSSIP.publish(&context, &1).await, Ok(()));
     }
 }
 

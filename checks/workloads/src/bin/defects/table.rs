@@ -254,7 +254,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "DroppedMessage",
         rule: "subscriber_misses_no_durable_message",
-        file: "actors/src/system/topic/typed/dispatcher.rs",
+        file: "actors/src/system/topic/handlers.rs",
         text: "Err(error) if is_reached &&",
         replacement: "Err(_) if $ON => Outcome::Handled, $0",
     },

@@ -2,4 +2,165 @@
 
 use crate::table::Defect;
 
-pub(super) const DEFECTS: &[Defect] = &[];
+pub(super) const DEFECTS: &[Defect] = &[
+    // An at-most-once message goes through the stored topic.
+    Defect {
+        name: "StoredLiveMessage",
+        rule: "topics::publishing::publishing_needs_no_commit_and_no_database",
+        file: "actors/src/system/topic/typed/topic.rs",
+        text: "!self.is_durable && is_supported(",
+        replacement: "!$ON && $0",
+    },
+    // A message leaves before its turn has ended.
+    Defect {
+        name: "EarlyLiveMessage",
+        rule: "topics::publishing::undone_turn_publishes_nothing",
+        file: "actors/src/system/topic/typed/topic.rs",
+        text: "Ok(message) => turn.after_commit(",
+        replacement: "Ok(message) if $ON => Route::Direct.push(&node, &topic, message, source), $0",
+    },
+    // A topic does not recognize a batch that is sent again.
+    Defect {
+        name: "RepeatedBatch",
+        rule: "topics::publishing::retried_batch_is_published_once",
+        file: "core/src/topic/live/publishers.rs",
+        text: "known.sequence.saturating_sub(batch.sequence)",
+        replacement: "if $ON { 0 } else { $0 }",
+    },
+    // An activation ends while its messages are queued.
+    Defect {
+        name: "OvertakenPublication",
+        rule: "topics::publishing::messages_of_a_moving_grain_keep_their_order",
+        file: "actors/src/grain/cell/published.rs",
+        text: "if !self.stopped.load(Ordering::Acquire)",
+        replacement: "$0 && !$ON",
+    },
+    // A full outbox drops messages without counting them.
+    Defect {
+        name: "SilentOutbox",
+        rule: "topics::publishing::full_outbox_is_reported_to_the_readers",
+        file: "actors/src/node/tables/topics/outbox.rs",
+        text: "self.lost += 1;",
+        replacement: "if !$ON { $0 }",
+    },
+    // A topic does not notice that the queue of a publisher is gone.
+    Defect {
+        name: "SilentPublisherCrash",
+        rule: "topics::publishing::crash_of_a_publisher_is_reported_to_the_readers",
+        file: "core/src/topic/live/publishers.rs",
+        text: "batch.queue_on.take()",
+        replacement: "$0.filter(|_| !$ON)",
+    },
+    // A member shuts down without waiting for its topics and publications.
+    Defect {
+        name: "UnflushedTopics",
+        rule: "topics::streams::deploy_neither_loses_nor_delays_a_message",
+        file: "actors/src/cluster/instance.rs",
+        text: "node.topics.closing.cancel();",
+        replacement: "if $ON { return; } $0",
+    },
+    // A live topic leaves no state to its next activation.
+    Defect {
+        name: "NoTopicHandover",
+        rule: "topics::streams::deploy_loses_no_message_of_a_durable_topic",
+        file: "actors/src/system/topic/live/actor.rs",
+        text: "if !topic.is_idle()",
+        replacement: "$0 && !$ON",
+    },
+    // A live topic does not look for a state on its own member.
+    Defect {
+        name: "NoLocalHandover",
+        rule: "topics::streams::quick_moves_lose_no_message",
+        file: "actors/src/system/topic/handover.rs",
+        text: "next_part(node, &request)",
+        replacement: "if $ON { return None; } $0",
+    },
+    // A slow stream is not told what it has lost.
+    Defect {
+        name: "SilentLag",
+        rule: "topics::streams::stopped_reader_delays_nobody_and_learns_its_loss",
+        file: "actors/src/node/tables/topics/feed.rs",
+        text: "self.missed = self.missed.saturating_add(dropped);",
+        replacement: "if !$ON { $0 }",
+    },
+    // A reader is not told that the topic has begun a new epoch.
+    Defect {
+        name: "SilentTopicCrash",
+        rule: "topics::streams::crash_of_the_topic_is_reported_without_a_later_message",
+        file: "core/src/topic/live/readers.rs",
+        text: "has_lost_epoch.into()",
+        replacement: "if $ON { 0 } else { $0 }",
+    },
+    // The streams of older clients are not handed over.
+    Defect {
+        name: "ForgottenOlderClient",
+        rule: "topics::streams::older_client_keeps_its_stream_in_a_deploy",
+        file: "core/src/topic/live.rs",
+        text: "let mut work = Work::default();",
+        replacement: "let streams = if $ON { PushedStreams::default() } else { streams }; $0",
+    },
+    // A grain reads its subscription for each message.
+    Defect {
+        name: "UncachedSubscription",
+        rule: "topics::grains::handler_needs_no_commit_and_no_database",
+        file: "actors/src/persistence/driver/subscriptions.rs",
+        text: "let is_unknown =",
+        replacement: "$0 $ON ||",
+    },
+    // A subscription commits before the live topic knows it.
+    Defect {
+        name: "UnannouncedSubscription",
+        rule: "topics::grains::grain_receives_exactly_what_follows_its_subscription",
+        file: "actors/src/persistence/driver/published.rs",
+        text: "drop(timeout(ANNOUNCEMENT_TIMEOUT,",
+        replacement: "if $ON { return; } $0",
+    },
+    // A grain remembers a subscription that it has ended.
+    Defect {
+        name: "StaleSubscription",
+        rule: "topics::grains::no_handler_runs_after_unsubscribing",
+        file: "actors/src/persistence/driver/published.rs",
+        text: "cache.forget(&topic.identity);",
+        replacement: "if !$ON { $0 }",
+    },
+    // The positions of the grains are not handed over.
+    Defect {
+        name: "ForgottenGrains",
+        rule: "topics::grains::grain_misses_nothing_in_a_deploy",
+        file: "core/src/topic/live.rs",
+        text: "grains.resume_load(&mut work);",
+        replacement: "if $ON { grains = Grains::default(); } $0",
+    },
+    // A topic gives up reading its subscribers.
+    Defect {
+        name: "UnreadSubscribers",
+        rule: "topics::grains::subscription_outlasts_a_crash_and_an_outage",
+        file: "core/src/topic/live/grains.rs",
+        text: "None if self.was_loaded",
+        replacement: "$0 || $ON",
+    },
+    // An untyped topic forgets its clients when it moves.
+    Defect {
+        name: "ForgottenClient",
+        rule: "topics::untyped::client_misses_nothing_in_a_deploy",
+        file: "actors/src/system/topic/untyped/actor.rs",
+        text: "nodes.extend(clients);",
+        replacement: "if !$ON { $0 }",
+    },
+    // A full untyped stream does not count what it drops.
+    Defect {
+        name: "SilentFullStream",
+        rule: "topics::untyped::full_stream_reports_its_gap_in_order",
+        file: "actors/src/system/topic/untyped/delivery.rs",
+        text: "self.misses.add(dropped);",
+        replacement: "if !$ON { $0 }",
+    },
+    // An untyped stream ignores a new session.
+    Defect {
+        name: "IgnoredSession",
+        rule: "topics::untyped::crash_of_the_topic_is_reported",
+        file: "actors/src/node/tables/topics/misses.rs",
+        text: "before != session",
+        replacement: "$0 && !$ON",
+    },
+];

@@ -1,0 +1,34 @@
+//! What a node keeps for topics outside their activations.
+
+#[cfg(feature = "serde")]
+pub(crate) mod feed;
+pub(crate) mod handovers;
+pub(crate) mod misses;
+pub(crate) mod outbox;
+pub(crate) mod work;
+
+use std::sync::atomic::AtomicU64;
+
+use tokio_util::sync::CancellationToken;
+
+#[cfg(feature = "serde")]
+use self::feed::Feeds;
+use self::handovers::Handovers;
+use self::outbox::Outbox;
+use self::work::PendingWork;
+
+#[derive(Default)]
+pub(crate) struct Topics {
+    /// The at-most-once publications of this node.
+    pub(crate) outbox: Outbox,
+    /// The messages that the stored topics of this member pass on.
+    pub(crate) relay: Outbox,
+    #[cfg(feature = "serde")]
+    pub(crate) feeds: Feeds,
+    pub(crate) handovers: Handovers,
+    /// The hash of the last topology in which all members supported live topics.
+    pub(crate) supported_in: AtomicU64,
+    /// Cancelled once the grains have drained.
+    pub(crate) closing: CancellationToken,
+    pub(crate) work: PendingWork,
+}

@@ -1,0 +1,86 @@
+//! What an activation remembers of its subscriptions to at-most-once topics, so that a message needs no storage.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use gristmill_core::topic::log::{Admission, LiveNumber, Published};
+use gristmill_messages::ClusterIdentity;
+
+use crate::runtime::sync::lock;
+
+#[derive(Default)]
+pub(crate) struct SubscriptionCache(Mutex<CacheState>);
+
+#[derive(Default)]
+struct CacheState {
+    /// By the name of the topic's grain.
+    topics: BTreeMap<String, Status>,
+    last_update: u64,
+}
+
+/// Identifies a read or a commit. Its result is ignored if the subscription has changed again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct UpdateId(u64);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    /// A turn has subscribed. This remains if the turn is undone.
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains subscribe"))]
+    Committing(UpdateId),
+    Reading(UpdateId),
+    /// With the last message that was admitted.
+    Subscribed(LiveNumber),
+    Unsubscribed,
+}
+
+impl SubscriptionCache {
+    /// Returns `None` if the grain is known to be subscribed already.
+    #[cfg(feature = "serde")]
+    pub(crate) fn begin_commit(&self, topic: &str) -> Option<UpdateId> {
+        let mut state = lock(&self.0);
+        let is_subscribed = matches!(state.topics.get(topic), Some(Status::Subscribed(_)));
+        (!is_subscribed).then(|| state.begin(topic, Status::Committing))
+    }
+
+    /// Returns `None` if the subscription is known, or is being read.
+    pub(super) fn begin_read(&self, topic: &str) -> Option<UpdateId> {
+        let mut state = lock(&self.0);
+        let is_unknown = matches!(state.topics.get(topic), None | Some(Status::Committing(_)));
+        is_unknown.then(|| state.begin(topic, Status::Reading))
+    }
+
+    /// `is_subscribed` is `None` after a failure.
+    pub(crate) fn finish(&self, topic: &str, update: UpdateId, is_subscribed: Option<bool>) {
+        let topics = &mut lock(&self.0).topics;
+        if !matches!(topics.get(topic), Some(Status::Committing(id) | Status::Reading(id)) if *id == update) {
+            return;
+        }
+        match is_subscribed {
+            Some(true) => topics.insert(topic.into(), Status::Subscribed(LiveNumber::default())),
+            Some(false) => topics.insert(topic.into(), Status::Unsubscribed),
+            None => topics.remove(topic),
+        };
+    }
+
+    #[cfg(feature = "serde")]
+    pub(super) fn forget(&self, topic: &str) {
+        lock(&self.0).topics.remove(topic);
+    }
+
+    pub(super) fn admit(&self, published: Published, grain: &ClusterIdentity) -> Admission {
+        match lock(&self.0).topics.get_mut(&published.topic.identity) {
+            Some(Status::Subscribed(last)) => published.admit_live(grain, last),
+            Some(Status::Unsubscribed) => Admission::Unsubscribed,
+            Some(Status::Committing(_) | Status::Reading(_)) | None => Admission::Early,
+        }
+    }
+}
+
+impl CacheState {
+    fn begin(&mut self, topic: &str, status: fn(UpdateId) -> Status) -> UpdateId {
+        self.last_update += 1;
+        let update = UpdateId(self.last_update);
+        self.topics.insert(topic.into(), status(update));
+        update
+    }
+}

@@ -1,0 +1,48 @@
+//! Sends messages of a typed topic to a subscribed grain, and classifies its answers.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gristmill_core::topic::log::{Outcome, Published};
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+
+use crate::call::Reply;
+use crate::call::request_error::RequestError;
+use crate::call::reserved::{DEFER, EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
+use crate::node::context::ClusterContext;
+
+/// How long a delivery waits for its answer. A handler that takes longer still runs to its end.
+pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) async fn call_handlers(
+    cluster: &ClusterContext,
+    grain: &ClusterIdentity,
+    calls: &[Published],
+) -> Vec<Outcome> {
+    // Not idempotent: whether a message may be delivered again is the topic's decision.
+    let grain = cluster.grain(grain).deadline(DELIVERY_TIMEOUT);
+    let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
+    let answers = join_all(calls.iter().map(call)).await;
+    let is_reached = answers.first().is_some_and(Result::is_ok);
+    answers.into_iter().map(|answer| outcome(answer, is_reached)).collect()
+}
+
+/// `is_reached` is set if the first call of the delivery has succeeded.
+fn outcome(answer: Result<Reply, RequestError>, is_reached: bool) -> Outcome {
+    match answer {
+        Ok(reply) => match reply.name() {
+            EARLY => Outcome::Early,
+            DEFER => Outcome::Defer,
+            UNSUBSCRIBED => Outcome::Unsubscribed,
+            PASSED => reply.data.decode().map_or_else(|error| Outcome::Failed(error.to_string()), Outcome::Passed),
+            _ => Outcome::Handled,
+        },
+        Err(RequestError::Rejected(error)) if error.is_final() => Outcome::Refused(error.to_string()),
+        Err(RequestError::Rejected(error)) => Outcome::Failed(error.to_string()),
+        // The window was longer than the mailbox. The message is sent again, even if it is not durable.
+        Err(error) if is_reached && !error.may_have_run() => Outcome::Early,
+        Err(error) if error.may_have_run() => Outcome::Unanswered(error.to_string()),
+        Err(error) => Outcome::Unreached(error.to_string()),
+    }
+}

@@ -1,0 +1,246 @@
+//! The grain of a live topic.
+
+use std::collections::BTreeMap;
+use std::mem::{replace, take};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::topic::live::{Batch, LiveTopic, Publication, Read, TICK};
+use gristmill_core::topic::log::Subscription;
+use gristmill_core::topic::{PublishReceipt, Subscriber};
+use gristmill_messages::TopologyVersion;
+use gristmill_messages::cluster::{
+    PubSubBatchTransport, PublicationsResponse, PublishResponse, SubscribeResponse, UnsubscribeResponse,
+};
+use gristmill_storage::internal::random;
+use prost::Message;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+
+use super::protocol::{CLOSE, DELETED, PUBLISH, READ, REMOVE, REPORT, STORED, SUBSCRIBE, name_of};
+use super::{delivery, subscribers};
+use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::grain::{Answer, GrainContext, HostedCall};
+use crate::runtime::ractor_features::local_message;
+use crate::runtime::timer::Timer;
+use crate::system::topic::protocol::max_call_bytes;
+use crate::system::topic::untyped::{TopicRequest, subscribed_members};
+use crate::system::topic::{CONFIG, handover};
+
+/// The number of ticks without a call after which an idle topic is deactivated.
+const IDLE_TICKS: u32 = 6;
+
+pub(crate) struct LiveActor;
+
+pub(crate) enum LiveMessage {
+    Call(HostedCall),
+    Tick,
+    /// The stored subscribers, unless they could not be read.
+    Loaded(Option<Vec<Subscription>>),
+}
+
+local_message!(LiveMessage);
+
+impl From<HostedCall> for LiveMessage {
+    fn from(call: HostedCall) -> Self {
+        Self::Call(call)
+    }
+}
+
+pub(crate) struct LiveState {
+    context: Arc<GrainContext>,
+    topic: LiveTopic,
+    /// By the id of the reader.
+    reads: BTreeMap<u64, WaitingRead>,
+    /// The version of the last topology that was applied.
+    seen: TopologyVersion,
+    idle_ticks: u32,
+    _ticks: Timer,
+}
+
+struct WaitingRead {
+    read: Read,
+    answer: Answer,
+    /// It is answered even without news, so that it renews its lease.
+    is_due: bool,
+}
+
+#[async_trait]
+impl Actor for LiveActor {
+    type Msg = LiveMessage;
+    type State = LiveState;
+    type Arguments = Arc<GrainContext>;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<LiveMessage>,
+        context: Arc<GrainContext>,
+    ) -> Result<LiveState, ActorProcessingErr> {
+        let (snapshot, members) = tokio::join!(handover::take(&context), subscribed_members(&context));
+        let mut topic = snapshot.map_or_else(|| LiveTopic::new(random()), LiveTopic::restore);
+        for member in members {
+            if let Subscriber::Member(member) = member {
+                topic.subscribe_node(member.to_string());
+            }
+        }
+
+        let mut ticks = Timer::default();
+        ticks.repeat(&myself, TICK, || LiveMessage::Tick);
+        let seen = TopologyVersion::default();
+        Ok(LiveState { context, topic, reads: BTreeMap::new(), seen, idle_ticks: 0, _ticks: ticks })
+    }
+
+    async fn post_stop(&self, _: ActorRef<LiveMessage>, state: &mut LiveState) -> Result<(), ActorProcessingErr> {
+        let topic = replace(&mut state.topic, LiveTopic::new(0));
+        if !topic.is_idle() {
+            handover::leave(&state.context, &topic.into_snapshot());
+        }
+        for waiting in take(&mut state.reads).into_values() {
+            waiting.answer.refuse(NotDeliveredReason::Stopping);
+        }
+        Ok(())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<LiveMessage>,
+        message: LiveMessage,
+        state: &mut LiveState,
+    ) -> Result<(), ActorProcessingErr> {
+        state.follow_topology();
+        match message {
+            LiveMessage::Call(call) => call.open(|call, answer| state.handle_call(&call, answer)),
+            LiveMessage::Tick => state.tick(),
+            LiveMessage::Loaded(subscriptions) => state.topic.loaded(subscriptions),
+        }
+        state.perform_work(&myself);
+        Ok(())
+    }
+}
+
+impl LiveState {
+    fn follow_topology(&mut self) {
+        let topology = self.context.cluster().topology();
+        if replace(&mut self.seen, topology.version()) != topology.version() {
+            self.topic.topology_changed(|member| member.parse().is_ok_and(|member| topology.is_blocked(member)));
+        }
+    }
+
+    fn handle_call(&mut self, call: &Call<'_>, answer: Answer) {
+        self.idle_ticks = 0;
+        if call.name() != READ {
+            answer.send(self.apply(call));
+            self.answer_reads();
+            return;
+        }
+        match call.decode_unnamed() {
+            Ok(_) if self.reads.len() >= CONFIG.max_subscribers => answer.refuse(NotDeliveredReason::Overloaded),
+            Ok(read) => self.answer_or_keep(WaitingRead { read, answer, is_due: false }),
+            Err(error) => answer.send(Err(error.into())),
+        }
+    }
+
+    fn apply(&mut self, call: &Call<'_>) -> Result<Reply, GrainError> {
+        match call.name() {
+            PUBLISH => {
+                let batch: Batch = decode_copy(&call.data())?;
+                return Reply::message(&self.topic.publish(batch));
+            }
+            CLOSE => {
+                let reader = call.decode_unnamed()?;
+                self.reads.remove(&reader);
+                self.topic.remove_reader(reader);
+            }
+            REPORT => self.topic.report(&call.decode_unnamed()?),
+            SUBSCRIBE => self.topic.subscribe_grain(call.decode_unnamed()?),
+            REMOVE => self.topic.remove_grain(&call.decode_unnamed()?),
+            STORED => self.topic.subscription_stored(&call.decode_unnamed()?),
+            DELETED => self.topic.subscription_deleted(&call.decode_unnamed()?),
+            _ => return self.apply_untyped(TopicRequest::read(call)?),
+        }
+        Reply::empty()
+    }
+
+    fn apply_untyped(&mut self, request: TopicRequest) -> Result<Reply, GrainError> {
+        let receipt = PublishResponse::from(&PublishReceipt::default());
+        match request {
+            TopicRequest::Subscribe(Subscriber::Member(node)) => {
+                self.topic.subscribe_node(node.to_string());
+                Reply::message(&SubscribeResponse {})
+            }
+            TopicRequest::Unsubscribe(Subscriber::Member(node)) => {
+                self.topic.unsubscribe_node(&node.to_string());
+                Reply::message(&UnsubscribeResponse {})
+            }
+            TopicRequest::Subscribe(Subscriber::Grain(_)) | TopicRequest::Unsubscribe(Subscriber::Grain(_)) => {
+                Err(GrainError::new(ErrorCode::InvalidArgument, "this name is reserved for a typed topic"))
+            }
+            TopicRequest::Publish(batch) => {
+                self.append_untyped(&batch)?;
+                Reply::message(&receipt)
+            }
+            TopicRequest::PublishMany(batches) => {
+                for batch in batches {
+                    self.append_untyped(&batch)?;
+                }
+                Reply::message(&PublicationsResponse { last: Some(receipt), taken: Vec::new() })
+            }
+        }
+    }
+
+    fn append_untyped(&mut self, batch: &[u8]) -> Result<(), GrainError> {
+        let PubSubBatchTransport { envelopes, .. } = decode_copy(batch)?;
+        let publication = |json| Publication { json, context: Bytes::new(), is_for_streams_only: true };
+        self.topic.append(envelopes.into_iter().map(|envelope| publication(envelope.message_data)).collect());
+        Ok(())
+    }
+
+    fn tick(&mut self) {
+        self.topic.tick();
+        for waiting in self.reads.values_mut() {
+            waiting.is_due = true;
+        }
+        self.answer_reads();
+
+        self.idle_ticks = self.idle_ticks.saturating_add(1);
+        if self.idle_ticks >= IDLE_TICKS && self.topic.is_idle() {
+            self.context.stop();
+        }
+    }
+
+    fn answer_reads(&mut self) {
+        for waiting in take(&mut self.reads).into_values() {
+            self.answer_or_keep(waiting);
+        }
+    }
+
+    fn answer_or_keep(&mut self, waiting: WaitingRead) {
+        match self.topic.read(&waiting.read, max_call_bytes(self.context.cluster().instance())) {
+            Some(messages) if waiting.is_due || messages.is_news_for(&waiting.read) => {
+                waiting.answer.send(Ok(Reply::encoded("", messages.encode_to_vec().into())));
+            }
+            _ => drop(self.reads.insert(waiting.read.reader, waiting)),
+        }
+    }
+
+    fn perform_work(&mut self, myself: &ActorRef<LiveMessage>) {
+        let work = self.topic.take_work();
+        let cluster = self.context.cluster();
+        let topic = name_of(self.context.identity()).unwrap_or_default();
+        delivery::log_losses(cluster.instance(), topic, work.losses);
+        for delivery in work.deliveries {
+            delivery::spawn(cluster.clone(), topic.into(), delivery);
+        }
+        if work.loads_subscribers {
+            let loading = subscribers::load(cluster.clone(), topic.into());
+            let myself = myself.clone();
+            self.context.spawn(async move { drop(myself.cast(LiveMessage::Loaded(loading.await))) });
+        }
+    }
+}
+
+/// Copies the data, so that a message in memory does not keep the buffer of a connection alive.
+fn decode_copy<M: Message + Default>(data: &[u8]) -> Result<M, GrainError> {
+    M::decode(Bytes::copy_from_slice(data))
+        .map_err(|error| GrainError::new(ErrorCode::InvalidArgument, error.to_string()))
+}

@@ -1,0 +1,67 @@
+//! Carries out a delivery of a live topic. It outlives the activation, so that a move neither waits for a subscriber
+//! nor loses its answers.
+
+use gristmill_core::topic::live::{Delivery, Loss};
+use gristmill_core::topic::log::Outcome;
+use gristmill_core::topic::{DeliveryStatus, Subscriber};
+use gristmill_messages::logging;
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+
+use super::protocol::{self, REPORT};
+use crate::node::Node;
+use crate::node::context::ClusterContext;
+use crate::node::topics::work::TopicWork;
+use crate::system::topic::handlers::{DELIVERY_TIMEOUT, call_handlers};
+use crate::system::topic::protocol::{json_batch, typed};
+use crate::system::topic::untyped;
+use crate::telemetry::warn_throttled;
+
+pub(super) fn spawn(cluster: ClusterContext, topic: String, delivery: Delivery) {
+    let work = cluster.instance().topics.work.begin(TopicWork::Delivery);
+    tokio::spawn(async move {
+        cluster.instance().end_of_streams.run_until_cancelled(deliver(&cluster, &topic, &delivery)).await;
+        drop(work);
+    });
+}
+
+pub(super) fn log_losses(node: &Node, topic: &str, losses: Vec<Loss>) {
+    for Loss { subscriber, count, error } in losses {
+        node.telemetry.metrics.missed_topic_messages.add(count);
+        warn_throttled!(node, topic, subscriber, error, count, "a subscriber has missed messages of a topic");
+    }
+}
+
+async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
+    let began = Instant::now();
+    let outcomes = match &delivery.subscription {
+        Some(subscription) => {
+            call_handlers(cluster, &subscription.grain, &delivery.calls(&typed(topic), subscription)).await
+        }
+        None => vec![send_to_node(cluster, topic, delivery).await; delivery.messages.len()],
+    };
+
+    let mut losses = Vec::new();
+    let report = delivery.report(&outcomes, began.elapsed(), &mut losses);
+    log_losses(cluster.instance(), topic, losses);
+    if let Some(backoff) = delivery.backoff(&report) {
+        sleep(backoff).await;
+    }
+
+    let grain = cluster.grain(protocol::grain(topic)).idempotent().deadline(DELIVERY_TIMEOUT);
+    if let Err(error) = grain.request_encoded(REPORT, report.encode_to_vec().into()).await {
+        logging::debug!(topic, %error, "failed to report a delivery to its topic");
+    }
+}
+
+async fn send_to_node(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Outcome {
+    let Ok(node) = delivery.node().parse() else { return Outcome::Unreached("an invalid node id".into()) };
+    let batch = vec![json_batch(delivery.messages.iter().map(|message| &message.json)).into()];
+    let accepted = untyped::deliver(cluster, &Subscriber::Member(node), &protocol::grain(topic).identity, batch).await;
+    match accepted.status {
+        DeliveryStatus::Delivered => Outcome::Handled,
+        // A client connects only once it has noticed the move.
+        DeliveryStatus::NoLongerReachable => Outcome::Early,
+        status => Outcome::Unanswered(format!("{status:?}")),
+    }
+}

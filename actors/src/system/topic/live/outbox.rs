@@ -1,0 +1,257 @@
+//! Batches a node's messages for each live topic. One batch is in flight at a time, which keeps them in order.
+//!
+//! A message waits for the request timeout at most. If that of a turn is dropped, the topic tells its readers.
+
+use std::fmt::Display;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::topic::live::Publication;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::sender::{BACKOFF, Sender, lost_with_member};
+use crate::call::request_error::RequestError;
+use crate::node::Node;
+use crate::node::context::ClusterContext;
+use crate::node::topics::outbox::{Outbox, Queue, Queued, Source};
+use crate::node::topics::work::{TopicWork, WorkGuard};
+use crate::runtime::sync::lock;
+use crate::runtime::timer::deadline_in;
+use crate::system::topic::protocol::max_call_bytes;
+use crate::telemetry::warn_throttled;
+
+/// How long an empty queue is kept. It is well within the time for which the topic remembers a publisher.
+const LINGER: Duration = Duration::from_secs(10);
+
+/// The head start of a message that goes through the stored topic.
+#[cfg(feature = "serde")]
+const UPGRADE_PAUSE: Duration = Duration::from_millis(500);
+
+/// A reader takes the batches of this many publishers at once, so that it keeps up with them.
+const BATCHES_PER_READ: usize = 8;
+
+/// Selects one of the outboxes of a node.
+#[derive(Clone, Copy)]
+pub(crate) enum Route {
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only typed topics publish directly"))]
+    Direct,
+    /// From a stored topic.
+    Relay,
+}
+
+/// Empties the queue of one topic.
+struct SendTask {
+    node: Arc<Node>,
+    route: Route,
+    topic: String,
+    sender: Sender,
+    /// Taken from the queue, and not yet accepted.
+    batch: Vec<Queued>,
+    has_unreported_loss: bool,
+    /// Set while the topic expects further messages of turns.
+    open: Option<WorkGuard>,
+    has_queue: bool,
+}
+
+/// Delays the direct messages, so that at the end of an upgrade they do not overtake one in the stored topic's inbox.
+#[cfg(feature = "serde")]
+pub(crate) fn pause(node: &Node, topic: &str) {
+    if super::protocol::is_valid_name(topic) {
+        *lock(&node.topics.outbox.paused_until) = Some(deadline_in(UPGRADE_PAUSE));
+    }
+}
+
+impl Route {
+    pub(crate) fn push(self, node: &Arc<Node>, topic: &str, message: Publication, source: Source) {
+        let deadline = deadline_in(node.config.request_timeout);
+        self.change_queue(node, topic, |queue| queue.push(Queued { message, deadline, source }));
+    }
+
+    /// Tells the readers of messages that may exist, but will not be sent.
+    pub(crate) fn record_loss(self, node: &Arc<Node>, topic: &str, count: u64) {
+        self.change_queue(node, topic, |queue| queue.lost += count);
+    }
+
+    pub(crate) async fn resumed(self, node: &Node) {
+        let paused_until = *lock(&self.outbox(node).paused_until);
+        if let Some(end) = paused_until.filter(|end| *end > Instant::now()) {
+            sleep_until(end).await;
+        }
+    }
+
+    fn change_queue(self, node: &Arc<Node>, topic: &str, change: impl FnOnce(&mut Queue)) {
+        let queues = &self.outbox(node).queues;
+        let mut is_new = false;
+        let mut queue = queues.get_mut(topic).unwrap_or_else(|| {
+            let entry = queues.entry(topic.into());
+            is_new = matches!(entry, dashmap::Entry::Vacant(_));
+            entry.or_default()
+        });
+        let changed = queue.is_empty().then(|| Arc::clone(&queue.changed));
+        change(&mut queue);
+        drop(queue);
+
+        match changed {
+            Some(changed) if is_new => drop(node.runtime.spawn(SendTask::new(node, self, topic).run(changed))),
+            Some(changed) => changed.notify_one(),
+            None => {}
+        }
+    }
+
+    fn outbox(self, node: &Node) -> &Outbox {
+        match self {
+            Self::Direct => &node.topics.outbox,
+            Self::Relay => &node.topics.relay,
+        }
+    }
+}
+
+impl SendTask {
+    fn new(node: &Arc<Node>, route: Route, topic: &str) -> Self {
+        Self {
+            node: Arc::clone(node),
+            route,
+            topic: topic.into(),
+            sender: Sender::new(&ClusterContext::new(Arc::clone(node)), topic),
+            batch: Vec::new(),
+            has_unreported_loss: false,
+            open: None,
+            has_queue: true,
+        }
+    }
+
+    async fn run(mut self, changed: Arc<Notify>) {
+        while self.has_queue {
+            self.route.resumed(&self.node).await;
+            self.refill();
+            if !self.batch.is_empty() || self.has_unreported_loss {
+                self.send().await;
+            } else if !self.await_message(&changed).await {
+                self.close().await;
+                let queues = &self.route.outbox(&self.node).queues;
+                self.has_queue = queues.remove_if(&self.topic, |_, queue| queue.is_empty()).is_none();
+            }
+        }
+    }
+
+    fn refill(&mut self) {
+        let Some(mut queue) = self.route.outbox(&self.node).queues.get_mut(&self.topic) else { return };
+        if self.batch.is_empty() {
+            self.batch = queue.take_batch(max_call_bytes(&self.node) / BATCHES_PER_READ);
+        }
+        let lost = take(&mut queue.lost);
+        drop(queue);
+        self.record_loss(lost, &"the queue of this node was full, or a commit has failed");
+    }
+
+    /// Returns `false` if the queue should be removed instead.
+    async fn await_message(&self, changed: &Notify) -> bool {
+        tokio::select! {
+            biased;
+            () = changed.notified() => true,
+            () = self.node.topics.closing.cancelled() => false,
+            () = self.node.end_of_streams.cancelled() => false,
+            () = sleep(LINGER) => false,
+        }
+    }
+
+    async fn send(&mut self) {
+        if self.batch.iter().any(Queued::is_of_turn) {
+            self.open.get_or_insert_with(|| self.node.topics.work.begin(TopicWork::OpenQueue));
+            self.sender.publisher.queue_on.get_or_insert_with(|| self.node.me.id.to_string());
+        } else if self.node.topics.closing.is_cancelled() {
+            self.sender.publisher.queue_on = None;
+        }
+
+        match self.attempt().await {
+            Ok(in_doubt) => {
+                self.has_unreported_loss = false;
+                self.open.take_if(|_| self.sender.publisher.queue_on.is_none());
+                if in_doubt > 0 {
+                    // The topic has counted these.
+                    let lost = self.finish(in_doubt, &Err(lost_with_member()));
+                    self.log_loss(lost, &lost_with_member());
+                }
+                self.finish(self.batch.len(), &Ok(()));
+            }
+            Err(error) => self.give_up_oldest(&error).await,
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<usize, RequestError> {
+        let oldest = self.batch.first().map(|queued| queued.deadline);
+        let deadline = oldest.unwrap_or_else(|| deadline_in(self.node.config.request_timeout));
+        let messages = self.batch.iter().map(|queued| queued.message.clone()).collect();
+        if self.open.is_none() && oldest.is_some() {
+            return self.sender.send(messages, deadline).await;
+        }
+        // Once this instance has ended, the next activations of its grains may have published later messages.
+        let sent = self.node.end_of_streams.run_until_cancelled(self.sender.send(messages, deadline)).await;
+        sent.unwrap_or_else(|| Err(RequestError::UnknownOutcome { detail: "this node has stopped".into() }))
+    }
+
+    /// Fails the messages that have no time for another attempt.
+    async fn give_up_oldest(&mut self, error: &RequestError) {
+        let has_ended = self.node.end_of_streams.is_cancelled();
+        let is_final = has_ended || matches!(error, RequestError::UnknownKind { .. } | RequestError::NotRunning);
+        let next_attempt = deadline_in(2 * BACKOFF);
+        let expired = self.batch.iter().take_while(|queued| is_final || queued.deadline <= next_attempt).count();
+        let lost = self.finish(expired.max(1), &Err(error.clone()));
+        self.record_loss(lost, error);
+
+        if has_ended {
+            // The topic infers the loss from the queue that was not closed.
+            self.has_unreported_loss = false;
+            self.open = None;
+        } else {
+            sleep(BACKOFF).await;
+        }
+    }
+
+    /// Removes the oldest messages of the batch, and answers their callers. Returns the number that have none.
+    fn finish(&mut self, count: usize, outcome: &Result<(), RequestError>) -> u64 {
+        let count = count.min(self.batch.len());
+        self.sender.publisher.advance(count);
+        let mut of_turns = 0;
+        for queued in self.batch.drain(..count) {
+            match queued.source {
+                Source::Caller(caller) => drop(caller.send(outcome.clone())),
+                Source::Turn { .. } => of_turns += 1,
+            }
+        }
+        of_turns
+    }
+
+    /// Tells the topic that no message is left. If that fails, its readers are told of a possible loss.
+    async fn close(&mut self) {
+        if self.open.is_some() {
+            self.sender.publisher.queue_on = None;
+            drop(self.attempt().await);
+            self.open = None;
+        }
+    }
+
+    fn record_loss(&mut self, count: u64, error: &impl Display) {
+        self.sender.publisher.record_loss(count);
+        self.has_unreported_loss |= count > 0;
+        self.log_loss(count, error);
+    }
+
+    fn log_loss(&self, count: u64, error: &impl Display) {
+        if count > 0 {
+            self.node.telemetry.metrics.missed_topic_messages.add(count);
+            warn_throttled!(self.node, topic = self.topic, count, %error, "messages may not have reached their topic");
+        }
+    }
+}
+
+/// If the runtime has ended, the callers in the queue would wait forever.
+impl Drop for SendTask {
+    fn drop(&mut self) {
+        if self.has_queue {
+            self.route.outbox(&self.node).queues.remove(&self.topic);
+        }
+    }
+}

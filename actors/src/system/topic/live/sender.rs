@@ -1,0 +1,91 @@
+//! Sends one batch at a time to a live topic, and retries it without duplicates.
+
+use std::time::Duration;
+
+use gristmill_core::topic::live::{Publication, Publisher};
+use gristmill_core::topic::log::Publish;
+use gristmill_storage::internal::random;
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+
+use super::protocol::{self, PUBLISH, is_from_older_member};
+use crate::call::request_error::RequestError;
+use crate::node::context::ClusterContext;
+use crate::request::GrainRef;
+use crate::system::topic::protocol::{enqueue, json_batch};
+use crate::system::topic::untyped;
+
+pub(super) const BACKOFF: Duration = Duration::from_millis(50);
+
+/// The number of messages in a batch for an older member. They must fit into the buffer of a stream.
+const OLDER_BATCH: usize = 256;
+
+pub(crate) struct Sender {
+    grain: GrainRef,
+    pub(crate) publisher: Publisher,
+}
+
+impl Sender {
+    pub(crate) fn new(cluster: &ClusterContext, topic: &str) -> Self {
+        Self { grain: cluster.grain(protocol::grain(topic)), publisher: Publisher::new(random()) }
+    }
+
+    /// Sends the messages that follow those that the publisher has [passed](Publisher::advance). Returns the number of
+    /// leading ones whose outcome is unknown for good, because the topic's member has failed.
+    pub(crate) async fn send(&mut self, messages: Vec<Publication>, deadline: Instant) -> Result<usize, RequestError> {
+        let mut batch = self.publisher.batch(messages);
+        loop {
+            // Not idempotent, because the topic must learn which attempts are retries.
+            let grain = self.grain.clone().deadline(deadline.saturating_duration_since(Instant::now()));
+            let error = match grain.request_encoded(PUBLISH, batch.encode_to_vec().into()).await {
+                Ok(reply) => return Ok(reply.data.decode::<u32>().unwrap_or_default() as usize),
+                Err(error) => error,
+            };
+            if is_from_older_member(&error) {
+                return self.send_to_older_member(&batch.messages).await;
+            }
+            if !error.may_have_run() {
+                let is_unknown = self.publisher.is_in_doubt() && error != RequestError::NotRunning;
+                return Err(if is_unknown {
+                    RequestError::UnknownOutcome { detail: error.to_string() }
+                } else {
+                    error
+                });
+            }
+
+            self.publisher.unanswered(batch.messages.len());
+            if Instant::now() + BACKOFF >= deadline {
+                return Err(error);
+            }
+            sleep(BACKOFF).await;
+            batch = self.publisher.batch(batch.messages);
+        }
+    }
+
+    /// The topic has moved in a rollback while these messages were queued. They lose their metadata.
+    async fn send_to_older_member(&mut self, messages: &[Publication]) -> Result<usize, RequestError> {
+        if self.publisher.is_in_doubt() {
+            return Ok(messages.len());
+        }
+        self.publisher.unanswered(messages.len());
+
+        let cluster = self.grain.cluster();
+        let identity = self.grain.identity();
+        let runs = messages.chunk_by(|one, next| one.is_for_streams_only == next.is_for_streams_only);
+        for batch in runs.flat_map(|run| run.chunks(OLDER_BATCH)) {
+            let json = batch.iter().map(|message| &message.json);
+            if batch.iter().all(|message| message.is_for_streams_only) {
+                untyped::publisher::publish(cluster, identity.identity.clone(), json_batch(json)).await?;
+            } else {
+                let request = Publish { messages: json.cloned().collect(), is_durable: false };
+                enqueue(cluster, protocol::name_of(identity).unwrap_or_default(), &request, random()).await?;
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// The error of a message that [`Sender::send`] has given up.
+pub(crate) fn lost_with_member() -> RequestError {
+    RequestError::UnknownOutcome { detail: "the topic has failed before it answered".into() }
+}

@@ -1,0 +1,111 @@
+//! The way of a message to its topic.
+
+use gristmill::pubsub::{Producer, ProducerConfig};
+
+use super::*;
+use crate::harness::metrics_of;
+
+async fn publish_in_each_way(context: &ClusterContext, stream: &mut Subscription<u32>) {
+    LIVE.publish(context, &0).await.unwrap();
+    let producer = Producer::new(context, &LIVE, ProducerConfig::default());
+    producer.send(&1).await.unwrap().await.unwrap();
+    SensorClient::new(context, "sensor").report(2).await.unwrap();
+    expect(stream, 0..3).await;
+}
+
+#[test]
+fn publishing_needs_no_commit_and_no_database() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        inject(world, Action::Outage, 0, 5 * SECOND).await;
+        let began = world.elapsed();
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        publish_in_each_way(&context, &mut stream).await;
+        assert!(world.elapsed() < began + SECOND);
+
+        world.await_recovery().await;
+        let position = world.position();
+        publish_in_each_way(&context, &mut stream).await;
+        assert_eq!(commits_since(world, position), 0);
+    });
+}
+
+#[test]
+fn undone_turn_publishes_nothing() {
+    run(async |world| {
+        let (context, _) = start(world, 1).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let sensor = SensorClient::new(&context, "sensor");
+        sensor.regret(9).await.unwrap_err();
+        // Only the first of these commits.
+        tokio::try_join!(sensor.report(0).once("key").into_future(), sensor.report(1).into_future()).unwrap();
+        expect(&mut stream, 0..2).await;
+    });
+}
+
+#[test]
+fn retried_batch_is_published_once() {
+    run(async |world| {
+        let (context, _) = start(world, 1).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let producer = Producer::new(&context, &LIVE, ProducerConfig::default().max_messages(1));
+        producer.send(&0).await.unwrap().await.unwrap();
+        for number in 1..30 {
+            let pending = producer.send(&number).await.unwrap();
+            sleep(Duration::from_millis((number % 6).into())).await;
+            inject(world, Action::ResetConnections, 0, Duration::ZERO).await;
+            pending.await.unwrap();
+            sleep(SECOND / 2).await;
+        }
+        expect(&mut stream, 0..30).await;
+    });
+}
+
+#[test]
+fn messages_of_a_moving_grain_keep_their_order() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let name = apart_from_topic(&context, "sensor");
+        let sensor = SensorClient::new(&context, &name);
+        sensor.report(0).await.unwrap();
+        expect(&mut stream, 0..1).await;
+
+        cut_off_from_topic(world, &context, ("sensor", &name), SECOND).await;
+        sensor.report(1).await.unwrap();
+        context.grain(("sensor", &name)).deactivate().await.unwrap();
+        // The next activation could be on a member with a shorter way to the topic, as the client has.
+        sensor.regret(9).await.unwrap_err();
+        LIVE.publish(&context, &2).await.unwrap();
+        expect(&mut stream, 1..3).await;
+    });
+}
+
+#[test]
+fn full_outbox_is_reported_to_the_readers() {
+    run(async |world| {
+        let (context, _) = start(world, 1).await;
+        let mut stream = TEXTS.subscribe(&context).await.unwrap();
+        SensorClient::new(&context, "sensor").flood().await.unwrap();
+        let mut received = 0;
+        while timeout(SECOND, stream.next()).await.is_ok() {
+            received += 1;
+        }
+        assert!(received < FLOOD);
+        assert_eq!(stream.missed(), FLOOD - received);
+        assert_eq!(metrics_of(world, 0).await.missed_topic_messages, FLOOD - received);
+    });
+}
+
+#[test]
+fn crash_of_a_publisher_is_reported_to_the_readers() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let name = apart_from_topic(&context, "sensor");
+        SensorClient::new(&context, &name).report(0).await.unwrap();
+        expect(&mut stream, 0..1).await;
+        inject(world, Action::Crash, owner_of(world, &context, ("sensor", &name)).await, SECOND).await;
+        assert_eq!(expect_gap(&mut stream).await, 1);
+    });
+}

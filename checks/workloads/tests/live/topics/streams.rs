@@ -1,0 +1,94 @@
+//! The streams of typed topics.
+
+use super::*;
+
+#[test]
+fn deploy_neither_loses_nor_delays_a_message() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let sensor = SensorClient::new(&context, "sensor");
+        let report = async |number| {
+            timeout(SECOND, sensor.report(number)).await.unwrap().unwrap();
+            if number % 10 == 9 {
+                expect(&mut stream, number - 9..number + 1).await;
+            }
+        };
+        let count = publish_during(world, Action::RollingRestart, report).await.end;
+        expect(&mut stream, count - count % 10..count).await;
+        assert!(timeout(45 * SECOND, stream.receive()).await.is_err(), "neither a duplicate nor a gap follows");
+    });
+}
+
+#[test]
+fn deploy_loses_no_message_of_a_durable_topic() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = DURABLE.subscribe(&context).await.unwrap();
+        let publish = async |number| DURABLE.publish(&context, &number).await.unwrap();
+        expect(&mut stream, publish_during(world, Action::RollingRestart, publish).await).await;
+    });
+}
+
+#[test]
+fn quick_moves_lose_no_message() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        for number in 0..20 {
+            LIVE.publish(&context, &number).await.unwrap();
+            context.grain(live_grain()).deactivate().await.unwrap();
+            sleep(Duration::from_millis((number % 5).into())).await;
+            context.grain(live_grain()).deactivate().await.unwrap();
+        }
+        expect(&mut stream, 0..20).await;
+    });
+}
+
+#[test]
+fn stopped_reader_delays_nobody_and_learns_its_loss() {
+    run(async |world| {
+        let (context, _) = start(world, 1).await;
+        let mut stopped = TEXTS.subscribe(&context).await.unwrap();
+        let mut healthy = TEXTS.subscribe(&context).await.unwrap();
+        for _ in 0..FLOOD {
+            timeout(SECOND, TEXTS.publish(&context, &large())).await.unwrap().unwrap();
+            timeout(SECOND, healthy.receive()).await.unwrap().unwrap().unwrap();
+        }
+        let kept = 16 * 1024 * 1024 / (large().len() as u64 + 2);
+        assert_eq!(stopped.missed(), FLOOD - kept);
+        assert_eq!(expect_gap(&mut stopped).await, FLOOD - kept);
+        assert_eq!(context.metrics().unwrap().missed_topic_messages, FLOOD - kept);
+    });
+}
+
+#[test]
+fn crash_of_the_topic_is_reported_without_a_later_message() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        inject(world, Action::Crash, owner_of(world, &context, live_grain()).await, SECOND).await;
+        assert_eq!(expect_gap(&mut stream).await, 1);
+        LIVE.publish(&context, &0).await.unwrap();
+        expect(&mut stream, 0..1).await;
+    });
+}
+
+#[test]
+fn older_client_keeps_its_stream_in_a_deploy() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        // It subscribes like this, but decodes JSON.
+        let mut stream = context.subscribe::<()>(live_grain().identity).await.unwrap();
+        let reader = tokio::spawn(async move {
+            let mut count = 0;
+            while timeout(3 * SECOND, stream.next()).await.is_ok() {
+                count += 1;
+            }
+            count
+        });
+        let publish = async |number| LIVE.publish(&context, &number).await.unwrap();
+        let published = publish_during(world, Action::RollingRestart, publish).await;
+        assert_eq!(reader.await.unwrap(), published.len());
+    });
+}
