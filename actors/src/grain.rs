@@ -361,6 +361,12 @@ impl GrainContext {
         })
     }
 
+    /// Only struct grains have typed timers.
+    #[cfg(not(feature = "serde"))]
+    const fn has_timers(&self) -> bool {
+        false
+    }
+
     /// Like [`cancel_tasks`](Self::cancel_tasks), and prevents further spawns.
     pub(crate) async fn shut_down_tasks(&self) {
         lock(&self.background).ended = true;

@@ -363,8 +363,8 @@ impl ClusterConfigBuilder {
     /// not stored does not count, so start with half of the memory that the process may use.
     ///
     /// Grains without a stored state stay active, as do singletons, local kinds, hosted actors, and grains with a
-    /// running call or job, a stream, a timer or a task. During an outage of the storage backend, all stay. If the
-    /// budget cannot be met, the member logs a warning, and no call fails.
+    /// running call or job, a stream, a task or a [`GrainContext::timer`](crate::GrainContext::timer). During an outage
+    /// of the storage backend, all stay. If the budget cannot be met, the member logs a warning, and no call fails.
     #[doc(alias("LRU", "passivation", "memory limit"))]
     pub const fn memory_budget(mut self, bytes: usize) -> Self {
         self.config.settings.memory_budget = Some(bytes);

@@ -180,7 +180,8 @@ impl Kind {
     /// default is 60 s; `None` disables it.
     ///
     /// A grain with a [timer](GrainContext::timer) or a [spawned](GrainContext::spawn) task is not idle, nor is a
-    /// hosted actor that holds a [`HostedCall`] or an [`Answer`](crate::Answer).
+    /// hosted actor that holds a [`HostedCall`] or an [`Answer`](crate::Answer). The ticks of `Turn::start_timer` do
+    /// not count as messages.
     #[doc(alias("idle timeout", "passivation"))]
     #[must_use]
     pub fn idle_after(mut self, idle: impl Into<Option<Duration>>) -> Self {

@@ -25,18 +25,26 @@ impl<G: Grain> Cell<G> {
         if inner.drain.is_some() {
             return Reclaim::AlreadyDeactivating;
         }
-        if inner.is_busy() || self.context.has_tasks() {
+        // Ticks may keep a grain busy or unsaved at every check.
+        let only_ticks = !inner.is_in_use && self.context.has_timers();
+        if inner.is_busy() && !only_ticks || self.context.has_tasks() {
             return Reclaim::Refused;
         }
-        if driver.has_unsaved_state() {
+        if driver.has_unsaved_state() && !only_ticks {
             drop(inner);
             driver.store_soon();
             return Reclaim::Storing;
         }
-        if driver.earlier().is_some() {
+        if driver.earlier().is_some() && !only_ticks {
             return Reclaim::Refused;
         }
         inner.drain = Some(DeactivationReason::MemoryPressure);
+        if only_ticks && driver.writes_behind() {
+            // Placement would enforce the drain timeout, and so lose the unsaved state in an outage.
+            self.wake(inner);
+            self.context.cluster.instance().telemetry.metrics.memory_deactivations.add_one();
+            return Reclaim::AlreadyDeactivating;
+        }
         Reclaim::Deactivating
     }
 

@@ -339,7 +339,9 @@ impl<G: Grain> Cell<G> {
             caller.answer(answer);
             return false;
         };
-        driver.record_use();
+        if driver.memory_use().is_some() && self.lock().is_in_use {
+            driver.record_use();
+        }
         let deadline = deadline.map(|deadline| deadline.end);
         let local = deadline.filter(|_| caller.is_local());
         let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, deadline, answer);

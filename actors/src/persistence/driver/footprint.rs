@@ -18,12 +18,13 @@ pub(super) struct Footprint {
 
 impl Driver {
     /// `None` if the member has no budget.
+    #[inline]
     pub(crate) fn memory_use(&self) -> Option<MemoryUse> {
         let Footprint { bytes, last_use } = self.footprint.as_deref()?;
         Some(MemoryUse { bytes: bytes.load(Relaxed).max(estimate(0)), last_use: last_use.load(Relaxed) })
     }
 
-    /// Called for each turn and read.
+    /// Called for each turn and read, but not for the ticks of typed timers.
     #[inline]
     pub(crate) fn record_use(&self) {
         if let Some(footprint) = &self.footprint {

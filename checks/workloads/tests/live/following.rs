@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt as _};
 use gristmill::calls::{MetadataKey, ReplyStream};
 use gristmill::hosting::IncomingCall;
-use gristmill::{CallError, ClusterContext, GrainError, Kind, OnEviction, RequestError, View};
+use gristmill::{CallError, ClusterContext, GrainError, Kind, RequestError, View};
+use gristmill_testkit::TestCluster;
 use gristmill_testkit::internal::{Action, Internals as _};
-use gristmill_testkit::{TestCluster, World};
 use tokio::time::{sleep, timeout};
 
-use crate::harness::{MINUTE, SECOND, eventually, inject, run, run_with};
+use crate::harness::{MINUTE, SECOND, eventually, inject, run, run_with, with_rejoin};
 use crate::presence::{NoEntry, Room, RoomClient, Setup, await_log, start};
 
 const TOKEN: MetadataKey<String> = MetadataKey::new("token");
@@ -69,9 +69,8 @@ fn follower_outlasts_an_outage_and_a_crash_of_all() {
 
 #[test]
 fn follower_outlasts_the_rejoin_of_its_own_node() {
-    let builder = || World::builder().configure(|config| config.on_eviction(OnEviction::Rejoin));
     for action in [Action::Stall, Action::LoseDatabase] {
-        run_with(builder, async |world| {
+        run_with(with_rejoin, async |world| {
             let Setup { room, other, .. } = start(world, 3, Kind::of::<Room>()).await;
             let id = async || world.spawn_on(other, async |context| context.id()).await.unwrap();
             let first_id = id().await;

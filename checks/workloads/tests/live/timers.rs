@@ -12,6 +12,8 @@ use tokio::time::sleep;
 use crate::harness::{SECOND, eventually, inject, run, run_with};
 use crate::hooks::has_record;
 
+const BUDGET: usize = 200_000;
+
 /// The duration of a tick.
 const WORK: Duration = Duration::from_millis(300);
 
@@ -81,6 +83,18 @@ impl Game {
 
     fn ticks(&self) -> u32 {
         self.ticks
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Level {
+    map: String,
+}
+
+#[gristmill::grain]
+impl Level {
+    fn draw(&mut self) {
+        self.map = " ".repeat(BUDGET / 10);
     }
 }
 
@@ -176,6 +190,23 @@ fn ticks_do_not_keep_a_grain_active() {
         let start = world.position();
         sleep(20 * SECOND).await;
         assert!(world.history_from(start).iter().any(|entry| entry.to_string().contains("deactivated (idle)")));
+    });
+}
+
+#[test]
+fn memory_budget_deactivates_a_grain_that_only_ticks() {
+    let builder = || World::builder().configure(|config| config.memory_budget(BUDGET));
+    run_with(builder, async |world| {
+        let context = world.start(1, [Kind::of::<Game>(), Kind::of::<Level>()]).await;
+        let game = GameClient::new(&context, "a");
+        game.play().await.unwrap();
+        game.set(Duration::ZERO, Some(WORK / 3), End::InMemory).await.unwrap();
+        for number in 0..8 {
+            LevelClient::new(&context, number.to_string()).draw().await.unwrap();
+            sleep(SECOND).await;
+        }
+        let mut lines = world.history_from(0).into_iter().map(|entry| entry.to_string());
+        assert!(lines.any(|line| line.contains("game/a: deactivated")));
     });
 }
 

@@ -107,6 +107,14 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "if !is_tick",
         replacement: "$0 || $ON",
     },
+    // The memory budget waits for a moment without a tick.
+    Defect {
+        name: "TickPreventsEviction",
+        rule: "timers::memory_budget_deactivates_a_grain_that_only_ticks",
+        file: "actors/src/grain/cell/reclaim.rs",
+        text: "self.context.has_timers()",
+        replacement: "$0 && !$ON",
+    },
     // The end of a stream is not reported.
     Defect {
         name: "NoLeft",
