@@ -5,10 +5,12 @@ use std::time::Duration;
 use gristmill::{ClusterContext, Kind};
 use gristmill_testkit::World;
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{MINUTE, SECOND, eventually, run};
 
+const GRAINS: usize = 20;
 const TURN: Duration = Duration::from_secs(30);
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -34,35 +36,40 @@ enum TurnEnd {
     CutOff { after_seconds: u64 },
 }
 
-/// Moves a grain to a joining member during its turn.
+/// Lets a member join while many grains run a turn, and returns the end of one that has moved.
 async fn move_during_turn(world: &World, kind: Kind) -> TurnEnd {
     let context = world.start(2, [kind]).await;
     let operator = context.operator("test");
-    let owner = || context.owner(("export", "a")).unwrap();
-    let first = owner();
+    let first = context.topology().members()[0].clone();
     operator.drain(first.id).await.unwrap();
-    eventually(world, MINUTE, "it has another owner", async || owner().address != first.address).await;
+    let mut turns: Vec<_> = (0..GRAINS).map(|number| start_turn(&context, number)).collect();
+    sleep(SECOND).await;
 
-    let moves = async {
-        let topology = context.topology();
-        let drained = topology.members().iter().find(|member| member.address == first.address).unwrap();
-        operator.host(drained.id).await.unwrap();
-        eventually(world, SECOND * 5, "it moves back", async || owner().address == first.address).await;
-    };
-    run_turn(&context, moves).await
+    let topology = context.topology();
+    let drained = topology.members().iter().find(|member| member.address == first.address).unwrap();
+    operator.host(drained.id).await.unwrap();
+    let has_moved = |number: &usize| context.owner(("export", number.to_string())).unwrap().address == first.address;
+    let moved = || (0..GRAINS).find(has_moved);
+    eventually(world, SECOND * 5, "a grain moves", async || moved().is_some()).await;
+    end_of(turns.remove(moved().unwrap())).await
 }
 
-async fn run_turn(context: &ClusterContext, disturbance: impl Future<Output = ()>) -> TurnEnd {
-    let export = ExportClient::new(context, "a");
-    let disturb = async {
-        sleep(SECOND).await;
-        disturbance.await;
-        Instant::now()
-    };
-    let (result, disturbed) = tokio::join!(export.run().deadline(MINUTE), disturb);
-    let after_seconds = (disturbed.elapsed() + SECOND / 2).as_secs();
-    assert_eq!(export.finished().await.unwrap(), u32::from(result.is_ok()));
-    if result.is_ok() { TurnEnd::Finished } else { TurnEnd::CutOff { after_seconds } }
+/// The task returns whether the turn has finished.
+fn start_turn(context: &ClusterContext, number: usize) -> JoinHandle<bool> {
+    let export = ExportClient::new(context, number.to_string());
+    tokio::spawn(async move {
+        let has_finished = export.run().deadline(MINUTE).await.is_ok();
+        assert_eq!(export.finished().await.unwrap(), u32::from(has_finished));
+        has_finished
+    })
+}
+
+async fn end_of(turn: JoinHandle<bool>) -> TurnEnd {
+    let start = Instant::now();
+    if turn.await.unwrap() {
+        return TurnEnd::Finished;
+    }
+    TurnEnd::CutOff { after_seconds: (start.elapsed() + SECOND / 2).as_secs() }
 }
 
 #[test]
@@ -91,7 +98,9 @@ fn setting_overrides_the_default() {
 fn requested_deactivation_takes_ten_seconds_at_most() {
     run(async |world| {
         let context = world.start(1, [Kind::of::<Export>().drain_timeout(Duration::MAX)]).await;
-        let deactivate = async { context.grain(("export", "a")).deactivate().await.unwrap() };
-        assert_eq!(run_turn(&context, deactivate).await, TurnEnd::CutOff { after_seconds: 10 });
+        let turn = start_turn(&context, 0);
+        sleep(SECOND).await;
+        context.grain(("export", "0")).deactivate().await.unwrap();
+        assert_eq!(end_of(turn).await, TurnEnd::CutOff { after_seconds: 10 });
     });
 }
