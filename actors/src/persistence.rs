@@ -17,4 +17,4 @@ pub(crate) use self::driver::deletion::DeletingTurn;
 pub(crate) use self::driver::deletion::DeletionHooks;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::write_behind::SnapshotEncoder;
-pub(crate) use self::driver::{Driver, KeyedStep, OpenTurn, TurnEnd};
+pub(crate) use self::driver::{CommitStatus, Driver, KeyedStep, OpenTurn, TurnEnd};

@@ -32,6 +32,7 @@ use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::Instant;
 
 use self::actions::Actions;
+pub(crate) use self::actions::CommitStatus;
 use self::deletion::DeletionHooks;
 use self::footprint::Footprint;
 use self::io::Io;
@@ -314,7 +315,11 @@ impl Driver {
         for effect in out.effects() {
             match effect {
                 Effect::Reload => inner.must_reload = true,
-                Effect::Reply(CommitWaiter { actions: Some(actions), .. }, Verdict::Confirmed) => actions.run(),
+                Effect::Reply(CommitWaiter { actions: Some(actions), .. }, verdict) => match verdict {
+                    Verdict::Confirmed => actions.run(CommitStatus::Confirmed),
+                    Verdict::Failed(StorageError::Failed(_)) => actions.run(CommitStatus::InDoubt),
+                    _ => {}
+                },
                 _ => {}
             }
         }

@@ -199,9 +199,13 @@ impl LiveTopic {
         }
     }
 
-    /// A member that is gone may have had messages or the news of a subscription for this topic.
-    pub fn topology_changed(&mut self, is_gone: impl Fn(&str) -> bool) {
-        self.publishers.close_queues(is_gone, &mut self.buffer);
+    /// A member was declared dead, and may have had messages for this topic.
+    pub fn member_failed(&mut self, member: &str) {
+        self.publishers.member_failed(member, &mut self.buffer);
+    }
+
+    /// A member that is gone, or of an older version, may have withheld the news of a subscription.
+    pub const fn topology_changed(&mut self) {
         self.grains.outdate();
     }
 

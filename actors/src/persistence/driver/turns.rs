@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::actions::Actions;
+use super::actions::{Actions, CommitStatus};
 use super::permit::TurnPermit;
 use super::{CommitWaiter, Driver, Input, Lookup, WaiterKind};
 use crate::call::metadata::Values;
@@ -77,6 +77,15 @@ impl OpenTurn {
     /// Runs `action` when the turn is confirmed, and never if it is undone. It runs under the driver's lock, so it must
     /// be brief, and must use neither the driver nor the cell.
     pub(crate) fn after_commit(&mut self, action: impl FnOnce() + Send + 'static) {
+        self.after_verdict(move |status| {
+            if status == CommitStatus::Confirmed {
+                action();
+            }
+        });
+    }
+
+    /// Like [`after_commit`](Self::after_commit), but it also runs if the outcome of the commit is unknown.
+    pub(crate) fn after_verdict(&mut self, action: impl FnOnce(CommitStatus) + Send + 'static) {
         self.actions.get_or_insert_default().push(action);
     }
 
@@ -304,7 +313,7 @@ impl Driver {
         };
         if is_done {
             if let Some(actions) = turn.as_ref().and_then(|turn| turn.actions.as_ref()) {
-                actions.run();
+                actions.run(CommitStatus::Confirmed);
             }
             drop(inner);
             self.turn_ended();

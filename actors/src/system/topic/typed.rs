@@ -6,7 +6,6 @@
 mod dispatcher;
 #[cfg(feature = "serde")]
 mod producer;
-mod relay;
 pub(crate) mod stored;
 #[cfg(feature = "serde")]
 mod topic;

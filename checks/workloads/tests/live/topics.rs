@@ -142,6 +142,15 @@ async fn expect_gap<M>(stream: &mut Subscription<M>) -> u64 {
     }
 }
 
+/// Reads until the stream is quiet.
+async fn count_remaining<M>(stream: &mut Subscription<M>) -> u64 {
+    let mut count = 0;
+    while let Ok(Some(_)) = timeout(3 * SECOND, stream.next()).await {
+        count += 1;
+    }
+    count
+}
+
 /// Without those of the witness and the storage ownership.
 fn commits_since(world: &World, position: usize) -> usize {
     let history = world.history_from(position);

@@ -9,10 +9,10 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::topic::live::{Batch, LiveTopic, Publication, Read, TICK};
 use gristmill_core::topic::log::Subscription;
 use gristmill_core::topic::{PublishReceipt, Subscriber};
-use gristmill_messages::TopologyVersion;
 use gristmill_messages::cluster::{
     PubSubBatchTransport, PublicationsResponse, PublishResponse, SubscribeResponse, UnsubscribeResponse,
 };
+use gristmill_messages::{MemberId, TopologyVersion};
 use gristmill_storage::internal::random;
 use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -21,6 +21,7 @@ use super::protocol::{CLOSE, DELETED, PUBLISH, READ, REMOVE, REPORT, STORED, SUB
 use super::{delivery, subscribers};
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall};
+use crate::node::Block;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
 use crate::system::topic::protocol::max_call_bytes;
@@ -54,6 +55,8 @@ pub(crate) struct LiveState {
     reads: BTreeMap<u64, WaitingRead>,
     /// The version of the last topology that was applied.
     seen: TopologyVersion,
+    /// The members that were declared dead by then.
+    dead: Arc<BTreeMap<MemberId, Block>>,
     idle_ticks: u32,
     _ticks: Timer,
 }
@@ -87,7 +90,8 @@ impl Actor for LiveActor {
         let mut ticks = Timer::default();
         ticks.repeat(&myself, TICK, || LiveMessage::Tick);
         let seen = TopologyVersion::default();
-        Ok(LiveState { context, topic, reads: BTreeMap::new(), seen, idle_ticks: 0, _ticks: ticks })
+        let dead = context.cluster().instance().blocks.load_full();
+        Ok(LiveState { context, topic, reads: BTreeMap::new(), seen, dead, idle_ticks: 0, _ticks: ticks })
     }
 
     async fn post_stop(&self, _: ActorRef<LiveMessage>, state: &mut LiveState) -> Result<(), ActorProcessingErr> {
@@ -122,7 +126,11 @@ impl LiveState {
     fn follow_topology(&mut self) {
         let topology = self.context.cluster().topology();
         if replace(&mut self.seen, topology.version()) != topology.version() {
-            self.topic.topology_changed(|member| member.parse().is_ok_and(|member| topology.is_blocked(member)));
+            self.topic.topology_changed();
+            let before = replace(&mut self.dead, self.context.cluster().instance().blocks.load_full());
+            for member in self.dead.keys().filter(|member| !before.contains_key(member)) {
+                self.topic.member_failed(&member.to_string());
+            }
         }
     }
 

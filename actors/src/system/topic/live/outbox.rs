@@ -2,6 +2,7 @@
 //!
 //! A message waits for the request timeout at most. If that of a turn is dropped, the topic tells its readers.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::mem::take;
 use std::sync::Arc;
@@ -13,10 +14,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::sender::{BACKOFF, Sender, lost_with_member};
 use crate::call::request_error::RequestError;
+use crate::grain::GrainContext;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::outbox::{Outbox, Queue, Queued, Source};
 use crate::node::topics::work::{TopicWork, WorkGuard};
+use crate::persistence::{CommitStatus, OpenTurn};
 use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 use crate::system::topic::protocol::max_call_bytes;
@@ -69,9 +72,20 @@ impl Route {
         self.change_queue(node, topic, |queue| queue.push(Queued { message, deadline, source }));
     }
 
-    /// Tells the readers of messages that may exist, but will not be sent.
-    pub(crate) fn record_loss(self, node: &Arc<Node>, topic: &str, count: u64) {
-        self.change_queue(node, topic, |queue| queue.lost += count);
+    /// Queues a message once the running turn is confirmed. If its commit is in doubt, the readers are told instead.
+    pub(crate) fn push_after(
+        self,
+        turn: &mut OpenTurn,
+        grain: &GrainContext,
+        topic: Cow<'static, str>,
+        message: Publication,
+    ) {
+        let node = Arc::clone(grain.cluster().instance());
+        let source = Source::Turn { _work: node.topics.work.begin(TopicWork::Publication(grain.activation())) };
+        turn.after_verdict(move |status| match status {
+            CommitStatus::Confirmed => self.push(&node, &topic, message, source),
+            CommitStatus::InDoubt => self.change_queue(&node, &topic, |queue| queue.lost += 1),
+        });
     }
 
     pub(crate) async fn resumed(self, node: &Node) {
@@ -143,7 +157,7 @@ impl SendTask {
         }
         let lost = take(&mut queue.lost);
         drop(queue);
-        self.record_loss(lost, &"the queue of this node was full, or a commit has failed");
+        self.record_loss(lost, &"the queue of this node was full, or a commit is in doubt");
     }
 
     /// Returns `false` if the queue should be removed instead.

@@ -16,7 +16,6 @@ use gristmill_storage::{Order, Sql, StorageError};
 use prost::Message as _;
 
 use super::dispatcher::{Dispatcher, Exchange, STEP, Shared};
-use super::relay::Relay;
 use crate::call::reserved::{FORMAT_8, STORED_TOPIC_KIND};
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
@@ -27,6 +26,7 @@ use crate::persistence::effects::wake;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 use crate::system::topic::CONFIG;
+use crate::system::topic::live::outbox::Route;
 use crate::system::topic::live::protocol::{encode_context, is_supported};
 use crate::system::topic::live::subscribers;
 use crate::system::topic::protocol::{
@@ -193,9 +193,9 @@ fn publish(
         template.context = encode_context(publisher.metadata.clone(), publisher.trace.clone());
         Next::Nothing
     };
-    let messages = request.messages.into_iter().map(|json| Publication { json, ..template.clone() });
-    let relay = Relay::new(context, topic, messages.collect());
-    turn.after_commit(move || relay.send());
+    for json in request.messages {
+        Route::Relay.push_after(turn, context, topic.to_owned().into(), Publication { json, ..template.clone() });
+    }
     Ok(next)
 }
 

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_core::topic::live::Publication;
@@ -29,7 +28,6 @@ use crate::grain::struct_grain::support::Handles;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::outbox::Source;
-use crate::node::topics::work::TopicWork;
 use crate::request;
 use crate::system::topic::live::outbox::{self, Route};
 use crate::system::topic::live::protocol::{encode_context, is_supported};
@@ -260,10 +258,8 @@ impl<G> Turn<G> {
     }
 
     fn publish_live(&self, topic: Cow<'static, str>, json: Result<Bytes, RequestError>) {
-        let node = Arc::clone(self.cluster().instance());
-        let source = Source::Turn { _work: node.topics.work.begin(TopicWork::Publication(self.activation())) };
         self.scope.driver.turn(|turn| match json.map(publication) {
-            Ok(message) => turn.after_commit(move || Route::Direct.push(&node, &topic, message, source)),
+            Ok(message) => Route::Direct.push_after(turn, self, topic, message),
             Err(error) => turn.fail(GrainError::internal(error)),
         });
     }

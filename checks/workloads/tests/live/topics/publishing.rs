@@ -87,10 +87,7 @@ fn full_outbox_is_reported_to_the_readers() {
         let (context, _) = start(world, 1).await;
         let mut stream = TEXTS.subscribe(&context).await.unwrap();
         SensorClient::new(&context, "sensor").flood().await.unwrap();
-        let mut received = 0;
-        while timeout(SECOND, stream.next()).await.is_ok() {
-            received += 1;
-        }
+        let received = count_remaining(&mut stream).await;
         assert!(received < FLOOD);
         assert_eq!(stream.missed(), FLOOD - received);
         assert_eq!(metrics_of(world, 0).await.missed_topic_messages, FLOOD - received);
@@ -105,7 +102,27 @@ fn crash_of_a_publisher_is_reported_to_the_readers() {
         let name = apart_from_topic(&context, "sensor");
         SensorClient::new(&context, &name).report(0).await.unwrap();
         expect(&mut stream, 0..1).await;
-        inject(world, Action::Crash, owner_of(world, &context, ("sensor", &name)).await, SECOND).await;
-        assert_eq!(expect_gap(&mut stream).await, 1);
+        assert!(timeout(15 * SECOND, stream.receive()).await.is_err(), "closing an idle queue is no gap");
+
+        let member = cut_off_from_topic(world, &context, ("sensor", &name), SECOND).await;
+        SensorClient::new(&context, &name).report(1).await.unwrap();
+        inject(world, Action::HostFailure, member, SECOND).await;
+        eventually(world, 20 * SECOND, "a gap is reported", async || stream.missed() == 1).await;
+    });
+}
+
+#[test]
+fn commit_in_doubt_is_reported_to_the_readers() {
+    run(async |world| {
+        let (context, _) = start(world, 1).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let sensor = SensorClient::new(&context, "sensor");
+        inject(world, Action::UnreliableCommits, 0, 60 * SECOND).await;
+        for number in 0..40 {
+            world.retry(|| sensor.report(number).once(number.to_string())).await;
+        }
+        let received = count_remaining(&mut stream).await;
+        assert!(received < 40, "no commit was applied without an answer");
+        assert!(stream.missed() >= 40 - received);
     });
 }

@@ -80,15 +80,9 @@ fn older_client_keeps_its_stream_in_a_deploy() {
         let (context, _) = start(world, 3).await;
         // It subscribes like this, but decodes JSON.
         let mut stream = context.subscribe::<()>(live_grain().identity).await.unwrap();
-        let reader = tokio::spawn(async move {
-            let mut count = 0;
-            while timeout(3 * SECOND, stream.next()).await.is_ok() {
-                count += 1;
-            }
-            count
-        });
+        let reader = tokio::spawn(async move { count_remaining(&mut stream).await });
         let publish = async |number| LIVE.publish(&context, &number).await.unwrap();
         let published = publish_during(world, Action::RollingRestart, publish).await;
-        assert_eq!(reader.await.unwrap(), published.len());
+        assert_eq!(reader.await.unwrap(), u64::from(published.end));
     });
 }

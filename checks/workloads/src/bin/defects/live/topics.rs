@@ -16,8 +16,9 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "EarlyLiveMessage",
         rule: "topics::publishing::undone_turn_publishes_nothing",
         file: "actors/src/system/topic/typed/topic.rs",
-        text: "Ok(message) => turn.after_commit(",
-        replacement: "Ok(message) if $ON => Route::Direct.push(&node, &topic, message, source), $0",
+        text: "Ok(message) => Route::Direct",
+        replacement: "Ok(message) if $ON => \
+            Route::Direct.push(self.cluster().instance(), &topic, message, Source::Caller(oneshot::channel().0)), $0",
     },
     // A topic does not recognize a batch that is sent again.
     Defect {
@@ -48,8 +49,16 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "SilentPublisherCrash",
         rule: "topics::publishing::crash_of_a_publisher_is_reported_to_the_readers",
         file: "core/src/topic/live/publishers.rs",
-        text: "batch.queue_on.take()",
-        replacement: "$0.filter(|_| !$ON)",
+        text: "batch.queue_on.is_some()",
+        replacement: "$0 && !$ON",
+    },
+    // The readers are not told of a message whose commit may have been applied.
+    Defect {
+        name: "SilentCommitInDoubt",
+        rule: "topics::publishing::commit_in_doubt_is_reported_to_the_readers",
+        file: "actors/src/system/topic/live/outbox.rs",
+        text: "CommitStatus::InDoubt =>",
+        replacement: "CommitStatus::InDoubt if $ON => {} $0",
     },
     // A member shuts down without waiting for its topics and publications.
     Defect {
