@@ -33,7 +33,7 @@ use tokio::time::Instant;
 pub(crate) use self::actor::MAX_BYTES;
 pub(super) use self::actor::{TopicRequest, kind, subscribed_members};
 pub(crate) use self::delivery::DeliveryActor;
-pub(super) use self::queue::deliver;
+pub(super) use self::queue::{deliver, is_reachable};
 pub(super) use self::receiver::Receiver;
 use super::protocol::SubscriptionChange;
 use crate::call::NamedMessage;

@@ -14,7 +14,7 @@ use gristmill::calls::MetadataKey;
 use gristmill::pubsub::{ReceiveError, Subscription, Topic};
 use gristmill::{CallError, ClusterContext, ClusterIdentity, Kind, Turn};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Action, Event, Fault, Internals as _};
+use gristmill_testkit::internal::{Action, Event, Fault, Internals as _, run_once};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -83,6 +83,11 @@ impl Heard {
         eventually(world, 2 * SECOND, "the grain has all messages", has_all).await;
         assert_eq!(*self.numbers.lock().unwrap(), Vec::from_iter(numbers));
     }
+}
+
+fn run_also_with_seed(seed: u64, test: impl AsyncFn(&World) + Sync) {
+    run_once(World::builder(), seed, &test);
+    run(test);
 }
 
 async fn start(world: &World, members: usize) -> (ClusterContext, Arc<Heard>) {

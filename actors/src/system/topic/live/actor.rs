@@ -95,6 +95,8 @@ impl Actor for LiveActor {
     }
 
     async fn post_stop(&self, _: ActorRef<LiveMessage>, state: &mut LiveState) -> Result<(), ActorProcessingErr> {
+        // The next activation takes the members that are dead by then for known.
+        state.follow_topology();
         let topic = replace(&mut state.topic, LiveTopic::new(0));
         if !topic.is_idle() {
             handover::leave(&state.context, &topic.into_snapshot());

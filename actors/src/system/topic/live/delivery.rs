@@ -56,11 +56,15 @@ async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
 
 async fn send_to_node(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Outcome {
     let Ok(node) = delivery.node().parse() else { return Outcome::Unreached("an invalid node id".into()) };
+    // A client connects only once it has noticed the move.
+    if !untyped::is_reachable(cluster, node) {
+        return Outcome::Early;
+    }
+
     let batch = vec![json_batch(delivery.messages.iter().map(|message| &message.json)).into()];
     let accepted = untyped::deliver(cluster, &Subscriber::Member(node), &protocol::grain(topic).identity, batch).await;
     match accepted.status {
         DeliveryStatus::Delivered => Outcome::Handled,
-        // A client connects only once it has noticed the move.
         DeliveryStatus::NoLongerReachable => Outcome::Early,
         status => Outcome::Unanswered(format!("{status:?}")),
     }

@@ -107,8 +107,7 @@ impl Accepted {
 impl DeliveryTask {
     async fn await_client(&self, deadline: Instant) {
         let Subscriber::Member(node) = self.subscriber else { return };
-        let is_connected = || self.cluster.node().peers.known(node).is_some_and(|peer| peer.is_connected());
-        while Instant::now() < deadline && !self.cluster.is_alive(node) && !is_connected() {
+        while Instant::now() < deadline && !is_reachable(&self.cluster, node) {
             sleep(CONNECTION_POLL_INTERVAL).await;
         }
     }
@@ -165,6 +164,11 @@ fn calls_that_fit(queue: &[QueuedPublication]) -> usize {
         }
     }
     queue.len()
+}
+
+/// A member cannot connect to a client, and the client's lookup opens only the control lane.
+pub(crate) fn is_reachable(cluster: &ClusterContext, node: MemberId) -> bool {
+    cluster.is_alive(node) || cluster.node().peers.known(node).is_some_and(|peer| peer.connected(Lane::Data).is_some())
 }
 
 /// Sends publications to the node of a subscriber.

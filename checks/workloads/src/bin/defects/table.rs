@@ -247,7 +247,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "UnsafeRetry",
         rule: "call_without_a_key_runs_at_most_once",
         file: "actors/src/request/retry.rs",
-        text: "node.config.timing.retry, self.idempotent",
+        text: "policy, self.idempotent",
         replacement: "$0 || $ON",
     },
     // A message counts as handled if its delivery has an unknown outcome or has not reached the subscriber.

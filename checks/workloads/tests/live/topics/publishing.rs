@@ -96,7 +96,8 @@ fn full_outbox_is_reported_to_the_readers() {
 
 #[test]
 fn crash_of_a_publisher_is_reported_to_the_readers() {
-    run(async |world| {
+    // With this seed, the topic moves to the restarted member before its next tick.
+    run_also_with_seed(2, async |world| {
         let (context, _) = start(world, 3).await;
         let mut stream = LIVE.subscribe(&context).await.unwrap();
         let name = apart_from_topic(&context, "sensor");

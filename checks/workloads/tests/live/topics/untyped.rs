@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn client_misses_nothing_in_a_deploy() {
-    run(async |world| {
+    // With this seed, a message is due while the client has opened only its control lane.
+    run_also_with_seed(4, async |world| {
         let (context, _) = start(world, 3).await;
         let mut stream = context.subscribe::<u32>("untyped").await.unwrap();
         for number in 0..3 {
