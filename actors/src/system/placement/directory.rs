@@ -358,18 +358,30 @@ impl DirectoryState {
             Effect::Drain(activation, reason) => return Some(DeferredAction::Drain(activation, reason)),
             Effect::Stop(activation) => return Some(DeferredAction::Stop(activation)),
             Effect::Announce(location, identity, reason) => {
-                let ended =
-                    Announcement { location, identity: Arc::clone(&identity), reason, clock: self.activations.clock() };
-                // No handover waits for a local grain, and the other hosts have not cached it.
-                if !node.hosts_locally(&identity.kind) && self.announcements.try_send(ended).is_err() {
-                    node.telemetry.metrics.failed_sends.add_one();
-                }
+                self.announce(node, location, Arc::clone(&identity), reason);
                 return Some(DeferredAction::Forget(location.activation, identity));
             }
             // Sent under the lock, because only the last timer counts.
             Effect::SetTimer(timer) => send_to_actor(node, PlacementMessage::SetTimer(timer)),
         }
         None
+    }
+
+    fn announce(&self, node: &Node, location: Location, identity: Arc<ClusterIdentity>, reason: DeactivationReason) {
+        // No handover waits for a local grain, and the other hosts have not cached it.
+        if node.hosts_locally(&identity.kind) {
+            return;
+        }
+        let ended = Announcement { location, identity, reason, clock: self.activations.clock() };
+        if self.announcements.try_send(ended).is_err() {
+            node.telemetry.metrics.failed_sends.add_one();
+        }
+    }
+
+    /// The new owner also waits for a grain that never became active. Without an epoch, its end causes no event there.
+    fn announce_handover(&self, node: &Node, activation: ActivationId, identity: Arc<ClusterIdentity>) {
+        let location = Location { member: node.me.id, activation, epoch: ActivationEpoch::default() };
+        self.announce(node, location, identity, DeactivationReason::OwnershipMoved);
     }
 
     fn ask_confirmation(&mut self, node: &Arc<Node>, member: MemberId) {
@@ -440,6 +452,7 @@ impl DirectoryState {
                     warn_throttled!(node, %identity, %reason, "a grain did not activate");
                 } else {
                     logging::debug!(%identity, %reason, "a grain was handed over before it was active");
+                    self.announce_handover(node, activation, identity);
                 }
             }
             Event::Terminated(Location { member, activation, epoch }, identity, reason) => {

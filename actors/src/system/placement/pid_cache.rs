@@ -134,7 +134,7 @@ impl PidCacheState {
             }
         }
         if epoch == ActivationEpoch::default() {
-            // Not a new deactivation: this node sent a message to an activation that had already stopped.
+            // Not a new deactivation: the grain was never active, or had stopped before this node sent it a message.
             return;
         }
         self.node.singletons.activation_ended(&identity);

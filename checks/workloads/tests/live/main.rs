@@ -3,6 +3,7 @@
 
 mod drain_timeout;
 mod following;
+mod handover;
 mod harness;
 mod hooks;
 mod local_kinds;

@@ -1,5 +1,6 @@
 //! The defects that the tests of live grains must find. The rule of each is the name of its test.
 
+mod handover;
 mod hooks;
 mod hosting;
 mod limits;
@@ -9,5 +10,7 @@ mod write_behind;
 use crate::table::Defect;
 
 pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
-    [hooks::DEFECTS, hosting::DEFECTS, limits::DEFECTS, topics::DEFECTS, write_behind::DEFECTS].into_iter().flatten()
+    [handover::DEFECTS, hooks::DEFECTS, hosting::DEFECTS, limits::DEFECTS, topics::DEFECTS, write_behind::DEFECTS]
+        .into_iter()
+        .flatten()
 }

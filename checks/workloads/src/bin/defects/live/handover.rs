@@ -1,0 +1,14 @@
+//! Defects of the handover.
+
+use crate::table::Defect;
+
+pub(super) const DEFECTS: &[Defect] = &[
+    // The end of a grain that has moved while it was activating is not announced.
+    Defect {
+        name: "UnannouncedHandover",
+        rule: "handover::activating_grain_is_handed_over_without_delay",
+        file: "actors/src/system/placement/directory.rs",
+        text: "self.announce_handover(node, activation, identity);",
+        replacement: "if !$ON { $0 }",
+    },
+];
