@@ -227,7 +227,11 @@ impl Server {
 
     /// Restarts the server after [`stop`](Self::stop).
     pub async fn restart(&mut self) {
-        self.process = Self::spawn(self.namespace.as_deref(), &self.folder, self.port, "fsync=off");
+        self.restart_with("fsync=off").await;
+    }
+
+    pub async fn restart_with(&mut self, settings: &str) {
+        self.process = Self::spawn(self.namespace.as_deref(), &self.folder, self.port, settings);
         self.wait_until_up().await;
     }
 

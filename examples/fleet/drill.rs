@@ -1,0 +1,124 @@
+//! Takes three members on PostgreSQL through a scale-out, a rolling restart and a database outage.
+//!
+//! This process sends the reports, so that it knows which were acknowledged, and reads the map as a client. The ingress
+//! reports only for the vehicles on the ring road.
+
+mod map;
+mod reporters;
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use gristmill::ClusterContext;
+use gristmill_support::postgres::Server;
+use gristmill_support::wait::eventually;
+use tokio::time::sleep;
+
+use self::map::Map;
+use self::reporters::{Crossings, Ledger, Reporters};
+use crate::Failure;
+use crate::city::{CITY, RING_VEHICLES, Traffic};
+use crate::grains::{GeofenceClient, VehicleClient};
+use crate::nodes::{Members, start_client};
+
+pub(crate) const SMALL: Size =
+    Size { vehicles: 200, pause: Duration::ZERO, outage: seconds(3), max_gap: Duration::MAX };
+pub(crate) const FULL: Size = Size { vehicles: 10_000, pause: seconds(6), outage: seconds(30), max_gap: seconds(1) };
+
+pub(crate) struct Size {
+    vehicles: u32,
+    /// The time between two steps.
+    pause: Duration,
+    outage: Duration,
+    max_gap: Duration,
+}
+
+pub(crate) async fn run(size: &Size) -> Result<(), Failure> {
+    let Some(mut server) = Server::start_with("fleet", "fsync=on").await else {
+        println!("ok: nothing was checked");
+        return Ok(());
+    };
+    let database = server.url("postgres");
+    let mut members = Members::start_three(&database, Traffic { vehicles: RING_VEHICLES }).await?;
+    let (_client, cluster) = start_client(&database).await?;
+    let map = Map::watch(&cluster, RING_VEHICLES + size.vehicles).await?;
+    let reporters = Reporters::start(&cluster, RING_VEHICLES..RING_VEHICLES + size.vehicles);
+
+    disrupt(size, &map, &mut members, &mut server).await?;
+    let ledger = reporters.stop().await;
+    let longest_gap = map.longest_gap();
+    check_reports(&cluster, &ledger).await?;
+    check_notifications(&cluster, &ledger).await?;
+    map.check_markers(ledger.total()).await;
+    assert!(longest_gap < size.max_gap, "the map froze for {longest_gap:?}");
+
+    members.stop_all().await?;
+    println!("ok: no report was forgotten, and each notification arrived once");
+    Ok(())
+}
+
+async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Server) -> Result<(), Failure> {
+    let settle = async |step: &str| {
+        tokio::join!(sleep(size.pause), map.all_vehicles_move());
+        map.print_step(step);
+    };
+    settle("start").await;
+    members.start(4).await?;
+    settle("scale-out").await;
+    members.stop(4).await?;
+    settle("scale-in").await;
+
+    server.stop();
+    sleep(size.outage).await;
+    map.all_vehicles_move().await;
+    map.print_step("outage");
+    server.restart_with("fsync=on").await;
+    settle("recovery").await;
+
+    // After the outage, so that its reports have to come back from the database.
+    for number in 1..=3 {
+        members.start(number).await?;
+        settle(&format!("restart {number}")).await;
+    }
+    Ok(())
+}
+
+async fn check_reports(cluster: &ClusterContext, ledger: &Ledger) -> Result<(), Failure> {
+    let checks = stream::iter(&ledger.acknowledged).map(Ok).try_for_each_concurrent(100, async |(vehicle, reports)| {
+        assert_eq!(VehicleClient::new(cluster, *vehicle).reports().await?, *reports, "reports of vehicle {vehicle}");
+        Ok::<_, Failure>(())
+    });
+    checks.await?;
+    println!(
+        "all {} acknowledged reports are counted; {} calls failed and were repeated",
+        ledger.total(),
+        ledger.failed
+    );
+    Ok(())
+}
+
+async fn check_notifications(cluster: &ClusterContext, ledger: &Ledger) -> Result<(), Failure> {
+    for fence in CITY.fences {
+        let expected = ledger.crossings.get(fence.name).ok_or("no vehicle has crossed a fence")?;
+        eventually("the notifications have arrived", async || {
+            let found = crossings(cluster, fence.name).await.unwrap_or_default();
+            found.entries >= expected.entries && found.exits >= expected.exits
+        })
+        .await;
+    }
+    for (fence, expected) in &ledger.crossings {
+        assert_eq!(crossings(cluster, fence).await?, *expected, "{fence}");
+        println!("{fence} was notified of exactly {} entries and {} exits", expected.entries, expected.exits);
+    }
+    Ok(())
+}
+
+async fn crossings(cluster: &ClusterContext, fence: &str) -> Result<Crossings, Failure> {
+    let mut states = GeofenceClient::new(cluster, fence).watch().await?;
+    let state = states.next().await.ok_or("the stream is empty")??;
+    Ok(Crossings { entries: state.entries, exits: state.exits })
+}
+
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}

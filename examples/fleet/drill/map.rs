@@ -1,0 +1,120 @@
+//! Reads the markers as a page would, and measures how long they stall.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use gristmill::ClusterContext;
+use gristmill_support::wait::{TIMEOUT, Wait, eventually};
+
+use crate::Failure;
+use crate::city::RING_VEHICLES;
+use crate::grains::MARKERS;
+
+#[derive(Clone)]
+pub(super) struct Map(Arc<Mutex<Measurements>>);
+
+#[derive(Default)]
+struct Measurements {
+    /// When each vehicle last moved.
+    moved: Vec<Option<Instant>>,
+    /// The age of each marker that was replaced in this step. Without any delay, it is the report interval.
+    ages: Vec<Duration>,
+    all: Feed,
+    ingress: Feed,
+    /// The longest gap of either feed in the finished steps.
+    longest_gap: Duration,
+    missed: u64,
+}
+
+#[derive(Default)]
+struct Feed {
+    markers: u64,
+    last: Option<Instant>,
+    /// The longest time between two markers in this step.
+    gap: Duration,
+}
+
+impl Map {
+    pub(super) async fn watch(cluster: &ClusterContext, vehicles: u32) -> Result<Self, Failure> {
+        let mut markers = MARKERS.subscribe(cluster).await?;
+        let measurements = Measurements { moved: vec![None; vehicles as usize], ..Measurements::default() };
+        let map = Self(Arc::new(Mutex::new(measurements)));
+        let reader = map.clone();
+        tokio::spawn(async move {
+            while let Some(Ok(marker)) = markers.next().await {
+                let mut measurements = reader.lock();
+                measurements.record(marker.vehicle);
+                measurements.missed = markers.missed();
+            }
+        });
+        Ok(map)
+    }
+
+    pub(super) async fn all_vehicles_move(&self) {
+        let since = Some(Instant::now());
+        eventually("all vehicles have moved", async || self.lock().moved.iter().all(|moved| *moved > since)).await;
+    }
+
+    /// Prints the measurements since the previous step.
+    pub(super) fn print_step(&self, step: &str) {
+        let mut measurements = self.lock();
+        let mut ages = std::mem::take(&mut measurements.ages);
+        let gap = std::mem::take(&mut measurements.all.gap);
+        let ingress_gap = std::mem::take(&mut measurements.ingress.gap);
+        measurements.longest_gap = measurements.longest_gap.max(gap).max(ingress_gap);
+        drop(measurements);
+
+        ages.sort_unstable();
+        let percentile =
+            |percent| ages.get(ages.len().saturating_sub(1) * percent / 100).map_or(0, Duration::as_millis);
+        let [median, p99, max] = [50, 99, 100].map(percentile);
+        println!(
+            "{step:9}  longest gap {:4} ms, of the ingress {:4} ms; staleness p50 {median}, p99 {p99}, max {max} ms",
+            gap.as_millis(),
+            ingress_gap.as_millis(),
+        );
+    }
+
+    pub(super) fn longest_gap(&self) -> Duration {
+        self.lock().longest_gap
+    }
+
+    /// Checks that one marker has arrived for each report of the drill.
+    pub(super) async fn check_markers(&self, reports: u64) {
+        let markers = async || {
+            let measurements = self.lock();
+            measurements.all.markers - measurements.ingress.markers
+        };
+        assert_eq!(self.lock().missed, 0, "the map has missed markers");
+        Wait::up_to(TIMEOUT).becomes(markers, reports).await;
+        println!("the map has received a marker for each report");
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Measurements> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Measurements {
+    fn record(&mut self, vehicle: u32) {
+        let now = Instant::now();
+        self.all.record(now);
+        if vehicle < RING_VEHICLES {
+            self.ingress.record(now);
+        }
+        if let Some(moved) = self.moved.get_mut(vehicle as usize)
+            && let Some(previous) = moved.replace(now)
+        {
+            self.ages.push(now - previous);
+        }
+    }
+}
+
+impl Feed {
+    fn record(&mut self, now: Instant) {
+        self.markers += 1;
+        if let Some(previous) = self.last.replace(now) {
+            self.gap = self.gap.max(now - previous);
+        }
+    }
+}
