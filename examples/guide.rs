@@ -36,6 +36,8 @@ mod guide {
     struct Placement;
     #[doc = include_str!("../docs/guide/topics.md")]
     struct Topics;
+    #[doc = include_str!("../docs/guide/live.md")]
+    struct Live;
     #[doc = include_str!("../docs/guide/errors.md")]
     struct Errors;
     #[doc = include_str!("../docs/guide/testing.md")]
