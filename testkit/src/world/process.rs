@@ -102,12 +102,19 @@ impl Process {
             let main = poll_fn(|cx| {
                 interrupt.waker.get_or_init(|| cx.waker().clone());
                 if interrupt.is_requested.load(Ordering::Relaxed) {
-                    return Poll::Ready(());
+                    return Poll::Ready(None);
+                }
+                if steps.as_mut().poll(cx).is_ready() {
+                    return Poll::Ready(interrupt.waker.get());
                 }
                 poll_main(cx);
-                steps.as_mut().poll(cx)
+                Poll::Pending
             });
-            environment.scope(|| runtime.block_on(main));
+            // Tokio defers the wake of a future that yields, and drops it if `block_on` returns in the same poll.
+            if let Some(waker) = environment.scope(|| runtime.block_on(main)) {
+                let _entered = runtime.enter();
+                environment.scope(|| poll_main(&mut Context::from_waker(waker)));
+            }
         }
         deliver(shared, input);
         shared.lock().running = None;

@@ -157,3 +157,16 @@ fn deploys_replace_the_members_in_order() {
     assert_eq!(processes(&[Action::Canary, Action::RollingRestart]), "stop next stop next stop first stop first");
     assert_eq!(processes(&[Action::Canary, Action::RollingRollback]), "stop next stop first stop first stop first");
 }
+
+#[test]
+fn future_of_the_test_is_woken_after_it_yields() {
+    run_once(World::builder(), 0, async |world| {
+        // With this many futures, `join_all` polls only those that were woken.
+        let yields = (0..50).map(async |_| {
+            sleep(SECOND).await;
+            tokio::task::yield_now().await;
+        });
+        Shop::start(world, 1).await;
+        tokio::time::timeout(2 * SECOND, futures_util::future::join_all(yields)).await.unwrap();
+    });
+}
