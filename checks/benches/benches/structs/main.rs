@@ -6,7 +6,10 @@
 //! | `durable` | changes that are committed |
 //! | `waiting` | reads that each wait for 10 ms, from 100 callers of one grain |
 //! | `size` | a change of a state of 100 bytes to 1 MB, and of a collection with the same entries |
+//! | `write-behind` | see [`write_behind`] |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
+
+mod write_behind;
 
 use std::time::Duration;
 
@@ -122,6 +125,7 @@ impl Counter {
 async fn serve(database: &str) {
     let config = ClusterConfig::builder("bench").storage(PostgresStorage::connect(database).await.unwrap());
     let config = config.kind(Sum::kind(Sum::default)).kind(Kind::of::<Tally>()).kind(Kind::of::<Counter>());
+    let config = write_behind::kinds().into_iter().fold(config, |config, kind| config.kind(kind));
     let (_cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     say(context.address());
     std::future::pending::<()>().await;
@@ -202,6 +206,9 @@ async fn measure() {
     let (_client, context) = ClusterActor::start_client(config.build().unwrap()).await.unwrap();
     compare_forms(&context).await;
     waiting_reads(&context).await;
+    if wanted("write-behind") {
+        write_behind::compare(&context, &server).await;
+    }
     if wanted("size ") {
         sizes("PostgreSQL", &context).await;
         let config = ClusterConfig::builder("local").storage(MemoryStorage::new()).kind(Kind::of::<Counter>());
