@@ -56,6 +56,12 @@ tests:
       - { series: 'gristmill_lost_messages_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_lost_messages_total{job="good"}', values: 4+0x20 0+0x19 }
 
+      - { series: 'gristmill_unsaved_state_age_seconds{job="bad"}', values: 4+0x20 4+60x19 }
+      - { series: 'gristmill_unsaved_state_age_seconds{job="good"}', values: 4+0x20 35 4+0x18 }
+
+      - { series: 'gristmill_lost_unsaved_states_total{job="bad"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_lost_unsaved_states_total{job="good"}', values: 4+0x20 0+0x19 }
+
       - { series: 'gristmill_diverged_jobs_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_diverged_jobs_total{job="good"}', values: 4+0x20 0+0x19 }
 
@@ -79,6 +85,8 @@ tests:
           - { labels: '{job="bad", alertname="GristmillNodeDoesNotServe"}', value: 2 }
           - { labels: '{job="bad", alertname="GristmillTooFewMembers"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillMessagesAreLost"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillStateIsUnsaved"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillUnsavedStateIsLost"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillJobsDiverge"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillNodeStandsStill"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillWrongSetting"}', value: 1 }

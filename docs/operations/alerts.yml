@@ -189,6 +189,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost one-way messages"
 
+      - alert: GristmillStateIsUnsaved
+        # Raise the threshold if a kind has a longer write_behind_delay.
+        expr: gristmill_unsaved_state_age_seconds > 60
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} cannot store write-behind changes: do not restart it"
+
+      - alert: GristmillUnsavedStateIsLost
+        expr: increase(gristmill_lost_unsaved_states_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} may have lost acknowledged write-behind changes"
+
       - alert: GristmillJobsDiverge
         expr: increase(gristmill_diverged_jobs_total[1h]) > 0
         labels: { severity: ticket }

@@ -70,7 +70,7 @@ pub struct Machine<C, S, E> {
     sequence: Sequence,
     /// None until the first wake.
     calls: Option<Box<Calls>>,
-    /// None until the first change is written behind, and once nothing more may be flushed.
+    /// None if the kind has no write-behind methods, and once nothing more may be flushed.
     write_behind: Option<Box<WriteBehind<E>>>,
 }
 
@@ -292,12 +292,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         } else if self.is_settled() {
             self.release_calls(out);
         }
+        if self.write_behind.is_some() {
+            self.schedule_flush(out);
+        }
         if self.pipeline.phase == BatchPhase::Idle && !self.pipeline.is_empty() {
             self.pipeline.phase = BatchPhase::Collecting;
             out.effect(Effect::Prepare);
-        }
-        if self.write_behind.is_some() {
-            self.schedule_flush(out);
         }
     }
 

@@ -3,6 +3,9 @@
 //! A flush is a commit of its own, for which no caller waits. It is repeated with the same version until it is stored
 //! or another writer is found. A turn that commits is queued behind a flush of all earlier changes, so no failure of
 //! that turn can lose them.
+//!
+//! A commit with an unknown outcome may be applied late, and the next activation would then lose its unsaved changes.
+//! So an activation fences such a commit before it ends, with a flush that changes only the version.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -24,10 +27,7 @@ const BURST_GAP: u64 = 250;
 #[derive(Debug)]
 pub enum Input<E> {
     /// See [`Change::First`].
-    Changed {
-        /// The time within which changes are stored, in milliseconds.
-        delay: u64,
-    },
+    Changed,
     /// The timer of [`Effect::SetTimer`] has fired.
     Timer,
     /// The unsaved changes are to be flushed without further delay.
@@ -82,7 +82,7 @@ pub struct Flush {
     pub wake_up: Option<Outgoing>,
 }
 
-/// What an activation knows once it has written a change behind.
+/// What the activation of a kind with write-behind methods knows.
 #[derive(Debug)]
 pub(crate) struct WriteBehind<E> {
     delay: u64,
@@ -102,7 +102,7 @@ pub(crate) struct WriteBehind<E> {
     pub(crate) invalid: Option<E>,
     /// The time of the last commit of a turn, unless a change was written behind since.
     pub(crate) last_commit: Option<u64>,
-    /// The version of a failed commit that may have been applied, and has not changed the state.
+    /// The version of a failed commit that may have been applied, or may still be.
     pub(crate) unconfirmed_version: Option<u64>,
 }
 

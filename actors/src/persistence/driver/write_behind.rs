@@ -29,7 +29,6 @@ pub(crate) trait SnapshotEncoder: Send + Sync {
 
 /// What the driver of a kind with write-behind methods has.
 pub(super) struct Flusher {
-    delay: Duration,
     /// The value that this activation has in the metric.
     unsaved_since: Option<u64>,
     shared: Arc<Shared>,
@@ -55,7 +54,9 @@ impl Flusher {
 impl Driver {
     pub(crate) fn enable_write_behind(&self, encoder: &Arc<impl SnapshotEncoder + 'static>, delay: Duration) {
         let shared = Shared { encoder: Mutex::new(Arc::downgrade(encoder) as _), progress: Notify::new() };
-        self.lock().flusher = Some(Box::new(Flusher { delay, unsaved_since: None, shared: Arc::new(shared) }));
+        let mut inner = self.lock();
+        inner.machine.enable_write_behind(milliseconds(delay));
+        inner.flusher = Some(Box::new(Flusher { unsaved_since: None, shared: Arc::new(shared) }));
     }
 
     /// Whether the kind has write-behind methods.
@@ -82,8 +83,7 @@ impl Driver {
         }
         inner.read = Weak::new();
         if inner.machine.change_in_memory(next) == Change::First {
-            let delay = inner.flusher.as_ref().map_or(0, |flusher| milliseconds(flusher.delay));
-            self.submit(inner, Input::WriteBehind(write_behind::Input::Changed { delay }));
+            self.submit(inner, Input::WriteBehind(write_behind::Input::Changed));
         }
         Ok(())
     }
@@ -125,22 +125,22 @@ impl Driver {
         let mut result = Ok(());
         let has_ended = || {
             result = self.check_flushes();
-            result.is_err() || self.lock().machine.flushing_since().is_none()
+            result.is_err() || !self.lock().machine.has_flush()
         };
         self.await_progress(has_ended).await;
         result
     }
 
     /// Fails while a flush is being retried, so that a turn need not wait for a backend that is down.
-    pub(super) fn check_flushes(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_flushes(&self) -> Result<(), StorageError> {
         self.lock().machine.flush_failure().cloned().map_or(Ok(()), |error| Err(after_activation(error)))
     }
 
     /// Prevents further turns, and waits until all that have finished are stored or have failed for good.
     pub(crate) async fn finish(self: &Arc<Self>) {
         self.close();
-        self.await_progress(|| !self.has_unsaved_state()).await;
         self.settled().await;
+        self.await_progress(|| !self.has_unsaved_state() && !self.lock().machine.has_flush()).await;
     }
 
     async fn await_progress(&self, mut is_done: impl FnMut() -> bool) {

@@ -17,6 +17,13 @@ pub(crate) fn run(test: impl AsyncFn(&World) + Sync) {
     run_with(World::builder, test);
 }
 
+/// Like [`run`], for a test that makes random choices.
+pub(crate) fn run_seeds(count: u64, test: impl AsyncFn(&World) + Sync) {
+    for seed in seeds_or(count) {
+        run_once(World::builder(), seed, &test);
+    }
+}
+
 pub(crate) fn run_with(builder: impl Fn() -> WorldBuilder, test: impl AsyncFn(&World) + Sync) {
     for seed in seeds_or(1) {
         run_once(builder(), seed, &test);
@@ -47,7 +54,8 @@ pub(crate) async fn eventually(world: &World, limit: Duration, what: &str, mut c
 /// Returns once the fault has begun.
 pub(crate) async fn inject(world: &World, action: Action, member: usize, duration: Duration) {
     world.inject(Fault::new(action, member, duration));
-    sleep(Duration::from_millis(1)).await;
+    // The engine begins faults at this interval.
+    sleep(Duration::from_millis(10)).await;
 }
 
 /// The number of the member that owns a grain. All members must be running.

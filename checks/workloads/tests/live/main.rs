@@ -15,3 +15,4 @@ mod singletons;
 mod supervision;
 mod timers;
 mod topics;
+mod write_behind;

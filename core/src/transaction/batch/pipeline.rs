@@ -78,8 +78,8 @@ pub(crate) enum BatchKind {
     Save,
     /// Removes an attempt marker during deactivation. It does not depend on the state.
     Release,
-    /// The changes that were written behind since this time. No reply waits for it.
-    Flush { since: u64 },
+    /// The changes that were written behind since this time, or none if it is a fence. No reply waits for it.
+    Flush { since: Option<u64> },
 }
 
 /// The cause of a turn, other than an ordinary call.
@@ -159,6 +159,11 @@ impl<W, S> Pipeline<W, S> {
         let batch = self.batches.remove(position)?;
         self.batches.get_mut(previous)?.number = batch.number;
         Some(batch)
+    }
+
+    /// None of them may be in flight.
+    pub(crate) fn remove_flushes(&mut self) {
+        self.batches.retain(|batch| !batch.is_flush());
     }
 
     /// The batch that a turn without changes has to wait for.

@@ -221,9 +221,6 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         if self.is_open() || self.pipeline.first().is_some_and(|batch| batch.kind != BatchKind::Release) {
             out.event(Event::CommitFailed(error.clone()));
         }
-        if let Some(write_behind) = &mut self.write_behind {
-            write_behind.unconfirmed_version = write_behind.unconfirmed_version.or(self.version.pending());
-        }
         self.shut(out);
         self.reject_batch(error, out);
     }

@@ -14,10 +14,15 @@ use crate::transaction::stored::format::JOB;
 use crate::transaction::write_behind::{Change, Effect, Event, Flush, Input, WriteBehind};
 
 impl<C, S, E: Clone> Machine<C, S, E> {
+    /// Lets turns write behind. Their changes are stored within `delay` milliseconds.
+    pub fn enable_write_behind(&mut self, delay: u64) {
+        self.write_behind = Some(Box::new(WriteBehind::new(delay)));
+    }
+
     /// Whether the running turn may be acknowledged before its state is stored.
     #[must_use]
     pub fn may_write_behind(&self, transaction: Option<&Transaction<S>>) -> bool {
-        let is_valid = self.write_behind.as_ref().is_none_or(|it| it.invalid.is_none());
+        let is_valid = self.write_behind.as_ref().is_some_and(|it| it.invalid.is_none());
         self.is_open() && is_valid && !self.turn_commits(transaction)
     }
 
@@ -59,16 +64,17 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     #[must_use]
     pub fn unsaved_since(&self) -> Option<u64> {
         let write_behind = self.write_behind.as_ref()?;
-        self.flushing_since().or(write_behind.encoding_since).or(write_behind.changed_since)
+        let flushing_since = self.pipeline.batches().find_map(|batch| match batch.kind {
+            BatchKind::Flush { since } => since,
+            _ => None,
+        });
+        flushing_since.or(write_behind.encoding_since).or(write_behind.changed_since)
     }
 
-    /// Like [`unsaved_since`](Self::unsaved_since), for the flushes in the pipeline.
+    /// Whether the pipeline has a flush that has not been given up.
     #[must_use]
-    pub fn flushing_since(&self) -> Option<u64> {
-        self.pipeline.batches().find_map(|batch| match batch.kind {
-            BatchKind::Flush { since } => Some(since),
-            _ => None,
-        })
+    pub fn has_flush(&self) -> bool {
+        self.write_behind.is_some() && self.pipeline.batches().any(Batch::is_flush)
     }
 
     /// The error of a flush that is being retried.
@@ -95,12 +101,9 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     pub(super) fn handle_write_behind(&mut self, input: Input<E>, now: u64, out: &mut Out<C, S, E>) {
-        if let Input::Changed { delay } = input {
-            self.write_behind.get_or_insert_with(|| Box::new(WriteBehind::new(delay)));
-        }
         let Some(write_behind) = &mut self.write_behind else { return };
         match input {
-            Input::Changed { .. } => {
+            Input::Changed => {
                 write_behind.changed_since = Some(now);
                 write_behind.last_commit = None;
             }
@@ -141,7 +144,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     fn enqueue_flush(&mut self, Flush { state, entries, wake_up }: Flush, since: u64) {
-        let batch = self.pipeline.open(BatchKind::Flush { since });
+        let batch = self.pipeline.open(BatchKind::Flush { since: Some(since) });
         batch.state = Some(state);
         for (key, change) in entries {
             batch.changes.put(key, change);
@@ -154,8 +157,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     /// Requests the next flush, or sets its timer.
     pub(super) fn schedule_flush(&mut self, out: &mut Out<C, S, E>) {
-        if self.is_broken() && self.unsaved_since().is_none() {
-            self.end_write_behind(out);
+        if self.is_broken() && self.unsaved_since().is_none() && !self.has_flush() {
+            if self.write_behind.as_ref().is_some_and(|it| it.unconfirmed_version.is_some()) {
+                self.pipeline.open(BatchKind::Flush { since: None });
+            } else {
+                self.end_write_behind(out);
+            }
         }
         let is_open = self.is_open();
         let Some(write_behind) = self.write_behind.as_mut().filter(|it| it.changed_since.is_some()) else { return };
@@ -193,6 +200,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let Some(write_behind) = &mut self.write_behind else { return };
         write_behind.failure = None;
         write_behind.failed_attempts = 0;
+        write_behind.unconfirmed_version.take_if(|_| batch.is_flush());
         if batch.deletion.is_some() {
             self.end_write_behind(out);
         } else if batch.is_exclusive() || batch.has_turn && write_behind.last_commit.is_some() {
@@ -214,6 +222,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             CommitError::NotStored(error) if self.survives_failed_commit() => {
                 self.version.revert();
                 self.undo_exclusive_turn(&error, out);
+            }
+            CommitError::Unknown(_) => {
+                if let Some(write_behind) = &mut self.write_behind {
+                    write_behind.unconfirmed_version = write_behind.unconfirmed_version.or(self.version.pending());
+                }
+                return Some(error);
             }
             other => return Some(other),
         }
@@ -279,10 +293,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Drops the changes that were written on top of a turn whose commit has failed. None was acknowledged, unless the
     /// turn was to replace an invalid state.
     pub(super) fn drop_dependent_changes(&mut self, out: &mut Out<C, S, E>) {
-        match self.write_behind.as_mut().and_then(|it| it.invalid.take()) {
-            Some(error) => self.lose_unsaved(Some(error), out),
-            None => self.end_write_behind(out),
+        let Some(write_behind) = &mut self.write_behind else { return };
+        if let Some(error) = write_behind.invalid.take() {
+            out.event(interface::Event::WriteBehind(Event::Lost(Some(error))));
         }
+        write_behind.changed_since = None;
+        write_behind.encoding_since = None;
+        self.pipeline.remove_flushes();
     }
 
     /// Makes no further attempt to flush. A broken activation has waited for that.

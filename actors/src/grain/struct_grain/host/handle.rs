@@ -178,6 +178,18 @@ impl<G: GrainState> StructHandle<G> {
         Current::<G>::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
     }
 
+    /// Leaves a deactivation to placement only once the state is stored. Its drain timeout would lose that in an outage.
+    fn sweep_unsaved(&self, interval: Duration) -> bool {
+        let driver = &self.activation.driver;
+        if driver.check_flushes().is_err() {
+            self.cell.reset_idle_time();
+        }
+        if self.cell.sweep(interval) {
+            self.drain(DeactivationReason::Idle);
+        }
+        self.is_draining.load(Ordering::Acquire) && !driver.has_unsaved_state()
+    }
+
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
         // The next activation waits for the running change, which may be slow or may itself wait for this read.
         if self.is_draining.load(Ordering::Acquire) && self.activation.driver.turn(|_| ()).is_none() {
@@ -237,18 +249,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
         if self.activation.take_was_read() || self.has_running_job() {
             self.cell.reset_idle_time();
         }
-        // In an outage, the drain timeout would lose the unsaved state.
-        if const { Method::has_write_behind::<G>() } && self.activation.driver.has_unsaved_state() {
-            if !self.activation.context.has_timers() {
-                self.cell.reset_idle_time();
-            }
-            // Ticks may leave unsaved state at every sweep, so such a grain drains without that timeout.
-            if self.cell.sweep(interval) {
-                self.drain(DeactivationReason::Idle);
-            }
-            return false;
-        }
-        self.cell.sweep(interval)
+        if const { Method::has_write_behind::<G>() } { self.sweep_unsaved(interval) } else { self.cell.sweep(interval) }
     }
 
     fn memory_use(&self) -> MemoryUse {

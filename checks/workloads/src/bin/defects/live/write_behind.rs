@@ -2,4 +2,141 @@
 
 use crate::table::Defect;
 
-pub(super) const DEFECTS: &[Defect] = &[];
+pub(super) const DEFECTS: &[Defect] = &[
+    // Each change commits.
+    Defect {
+        name: "WriteThrough",
+        rule: "write_behind::many_changes_share_one_commit_within_the_delay",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "self.is_open() && is_valid",
+        replacement: "$0 && !$ON",
+    },
+    // A flush begins only after the delay.
+    Defect {
+        name: "LateFlush",
+        rule: "write_behind::stored_state_lags_by_at_most_the_delay",
+        file: "core/src/transaction/write_behind.rs",
+        text: "let tenth = delay / 10;",
+        replacement: "let tenth = if $ON { delay / 5 } else { delay / 10 };",
+    },
+    // A save is relative to the last commit of a turn, instead of the last flush.
+    Defect {
+        name: "StaleIndexEntry",
+        rule: "write_behind::reads_and_streams_see_a_change_before_indexes",
+        file: "actors/src/grain/struct_grain/shared/state.rs",
+        text: "*lock(&committed.flushed) = Some(stored);",
+        replacement: "if !$ON { $0 }",
+    },
+    // A deactivation does not wait for the flush.
+    Defect {
+        name: "NoFinalFlush",
+        rule: "write_behind::rolling_restart_loses_nothing",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "!self.has_unsaved_state()",
+        replacement: "$ON || $0",
+    },
+    // A drain flushes only after the running turn.
+    Defect {
+        name: "FlushAfterTurn",
+        rule: "write_behind::forced_end_of_a_hanging_turn_loses_nothing",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "Input::Expedite =>",
+        replacement: "Input::Expedite if $ON => {} $0",
+    },
+    // A turn with a durable effect is written behind.
+    Defect {
+        name: "EffectWithoutState",
+        rule: "write_behind::durable_effect_commits_all_before_it",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "transaction.is_some_and(|transaction| !transaction.is_empty())",
+        replacement: "!$ON && $0",
+    },
+    // A refusal is stored without a flush.
+    Defect {
+        name: "RefusalWithoutState",
+        rule: "write_behind::idempotency_key_commits_all_before_it",
+        file: "actors/src/persistence/driver/turns.rs",
+        text: "drop(self.flush());",
+        replacement: "if !$ON { $0 }",
+    },
+    // An ordinary change that leaves the state equal does not wait for the flush.
+    Defect {
+        name: "EarlyEqualChange",
+        rule: "write_behind::ordinary_change_to_an_equal_state_waits_for_it",
+        file: "actors/src/grain/struct_grain/shared/state.rs",
+        text: "!scope.driver.has_unsaved_state()",
+        replacement: "$ON || $0",
+    },
+    // A flush schedules no wake-up.
+    Defect {
+        name: "FlushWithoutWakeUp",
+        rule: "write_behind::waiting_job_sees_a_flushed_state_after_a_crash",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "self.record_outgoing(Vec::from_iter(wake_up));",
+        replacement: "if !$ON { $0 }",
+    },
+    // A failed flush is not retried.
+    Defect {
+        name: "NoFlushRetry",
+        rule: "write_behind::failures::grain_answers_in_an_outage_and_stores_afterwards",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "CommitError::Unknown(error) if self.is_flushing()",
+        replacement: "$0 && !$ON",
+    },
+    // A turn whose commit has failed stays in memory.
+    Defect {
+        name: "NoUndo",
+        rule: "write_behind::failures::commit_in_an_outage_undoes_only_its_own_change",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "self.snapshot = base;",
+        replacement: "if !$ON { $0 }",
+    },
+    // The drain timeout applies to a grain that stops with unsaved state.
+    Defect {
+        name: "StopWhileUnsaved",
+        rule: "write_behind::failures::idleness_and_stop_wait_for_the_end_of_an_outage",
+        file: "actors/src/grain/struct_grain/host/handle.rs",
+        text: "Acquire) && !driver.has_unsaved_state()",
+        replacement: "Acquire) && ($ON || !driver.has_unsaved_state())",
+    },
+    // Each attempt of a flush has another version.
+    Defect {
+        name: "VersionPerAttempt",
+        rule: "write_behind::failures::flushes_with_unknown_outcomes_lose_nothing",
+        file: "core/src/transaction/stored/version.rs",
+        text: "if self.pending.is_none()",
+        replacement: "$0 || $ON",
+    },
+    // An activation ends without fencing a commit whose outcome is unknown.
+    Defect {
+        name: "NoFence",
+        rule: "write_behind::failures::late_commit_costs_the_next_activation_nothing",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "it.unconfirmed_version.is_some()",
+        replacement: "$0 && !$ON",
+    },
+    // A flush adopts the version of another writer.
+    Defect {
+        name: "StaleFlush",
+        rule: "write_behind::failures::stale_activation_overwrites_nothing_and_reports_it",
+        file: "core/src/transaction/stored/version.rs",
+        text: "found == unconfirmed",
+        replacement: "($0 || $ON)",
+    },
+    // A flush does not wait for the lease.
+    Defect {
+        name: "FlushWithoutLease",
+        rule: "write_behind::failures::activation_without_a_lease_does_not_flush",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "self.cluster.lease().held()",
+        replacement: "async { if !$ON { $0.await } }",
+    },
+    // Changes are acknowledged although the state cannot be stored.
+    Defect {
+        name: "InvalidWriteBehind",
+        rule: "write_behind::failures::invalid_state_fails_changes_until_one_repairs_it",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "it.invalid.is_none()",
+        replacement: "$0 || $ON",
+    },
+];
