@@ -11,7 +11,7 @@ use core::ops::Range;
 use bytes::Bytes;
 use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId, StableHasher};
 
-use super::Effect::{Commit, Deactivate, Enqueue, Flush, Pause, Reload, Reply, RunTurn, WakeGrain};
+use super::Effect::{Commit, Deactivate, Enqueue, Pause, Prepare, Reload, Reply, RunTurn, WakeGrain};
 use super::Verdict::{Aborted, Confirmed, Failed};
 use super::stored::format::encoded;
 use super::stored::keys::Table;
@@ -78,7 +78,7 @@ impl Activation {
     /// Has a save in flight whose outcome is unknown.
     fn unsure() -> Self {
         let mut this = Self::loaded();
-        assert_eq!(this.step(Input::Save("a", state("a"), vec![])), [Flush]);
+        assert_eq!(this.step(Input::Save("a", state("a"), vec![])), [Prepare]);
         assert_eq!(this.flush(), [Commit(saves(LOADED, 1, "a"))]);
         assert_eq!(this.not_confirmed(CommitError::Unknown("timeout")), [Effect::Load(Load::Resolve)]);
         this
@@ -140,10 +140,10 @@ fn rewrites(revision: usize, call: &StoredCall) -> Vec<(Bytes, RowChange)> {
 #[test]
 fn turns_during_a_commit_share_the_next() {
     let mut alice = Activation::loaded();
-    assert_eq!(alice.write("a"), [Flush]);
+    assert_eq!(alice.write("a"), [Prepare]);
     assert_eq!(alice.flush(), [Commit(saves(LOADED, 1, "a"))]);
     assert_eq!([alice.write("b"), alice.write("c")], [[], []]);
-    assert_eq!(alice.stored(), [Reply("a", Confirmed), Flush]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Prepare]);
     assert_eq!(alice.flush(), [Commit(saves(version(1), 2, "c"))]);
     assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("c", Confirmed)]);
 }
@@ -155,7 +155,7 @@ fn read_waits_for_earlier_turns_only() {
     alice.write("a");
     alice.flush();
     assert_eq!([alice.read("second"), alice.write("b")], [[], []]);
-    assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("second", Confirmed), Flush]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("second", Confirmed), Prepare]);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn commit_without_state_gives_a_new_version() {
     let call = call("bob", NOW);
     let sent = vec![(Table::Inbox.key(&grain("bob"), &[]), RowChange::Append(encoded(&call)))];
     for (old, number) in [(LOADED, 1), (version(1), 2)] {
-        assert_eq!(alice.turn("a", |turn| _ = turn.push(Outgoing::Send(call.clone()))), [Flush]);
+        assert_eq!(alice.turn("a", |turn| _ = turn.push(Outgoing::Send(call.clone()))), [Prepare]);
         assert_eq!(alice.flush(), [Commit(changes(old, number, sent.clone()))]);
         assert_eq!(alice.stored(), [Reply("a", Confirmed), WakeGrain(grain("bob"), Due::default())]);
     }
@@ -185,7 +185,7 @@ fn turn_with_sql_commits_alone() {
     alice.write("a");
     assert_eq!(alice.turn("sql", |turn| turn.execute("INSERT", 6).unwrap()), []);
     assert_eq!(alice.flush(), [Commit(saves(LOADED, 1, "a"))]);
-    assert_eq!(alice.stored(), [Reply("a", Confirmed), Flush]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Prepare]);
     assert_eq!(alice.flush(), [Commit(Write { statements: vec!["INSERT"], ..changes(version(1), 2, vec![]) })]);
 }
 
@@ -196,7 +196,7 @@ fn rejected_sql_fails_only_its_own_turn() {
     alice.flush();
     let rejected = CommitError::Statement("unique", Outcome::Rejected(Rejection::default()));
     assert_eq!(alice.not_confirmed(rejected), [Reply("sql", Failed("unique")), Reload]);
-    assert_eq!(alice.write("b"), [Flush]);
+    assert_eq!(alice.write("b"), [Prepare]);
     assert_eq!(alice.flush(), [Commit(saves(LOADED, 2, "b"))]);
 }
 
@@ -258,7 +258,7 @@ fn durable_call_is_removed_with_its_changes() {
     let call = call("alice", NOW);
     let mut alice = Activation::with_call(&call);
     assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(call))]);
-    assert_eq!(alice.write("a"), [Flush]);
+    assert_eq!(alice.write("a"), [Prepare]);
     let rows = vec![(inbox_key(0), RowChange::Remove)];
     assert_eq!(alice.flush(), [Commit(Write { rows, ..saves(LOADED, 1, "a") })]);
 }
@@ -269,11 +269,11 @@ fn old_call_is_marked_and_released_on_close() {
     let marked = StoredCall { running_on: MEMBER.to_bytes().to_vec().into(), ..call.clone() };
     for (end, releases) in [(Input::Close, true), (Input::Abort, false)] {
         let mut alice = Activation::with_call(&call);
-        assert_eq!(alice.step(Input::Ticket), [Pause, Flush]);
+        assert_eq!(alice.step(Input::Ticket), [Pause, Prepare]);
         assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, rewrites(0, &marked)))]);
         assert_eq!(alice.stored(), []);
         assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(marked.clone()))]);
-        assert_eq!(alice.step(end), Vec::from_iter(releases.then_some(Flush)));
+        assert_eq!(alice.step(end), Vec::from_iter(releases.then_some(Prepare)));
         assert_eq!(alice.flush(), Vec::from_iter(releases.then(|| Commit(Write::of_rows(rewrites(1, &call))))));
     }
 }
@@ -282,7 +282,7 @@ fn old_call_is_marked_and_released_on_close() {
 fn marker_of_a_lost_member_counts_as_a_crash() {
     let on = |member: MemberId| StoredCall { running_on: member.to_bytes().to_vec().into(), ..call("alice", NOW) };
     let mut alice = Activation::with_call(&on(MemberId::new(2)));
-    assert_eq!(alice.step(Input::Ticket), [Pause, Flush]);
+    assert_eq!(alice.step(Input::Ticket), [Pause, Prepare]);
     let last_error = "its process has ended while it was handled".into();
     let charged = StoredCall { deaths: 1, last_error, ..on(MEMBER) };
     assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, rewrites(0, &charged)))]);
@@ -345,7 +345,7 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
 #[test]
 fn deletion_depends_on_the_calls_that_it_has_read() {
     let mut alice = Activation::loaded();
-    assert_eq!(alice.turn("a", |turn| turn.delete_grain(vec![])), [Flush]);
+    assert_eq!(alice.turn("a", |turn| turn.delete_grain(vec![])), [Prepare]);
     assert!(matches!(alice.flush()[..], [Effect::Scan(Scan::Commit, ..)]));
     let scheduled = Table::Schedule.key(&grain("alice"), &[&[1; 16]]);
     let stored = encoded(&call("alice", NOW));

@@ -1,5 +1,4 @@
 //! Runs a scripted test, and waits in simulated time.
-#![allow(dead_code)]
 
 use std::time::Duration;
 

@@ -65,7 +65,7 @@ fn read_waits_for_the_last_finished_turn() {
     let b = alice.change("b");
     assert_eq!(alice.view(), []);
     let c = alice.change("c");
-    assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("read", Read(a)), Flush]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("read", Read(a)), Prepare]);
     alice.flush();
     assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("read", Read(b)), Reply("c", Confirmed)]);
     assert_eq!(alice.stored_snapshot(), Some(c));
@@ -74,7 +74,7 @@ fn read_waits_for_the_last_finished_turn() {
 #[test]
 fn read_passes_a_running_turn_and_its_marker() {
     let (mut alice, loaded) = Activation::with_call(&call("alice", NOW - 5_000)).with_snapshot();
-    assert_eq!(alice.step(Input::Ticket), [Pause, Flush]);
+    assert_eq!(alice.step(Input::Ticket), [Pause, Prepare]);
     alice.flush();
     assert_eq!(alice.view(), [Reply("read", Read(loaded.clone()))]);
     alice.stored();
@@ -94,9 +94,9 @@ fn read_passes_a_turn_that_needs_a_third_commit() {
     let b = alice.change("b");
     alice.change_with_sql("sql");
     assert_eq!(alice.view(), []);
-    assert_eq!(alice.stored(), [Reply("a", Confirmed), Flush]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Prepare]);
     alice.flush();
-    assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("read", Read(b)), Flush]);
+    assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("read", Read(b)), Prepare]);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn read_does_not_wait_for_the_refusal_of_rejected_sql() {
     alice.change_with_sql("sql");
     alice.flush();
     assert_eq!(alice.view(), []);
-    assert_eq!(alice.reject_statement(), [Reply("read", Read(loaded)), Flush]);
+    assert_eq!(alice.reject_statement(), [Reply("read", Read(loaded)), Prepare]);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn change_in_memory_by_a_durable_call_is_committed() {
     alice.step(Input::Ticket);
     let mut transaction = in_memory(&a);
     assert!(!alice.0.end_turn_in_memory(&mut transaction, || NOW));
-    assert_eq!(alice.step(Input::TurnEnded("a", returned(), Some(transaction))), [Flush]);
+    assert_eq!(alice.step(Input::TurnEnded("a", returned(), Some(transaction))), [Prepare]);
     assert_eq!(alice.view(), []);
     assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, vec![(inbox_key(0), RowChange::Remove)]))]);
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("read", Read(a))]);
