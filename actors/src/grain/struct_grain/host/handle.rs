@@ -178,7 +178,8 @@ impl<G: GrainState> StructHandle<G> {
         Current::<G>::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
     }
 
-    /// Leaves a deactivation to placement only once the state is stored. Its drain timeout would lose that in an outage.
+    /// Leaves a deactivation to placement only once the state is stored. Its drain timeout would lose that in an
+    /// outage.
     fn sweep_unsaved(&self, interval: Duration) -> bool {
         let driver = &self.activation.driver;
         if driver.check_flushes().is_err() {
