@@ -139,7 +139,7 @@ impl Shutdown {
     }
 
     /// Stops immediately without notifying the other members, but releases all local resources. It interrupts a
-    /// graceful shutdown that is in progress.
+    /// graceful shutdown that is in progress. Unsaved write-behind changes are lost.
     #[must_use]
     pub const fn immediate() -> Self {
         Self { grace: None }

@@ -51,18 +51,20 @@
 //! | --- | --- |
 //! | define a kind of grain | [`#[grain]`](macro@grain) on an `impl` block |
 //! | host grains | [`Kind::of`], or [`Kind::with`] to provide a service; [`ClusterConfig::builder`] |
+//! | keep a grain active, or run it on each member | [`Kind::singleton`], [`Kind::local`] |
+//! | run code at activation, or answer a change before it is stored | the [method attributes](macro@grain#methods) `on_activate` and `write_behind` |
 //! | set a deadline or an idempotency key | [`calls::Request`] |
 //! | handle a failed call | [`CallError`]; each variant of [`RequestError`] says whether the grain may have run |
 //! | persist data | a backend from [`storage`]; [`Collection`] for data that grows |
 //! | change state and call other grains exactly once | [`Turn`]; [`durable`] for pending calls and dead letters |
 //! | use your own SQL tables | [`Turn::execute`], [`Turn::query`] and [`View::query`] |
-//! | schedule work | [`Turn::after`], which survives restarts; [`GrainContext::timer`] within one activation |
+//! | schedule work | [`Turn::after`], which survives restarts; [`Turn::start_timer`] within one activation |
 //! | stream a reply, or watch a grain | [`calls::ReplyStream`], [`View::changes`] |
 //! | run long work in recorded steps | [`durable::Job`] |
 //! | pass a tenant along, and check permissions | [`calls::MetadataKey`], [`Kind::intercept`] |
 //! | find grains by their state | [`query`] |
 //! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
-//! | use protobuf messages or activation hooks | [`#[grain]`](macro@grain#trait-grains) on a trait, with [`State`] and [`Rows`] |
+//! | use protobuf messages | [`#[grain]`](macro@grain#trait-grains) on a trait, with [`State`] and [`Rows`] |
 //! | host and call untyped grains | [`Grain`] and [`Kind::new`], or [`Kind::actor`] for a ractor actor; [`ClusterContext::request`] and [`notify`](ClusterContext::notify) |
 //! | publish and subscribe | [`pubsub`] |
 //! | configure failure detection and split-brain handling | [`Timing`], [`membership`] |

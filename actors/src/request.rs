@@ -51,7 +51,8 @@ impl ClusterContext {
         GrainRef::for_many_calls(self.clone(), identity.into())
     }
 
-    /// Sends `message` to a grain and waits for its reply. The grain is activated if necessary.
+    /// Sends `message` to a grain and waits for its reply. The grain is activated if necessary. A trait grain without
+    /// `receive` runs the only method that takes the message's type.
     ///
     /// An undelivered message is retried until the deadline. A call from a grain inherits the deadline of the message
     /// being handled, and other calls use the [request timeout](crate::ClusterConfigBuilder::request_timeout). Dropping
@@ -282,7 +283,8 @@ impl GrainRef {
     ///
     /// The grain first handles its queued messages. After 10 s it is cancelled at its next await, and its callers get
     /// [`RequestError::UnknownOutcome`]. Code that never awaits cannot be cancelled. This method returns once the
-    /// deactivation has started, and the next call to the grain waits for it to finish.
+    /// deactivation has started, and the next call to the grain waits for it to finish. Write-behind changes that
+    /// cannot be stored within those 10 s are lost.
     ///
     /// # Errors
     /// [`RequestError::UnknownOutcome`] if the owner did not respond. Retrying is safe.

@@ -25,7 +25,7 @@ use syn::Item;
 /// | a method with | is a | it runs | optional context |
 /// | --- | --- | --- | --- |
 /// | `&mut self` | change | alone, as a transaction: an error or a panic undoes it | `&Turn<Self>` |
-/// | `&self` | read | concurrently with everything else, on a snapshot of the stored state | `&View<Self>` |
+/// | `&self` | read | concurrently with everything else, on a snapshot of the state | `&View<Self>` |
 /// | `&self`, returning `impl Stream<Item = T>` | stream | as a read, until its caller drops it | `&View<Self>` |
 /// | `&Job<Self>` instead of `self` | job | concurrently, in recorded steps, across crashes: see `Job` | |
 ///
@@ -49,6 +49,7 @@ use syn::Item;
 /// | `#[call(name = "old")]` | sets the method's name on the wire, to keep it after a rename |
 /// | `#[call(self_only)]` | accepts only calls of the grain itself, through `me()` |
 /// | `#[call(subscriber)]` | handles the messages of topics that have the type of its one argument |
+/// | `#[call(write_behind)]` | answers this change from memory, and stores it within `Kind::write_behind_delay`, so **a crash can lose it**. It still commits first if it has a durable effect or an idempotency key, or is a durable call |
 /// | `#[call(on_activate)]` | runs this change before anything else in each activation. It has no arguments, and is not on the client |
 /// | `#[call(on_deactivate)]` | runs this change at each planned end of an activation. It may take a `DeactivationReason`, and is not on the client |
 /// | `#[call(prost = "pay")]` | serves the calls of a trait grain's `pay`. The method takes at most one prost message, returns one, and is not on the client |
@@ -59,7 +60,7 @@ use syn::Item;
 /// | `kind = "account"`, or `"account"` | the type's name in snake case | names the kind. It is stored, so set it before you rename the type |
 /// | `client = Teller` | `AccountClient` | names the client |
 /// | `name_type = Uuid` | `String` | sets the type of the grain's name: any serde type |
-/// | `memory` | | stores no state. The struct needs only `Default` and `Clone`, and has no collections, indexes or jobs |
+/// | `memory` | | stores no state. The struct needs only `Default` and `Clone`, and has no collections, indexes, jobs or `write_behind` |
 /// | `schema = 2` | 1 | sets the schema version to write. A stored version never decreases |
 /// | `reads_schema = 3` | `schema` | sets the highest schema version that this program loads |
 /// | `contract` | | enables `gristmill_testkit::assert_contract`. It needs the feature `contract`, and `schemars::JsonSchema` on all types |
@@ -73,7 +74,8 @@ use syn::Item;
 /// A change returns a `calls::Request`, which does nothing until it is awaited or passed to `Turn::send`. Its options
 /// are `once`, `deadline`, `idempotent`, `with` and `one_way`. A read returns a `calls::ReadRequest`, which has
 /// `deadline` and `with`. Awaiting either yields a `Result<T, CallError<E>>`. A stream returns a
-/// `calls::StreamRequest`, and a job a `durable::JobCall`. `client.as_ref()` is the `GrainRef`.
+/// `calls::StreamRequest`, which also has `follow`, and a job a `durable::JobCall`. `client.as_ref()` is the
+/// `GrainRef`.
 ///
 /// # Trait grains
 /// On a trait, the attribute defines the interface of a *trait grain*, which another type implements. Such a grain
@@ -89,7 +91,8 @@ use syn::Item;
 /// implementation. The client's method returns a `calls::MessageStream<T>`.
 ///
 /// Calls are dispatched by method name, and a member that does not know the name returns `UNIMPLEMENTED`. During a
-/// rolling upgrade, messages may gain fields, but a method must keep its types: add a new method instead.
+/// rolling upgrade, messages may gain fields, but a method must keep its types: add a new method instead. Unless the
+/// grain implements `receive`, `ClusterContext::request` calls the only method that takes the message's type.
 ///
 /// The context identifies the grain and calls other grains: `AccountClient::new(context.cluster(), "bob")`. A nested
 /// call inherits the deadline of the call being handled. To clean up after a timeout, give it its own `deadline`.

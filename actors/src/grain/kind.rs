@@ -213,7 +213,7 @@ impl Kind {
     }
 
     /// Sets the time within which the changes of methods with `#[call(write_behind)]` are stored, and so how much a
-    /// crash can lose. The default is 5 s.
+    /// crash can lose while the storage backend is available. The default is 5 s.
     ///
     /// The commit begins after 60 % to 90 % of this time, and stores all changes of the grain up to then.
     #[doc(alias("flush interval", "write-back"))]

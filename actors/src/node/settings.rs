@@ -66,7 +66,7 @@ impl Hosting {
 /// The action that a member takes after its eviction.
 ///
 /// A member is evicted when it is on the losing side of a partition, or is declared dead. In either case, its grains
-/// are stopped immediately, without `on_deactivate`.
+/// are stopped immediately, without `on_deactivate`. Their unsaved write-behind changes are lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnEviction {

@@ -154,7 +154,7 @@ impl<C: GrainClient, K> Find<C, K> {
     }
 
     /// Returns up to `limit` grains. The limit is clamped to between 1 and 10,000. The result reflects every change
-    /// that was acknowledged before the query.
+    /// that was acknowledged before the query. A write-behind change counts only once it is stored.
     ///
     /// # Errors
     /// See [`FindError`]. If the index is incomplete, the query waits for it for as long as a call would.

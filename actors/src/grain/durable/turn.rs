@@ -37,7 +37,8 @@ const MAX_TRACE_DEPTH: u32 = 32;
 /// method awaits, and other I/O, are not part of the transaction.
 ///
 /// Turns are pipelined: the grain's next turn starts before this one has committed, but its reply and the calls that it
-/// awaits wait for that commit. A busy grain therefore stores many turns at once (group commit).
+/// awaits wait for that commit. A busy grain therefore stores many turns at once (group commit). A `write_behind`
+/// change that alters only the state is answered before its commit.
 #[doc(alias = "transaction")]
 pub struct Turn<G = ()> {
     pub(crate) scope: Scope,

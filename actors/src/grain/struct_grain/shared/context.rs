@@ -59,8 +59,8 @@ impl<G: GrainState> View<G> {
         self.0.now()
     }
 
-    /// Returns a stream of the grain's state: first the current one, and then each later one once it is committed. A
-    /// reader that is slow skips to the newest. A change that leaves the state equal yields it too.
+    /// Returns a stream of the grain's state: first the current one, and then each later one once it is committed or
+    /// written behind. A reader that is slow skips to the newest. A change that leaves the state equal yields it too.
     ///
     /// The stream never ends, but a method's stream is interrupted when the activation ends. Fields with
     /// `#[serde(skip)]` need no commit of their own, and are lost with the activation.

@@ -257,8 +257,8 @@ fn decode_versions<G: GrainState>(data: &[u8]) -> Vec<Box<dyn Any>> {
 
 /// The context of a read: a method with `&self` takes it as `&View<Self>`.
 ///
-/// A read runs on a snapshot of the state that is stored and never changes. The rows and tables that it reads through
-/// its view are committed, and may be newer than the snapshot.
+/// A read runs on a snapshot of the state that never changes, and is stored unless it was written behind. The rows and
+/// tables that it reads through its view are committed, and may be newer than the snapshot.
 pub struct View<G>(pub(crate) Turn<G>);
 
 /// The context of a job: long work that runs concurrently with the calls of its grain, and survives crashes and moves.
