@@ -22,7 +22,7 @@ use crate::grains::{GeofenceClient, VehicleClient};
 use crate::nodes::{Members, start_client};
 
 pub(crate) const SMALL: Size =
-    Size { vehicles: 200, pause: Duration::ZERO, outage: seconds(3), max_gap: Duration::MAX };
+    Size { vehicles: 200, pause: Duration::ZERO, outage: seconds(2), max_gap: Duration::MAX };
 pub(crate) const FULL: Size = Size { vehicles: 10_000, pause: seconds(6), outage: seconds(30), max_gap: seconds(1) };
 
 pub(crate) struct Size {
@@ -70,7 +70,7 @@ async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Ser
 
     server.stop();
     sleep(size.outage).await;
-    map.all_vehicles_move().await;
+    map.all_vehicles_move().await; // also at the end of the outage
     map.print_step("outage");
     server.restart_with("fsync=on").await;
     settle("recovery").await;
@@ -78,8 +78,9 @@ async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Ser
     // After the outage, so that its reports have to come back from the database.
     for number in 1..=3 {
         members.start(number).await?;
-        settle(&format!("restart {number}")).await;
+        sleep(size.pause).await;
     }
+    settle("restarts").await;
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use gristmill::storage::{PostgresStorage, SqliteStorage};
 use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, Kind, Shutdown};
 
@@ -79,9 +80,7 @@ impl Members {
     }
 
     pub(crate) async fn stop_all(self) -> Result<(), Failure> {
-        for member in self.running.into_values() {
-            member.stop().await?;
-        }
+        try_join_all(self.running.into_values().map(ChildProcess::stop)).await?;
         Ok(())
     }
 }

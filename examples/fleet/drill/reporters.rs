@@ -44,7 +44,8 @@ impl Reporters {
         let stop = CancellationToken::new();
         let now = Instant::now();
         let spacing = REPORT_INTERVAL / (vehicles.end - vehicles.start);
-        let tasks = vehicles.map(|vehicle| drive(cluster.clone(), vehicle, now + spacing * vehicle, stop.clone()));
+        let tasks =
+            vehicles.map(|vehicle| drive(cluster.clone(), vehicle, now + spacing * vehicle, stop.child_token()));
         Self { tasks: tasks.collect(), stop }
     }
 
@@ -85,8 +86,7 @@ async fn drive(cluster: ClusterContext, vehicle: u32, start: Instant, stop: Canc
     let mut ticks = interval_at(start, REPORT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
 
-    while !stop.is_cancelled() {
-        ticks.tick().await;
+    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         let report = Report::now(vehicle);
         while let Err(error) = client.report(report).idempotent().await {
             trip.failed += 1;
