@@ -305,9 +305,12 @@ impl AgeGauge {
         }
     }
 
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        lock(&self.0).keys().next().copied()
+    }
+
     fn get(&self) -> Duration {
-        let oldest = lock(&self.0).keys().next().copied();
-        Duration::from_millis(oldest.map_or(0, |oldest| wall_clock().saturating_sub(oldest)))
+        Duration::from_millis(self.oldest().map_or(0, |oldest| wall_clock().saturating_sub(oldest)))
     }
 }
 

@@ -12,6 +12,7 @@ mod symptom;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod unsaved;
 
 use std::cmp::Reverse;
 
@@ -35,6 +36,7 @@ impl Facts<'_> {
         // A problem can only be the cause of later ones.
         let mut all = Vec::from_iter(storage::problem(self));
         all.extend(members::outages(self));
+        all.extend(unsaved::problems(self));
         all.extend(grains::failing_versions(self));
         all.extend(grains::stuck_methods(self));
         all.extend(jobs::problems(self));

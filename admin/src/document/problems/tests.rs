@@ -280,6 +280,9 @@ impl Cases {
             entry.times = 3;
             it.diagnostics().diverged_jobs = vec![entry; 2];
         });
+        for (age, expected) in [(MINUTE + 1, &[("state_unsaved", "write-behind changes")][..]), (MINUTE, &[])] {
+            self.check(expected, |it| it.diagnostics().unsaved_since = Some(NOW - age));
+        }
         let hot = &[("hot_grain", "100 calls per second")][..];
         for (calls, all, grains, expected) in
             [(1_000, 1_300, 2, hot), (999, 999, 2, &[]), (1_000, 1_400, 2, &[]), (1_000, 1_000, 1, &[])]

@@ -56,6 +56,9 @@ pub struct Diagnostics {
     /// By kind and method, the jobs that have recently ended although they had diverged.
     #[prost(message, repeated, tag = "14")]
     pub diverged_jobs: Vec<Failure>,
+    /// The time of the oldest write-behind change that is not stored yet.
+    #[prost(uint64, optional, tag = "15")]
+    pub unsaved_since: Option<u64>,
 }
 
 impl Diagnostics {
@@ -85,6 +88,7 @@ impl Diagnostics {
             withdrawal: node.withdrawal.load().as_deref().cloned(),
             lacks_witness: node.witness_outage.load().is_some() && !node.is_withdrawn(),
             diverged_jobs: statistics.diverged_jobs.recent(),
+            unsaved_since: telemetry.metrics.unsaved_state_age.oldest(),
         }
     }
 }
