@@ -1,9 +1,9 @@
-use std::sync::atomic::Ordering;
+mod drain;
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gristmill_core::membership::JoinError;
-use gristmill_core::placement::DeactivationReason;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
@@ -14,17 +14,14 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::{DRAINED, FORMAT_8, LIVE_TOPICS, STORED_TOPIC_KIND, TOPIC_KIND, WITNESS_KIND, is_reserved};
+use crate::call::reserved::{DRAINED, FORMAT_8, LIVE_TOPICS, STORED_TOPIC_KIND, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
 use crate::cluster::{ClusterMessage, NodeSignal, ShutdownError, StartError};
 use crate::node::context::ClusterContext;
 use crate::node::peers::Peers;
-use crate::node::{
-    self, DeliveryMessage, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
-};
-use crate::request::flush_connections;
+use crate::node::{self, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, Role};
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::GossipActor;
@@ -32,10 +29,10 @@ use crate::system::member_list::{FollowerActor, MemberListActor};
 use crate::system::placement::{
     Directory, PidCacheActor, PlacementActor, enforce_memory_budget, keep_singletons_active,
 };
-use crate::system::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
+use crate::system::provider::{ProviderActor, ProviderArguments, ProviderError};
 use crate::system::remoting::{CLOSING, RemotingActor, RemotingArguments, RemotingMessage, Router};
 use crate::system::storage::{
-    ReminderActor, ReminderMessage, StorageActor, StorageMessage, StorageRefusal, check_configuration, live_owners,
+    ReminderActor, StorageActor, StorageMessage, StorageRefusal, check_configuration, live_owners,
 };
 use crate::system::topic::DeliveryActor;
 use crate::telemetry::statistics::Statistics;
@@ -45,12 +42,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a shutdown checks whether all messages have been forwarded and all calls have completed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The most that the last host of a kind withholds from the steps of its jobs.
-const MAX_DRAIN_RESERVE: Duration = Duration::from_secs(5);
-
-/// The end of the grace period that is reserved for handing over jobs whose steps are still running.
-const JOB_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node remembers for one to two of these intervals that it has sent one-way messages to an activation that is no
 /// longer in its PID cache. Default timeouts let a member hold such a message for 15 s.
@@ -304,61 +295,6 @@ impl Instance {
         self.cells().find(|(_, cell)| ended(cell)).map(|(part, _)| part)
     }
 
-    /// Hands the grains over to other members and leaves the cluster. Each step has a timeout. If the future is
-    /// cancelled, [`stop`](Self::stop) does the rest.
-    pub(super) async fn drain(&mut self, grace: Duration) -> Result<(), ShutdownError> {
-        let node = Arc::clone(&self.node);
-        let deadline = deadline_in(grace);
-        node.is_draining.store(true, Ordering::SeqCst);
-        node.set_stopping();
-        let Some(parts) = node.parts() else { return Ok(()) };
-
-        node.jobs.advance(JobPhase::Finishing);
-        // The rest of the grace period is for draining the grains.
-        let end_of_steps = deadline_in(grace - (grace / 4).min(MAX_DRAIN_RESERVE));
-        // Once this member has left, no activation could record the steps of these kinds.
-        let waited = await_jobs(&node, |kind| is_last_host(&node, kind), end_of_steps).await;
-        let grace = grace.saturating_sub(waited);
-        let waited = deactivate_local_grains_early(&node, parts, grace / 4).await;
-        let grace = grace.saturating_sub(waited);
-
-        parts.member_list.send(MemberListMessage::Leave);
-        let unsubscribed = parts.delivery.ask(DeliveryMessage::Close);
-        drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
-        let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
-
-        let drained = drain_grains(parts, grace).await;
-        drop(timeout(STOP_TIMEOUT.min(grace), forward_backlog(&node)).await);
-
-        let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
-        self.send_to_storage(StorageMessage::StopHosting);
-        await_jobs(&node, |kind| !is_last_host(&node, kind), deadline).await;
-        node.jobs.advance(JobPhase::Stopped);
-        drop(timeout(STOP_TIMEOUT.min(grace), flush_topics(&node)).await);
-        node.end_of_streams.cancel();
-        // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
-        // the application's.
-        if !node.is_restarting.load(Ordering::SeqCst) {
-            node.in_flight.close();
-            self.await_calls(deadline).await;
-        }
-
-        self.release_storage().await;
-        drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);
-        // Not earlier: a new member that did not find this one in the registry might form a second cluster.
-        let provider = self.stop_part("provider", ProviderMessage::Shutdown).await;
-        provider.and(gossip).and(drained).and(reminders)
-    }
-
-    async fn release_storage(&self) {
-        let (reply, released) = oneshot::channel();
-        self.send_to_storage(StorageMessage::Release(reply));
-        // A member that withdraws cannot reach the backend. The others remove it from the owners.
-        if !self.node.is_withdrawn() {
-            drop(timeout(STOP_TIMEOUT, released).await);
-        }
-    }
-
     /// Keeps the previous instance's connections open until each of its calls has completed or timed out.
     pub(super) fn retain_previous(&mut self, mut previous: Box<Self>) {
         self.previous.spawn(async move {
@@ -467,73 +403,6 @@ async fn join_failed(node: &Arc<Node>, error: NotJoined) -> StartError {
         NotJoined::Member(error) => StartError::Join(error),
         NotJoined::Client(reason) => StartError::NoMember(reason),
     }
-}
-
-fn is_last_host(node: &Node, kind: &str) -> bool {
-    let view = node.view.load();
-    !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(kind))
-}
-
-/// On the last host of a kind, lets the local grains flush to that kind's grains, which cannot be called once this
-/// member is leaving. Later calls activate the local grains again. Returns the time that it has waited.
-async fn deactivate_local_grains_early(node: &Node, parts: &node::Parts, limit: Duration) -> Duration {
-    let hosting = &node.config.hosting;
-    let is_lost = |kind: &str| !is_reserved(kind) && !hosting.is_local(kind) && is_last_host(node, kind);
-    if hosting.local_kinds.is_empty() || !node.me.kinds.iter().any(|kind| is_lost(kind.as_str())) {
-        return Duration::ZERO;
-    }
-
-    let local = node.activations.iter().filter(|handle| hosting.is_local(&handle.identity().kind));
-    let mut remaining: Vec<_> = local.map(|handle| *handle.key()).collect();
-    remaining.sort_unstable();
-    for activation in &remaining {
-        parts.placement.send(PlacementMessage::Deactivate(*activation, DeactivationReason::ShuttingDown));
-    }
-
-    let begun = Instant::now();
-    while !remaining.is_empty() && begun.elapsed() < limit {
-        sleep(DRAIN_POLL_INTERVAL).await;
-        remaining.retain(|activation| node.activations.contains_key(activation));
-    }
-    begun.elapsed()
-}
-
-async fn drain_grains(parts: &node::Parts, grace: Duration) -> Result<(), ShutdownError> {
-    let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
-    match timeout(grace.saturating_add(STOP_TIMEOUT), drained).await {
-        Ok(Some(grains)) => check_forced_stops(grains),
-        Ok(None) | Err(_) => Err(ShutdownError::Stuck { part: "placement" }),
-    }
-}
-
-/// Waits until the one-way messages that came too late for the drained grains have gone to the new owners.
-async fn forward_backlog(node: &Arc<Node>) {
-    while !node.backlog.is_empty() {
-        sleep(DRAIN_POLL_INTERVAL).await;
-    }
-    flush_connections(node).await;
-}
-
-/// Waits until the publications of the drained grains and the state of the drained topics are on other members.
-async fn flush_topics(node: &Node) {
-    node.topics.closing.cancel();
-    while !node.topics.work.is_empty() && !is_last_host(node, TOPIC_KIND) {
-        sleep(DRAIN_POLL_INTERVAL).await;
-    }
-}
-
-/// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the
-/// deadline, it aborts the steps. Returns the time that it has waited.
-async fn await_jobs(node: &Node, of_kind: impl Fn(&String) -> bool, deadline: Instant) -> Duration {
-    let begun = Instant::now();
-    let margin = JOB_HANDOVER_TIMEOUT.min(deadline.saturating_duration_since(begun) / 2);
-    while node.jobs.running.any(&of_kind) && Instant::now() < deadline {
-        if Instant::now() + margin >= deadline {
-            node.jobs.advance(JobPhase::Aborting);
-        }
-        sleep(DRAIN_POLL_INTERVAL).await;
-    }
-    begun.elapsed()
 }
 
 async fn run_telemetry(node: Arc<Node>) {

@@ -119,7 +119,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "LastMemberLosesBatch",
         rule: "local_kinds::last_member_flushes_to_its_own_grains",
-        file: "actors/src/cluster/instance.rs",
+        file: "actors/src/cluster/instance/drain.rs",
         text: "if hosting.local_kinds.is_empty()",
         replacement: "$0 || $ON",
     },

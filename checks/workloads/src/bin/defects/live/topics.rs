@@ -64,7 +64,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "UnflushedTopics",
         rule: "topics::streams::deploy_neither_loses_nor_delays_a_message",
-        file: "actors/src/cluster/instance.rs",
+        file: "actors/src/cluster/instance/drain.rs",
         text: "node.topics.closing.cancel();",
         replacement: "if $ON { return; } $0",
     },
