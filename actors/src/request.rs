@@ -36,6 +36,7 @@ pub(crate) use self::redeliver::serve_backlog;
 use crate::call::metadata::{MetadataKey, MetadataValue, Values};
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
+use crate::call::reserved::UNNAMED_REPLY;
 use crate::call::trace::w3c;
 use crate::call::{
     CallMode, EarlierCommits, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running,
@@ -243,8 +244,9 @@ impl GrainRef {
         let reply = self.call(keyed.as_deref().unwrap_or(&Typed(full_name::<M>(), &message))).await?;
 
         let unexpected = |problem| RequestError::UnexpectedReply { expected: full_name::<R>().into(), problem };
-        // The reply of a method has no name if it was stored for a typed client, or if its type has none on the host.
-        if reply.message != full_name::<R>() && !reply.message.is_empty() {
+        // A reply that was stored for a typed client has no name.
+        let is_unnamed = || reply.message == UNNAMED_REPLY || reply.message.is_empty() && self.has_key();
+        if reply.message != full_name::<R>() && !is_unnamed() {
             return Err(unexpected(format!("it is {}", reply.message)));
         }
         reply.data.decode().map_err(|error| unexpected(error.to_string()))

@@ -47,6 +47,9 @@ pub(crate) const CHANGE: &str = "+change";
 /// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog.
 pub(crate) const FLUSH: &str = "+flush";
 
+/// The reply of a method that was called by its message, if the type of that reply has no name on the host.
+pub(crate) const UNNAMED_REPLY: &str = "+unnamed";
+
 pub(super) const RESERVED_PREFIX: u8 = b'+';
 
 /// A call with an idempotency key. It runs once, however often it is sent.

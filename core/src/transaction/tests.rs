@@ -63,7 +63,7 @@ impl Activation {
         self.step(Input::TurnEnded(caller, returned(), None))
     }
 
-    fn flush(&mut self) -> Effects {
+    fn prepare(&mut self) -> Effects {
         self.step(Input::Prepare)
     }
 
@@ -79,7 +79,7 @@ impl Activation {
     fn unsure() -> Self {
         let mut this = Self::loaded();
         assert_eq!(this.step(Input::Save("a", state("a"), vec![])), [Prepare]);
-        assert_eq!(this.flush(), [Commit(saves(LOADED, 1, "a"))]);
+        assert_eq!(this.prepare(), [Commit(saves(LOADED, 1, "a"))]);
         assert_eq!(this.not_confirmed(CommitError::Unknown("timeout")), [Effect::Load(Load::Resolve)]);
         this
     }
@@ -141,10 +141,10 @@ fn rewrites(revision: usize, call: &StoredCall) -> Vec<(Bytes, RowChange)> {
 fn turns_during_a_commit_share_the_next() {
     let mut alice = Activation::loaded();
     assert_eq!(alice.write("a"), [Prepare]);
-    assert_eq!(alice.flush(), [Commit(saves(LOADED, 1, "a"))]);
+    assert_eq!(alice.prepare(), [Commit(saves(LOADED, 1, "a"))]);
     assert_eq!([alice.write("b"), alice.write("c")], [[], []]);
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Prepare]);
-    assert_eq!(alice.flush(), [Commit(saves(version(1), 2, "c"))]);
+    assert_eq!(alice.prepare(), [Commit(saves(version(1), 2, "c"))]);
     assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("c", Confirmed)]);
 }
 
@@ -153,7 +153,7 @@ fn read_waits_for_earlier_turns_only() {
     let mut alice = Activation::loaded();
     assert_eq!(alice.read("first"), [Reply("first", Confirmed)]);
     alice.write("a");
-    alice.flush();
+    alice.prepare();
     assert_eq!([alice.read("second"), alice.write("b")], [[], []]);
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("second", Confirmed), Prepare]);
 }
@@ -165,7 +165,7 @@ fn commit_without_state_gives_a_new_version() {
     let sent = vec![(Table::Inbox.key(&grain("bob"), &[]), RowChange::Append(encoded(&call)))];
     for (old, number) in [(LOADED, 1), (version(1), 2)] {
         assert_eq!(alice.turn("a", |turn| _ = turn.push(Outgoing::Send(call.clone()))), [Prepare]);
-        assert_eq!(alice.flush(), [Commit(changes(old, number, sent.clone()))]);
+        assert_eq!(alice.prepare(), [Commit(changes(old, number, sent.clone()))]);
         assert_eq!(alice.stored(), [Reply("a", Confirmed), WakeGrain(grain("bob"), Due::default())]);
     }
 }
@@ -184,20 +184,20 @@ fn turn_with_sql_commits_alone() {
     let mut alice = Activation::loaded();
     alice.write("a");
     assert_eq!(alice.turn("sql", |turn| turn.execute("INSERT", 6).unwrap()), []);
-    assert_eq!(alice.flush(), [Commit(saves(LOADED, 1, "a"))]);
+    assert_eq!(alice.prepare(), [Commit(saves(LOADED, 1, "a"))]);
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Prepare]);
-    assert_eq!(alice.flush(), [Commit(Write { statements: vec!["INSERT"], ..changes(version(1), 2, vec![]) })]);
+    assert_eq!(alice.prepare(), [Commit(Write { statements: vec!["INSERT"], ..changes(version(1), 2, vec![]) })]);
 }
 
 #[test]
 fn rejected_sql_fails_only_its_own_turn() {
     let mut alice = Activation::loaded();
     alice.turn("sql", |turn| turn.execute("INSERT", 6).unwrap());
-    alice.flush();
+    alice.prepare();
     let rejected = CommitError::Statement("unique", Outcome::Rejected(Rejection::default()));
     assert_eq!(alice.not_confirmed(rejected), [Reply("sql", Failed("unique")), Reload]);
     assert_eq!(alice.write("b"), [Prepare]);
-    assert_eq!(alice.flush(), [Commit(saves(LOADED, 2, "b"))]);
+    assert_eq!(alice.prepare(), [Commit(saves(LOADED, 2, "b"))]);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn nothing_is_stored_on_top_of_a_failure() {
     for error in [CommitError::Conflict, CommitError::NotStored, CommitError::Unknown] {
         let mut alice = Activation::loaded();
         alice.write("a");
-        alice.flush();
+        alice.prepare();
         alice.write("b");
         assert_eq!(alice.not_confirmed(error("lost")), [Deactivate, Reply("a", Failed("lost")), Reply("b", Aborted)]);
         assert_eq!([alice.write("c"), alice.read("d")], [[Reply("c", Aborted)], [Reply("d", Aborted)]]);
@@ -226,7 +226,7 @@ fn load_may_overlap_a_local_commit() {
     for found in [LOADED, version(1)] {
         let mut alice = Activation::loaded();
         alice.write("a");
-        alice.flush();
+        alice.prepare();
         let load = alice.0.begin_load();
         alice.stored();
         assert_eq!(alice.step(Input::Loaded(load, Ok(Some(found)))), []);
@@ -260,7 +260,7 @@ fn durable_call_is_removed_with_its_changes() {
     assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(call))]);
     assert_eq!(alice.write("a"), [Prepare]);
     let rows = vec![(inbox_key(0), RowChange::Remove)];
-    assert_eq!(alice.flush(), [Commit(Write { rows, ..saves(LOADED, 1, "a") })]);
+    assert_eq!(alice.prepare(), [Commit(Write { rows, ..saves(LOADED, 1, "a") })]);
 }
 
 #[test]
@@ -270,11 +270,11 @@ fn old_call_is_marked_and_released_on_close() {
     for (end, releases) in [(Input::Close, true), (Input::Abort, false)] {
         let mut alice = Activation::with_call(&call);
         assert_eq!(alice.step(Input::Ticket), [Pause, Prepare]);
-        assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, rewrites(0, &marked)))]);
+        assert_eq!(alice.prepare(), [Commit(changes(LOADED, 1, rewrites(0, &marked)))]);
         assert_eq!(alice.stored(), []);
         assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(marked.clone()))]);
         assert_eq!(alice.step(end), Vec::from_iter(releases.then_some(Prepare)));
-        assert_eq!(alice.flush(), Vec::from_iter(releases.then(|| Commit(Write::of_rows(rewrites(1, &call))))));
+        assert_eq!(alice.prepare(), Vec::from_iter(releases.then(|| Commit(Write::of_rows(rewrites(1, &call))))));
     }
 }
 
@@ -285,7 +285,7 @@ fn marker_of_a_lost_member_counts_as_a_crash() {
     assert_eq!(alice.step(Input::Ticket), [Pause, Prepare]);
     let last_error = "its process has ended while it was handled".into();
     let charged = StoredCall { deaths: 1, last_error, ..on(MEMBER) };
-    assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, rewrites(0, &charged)))]);
+    assert_eq!(alice.prepare(), [Commit(changes(LOADED, 1, rewrites(0, &charged)))]);
 }
 
 /// Runs one tick over sorted rows. Returns the number of rows that it has read, and the grains that it has woken.
@@ -346,7 +346,7 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
 fn deletion_depends_on_the_calls_that_it_has_read() {
     let mut alice = Activation::loaded();
     assert_eq!(alice.turn("a", |turn| turn.delete_grain(vec![])), [Prepare]);
-    assert!(matches!(alice.flush()[..], [Effect::Scan(Scan::Commit, ..)]));
+    assert!(matches!(alice.prepare()[..], [Effect::Scan(Scan::Commit, ..)]));
     let scheduled = Table::Schedule.key(&grain("alice"), &[&[1; 16]]);
     let stored = encoded(&call("alice", NOW));
     let due = keys::due(&scheduled, NOW);
@@ -363,7 +363,7 @@ fn single_call_that_replaces_a_series_is_reported() {
     let mut alice = Activation::loaded();
     let single = Outgoing::Schedule([7; 16], StoredCall { due: 2 * NOW, ..call("alice", NOW) });
     alice.turn("a", |turn| assert!(turn.push(single).is_ok()));
-    alice.flush();
+    alice.prepare();
     let stored = StoredCall { method: series::SERIES.into(), next: 3 * NOW, ..call("alice", 0) };
     let row = (Table::Schedule.key(&grain("alice"), &[&[7; 16]]), encoded(&stored));
     alice.step(Input::Scanned(Scan::Commit, Ok(vec![row])));

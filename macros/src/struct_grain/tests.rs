@@ -69,6 +69,8 @@ fn errors_point_at_the_mistake() {
     }
     check("", "impl Clone for T {}", "T: put #[grain] on `impl T`");
     check("", "impl<V> T<V> {}", "T: `T<V>` cannot be a grain");
+    check("memory", "impl T { #[call(write_behind)] fn a(&mut self) {} }", "a: `T` stores nothing");
+    check("", "impl T { #[call(write_behind)] fn a(&self) {} }", "a: only a method with `&mut self`");
     check("memory", "impl T { const A: Collection<u8, u8> = a(); }", "A: `T` stores nothing");
     for (items, expected) in [
         ("methods!();", "methods: #[grain] cannot see the methods"),

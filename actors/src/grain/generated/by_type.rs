@@ -11,6 +11,7 @@ use gristmill_messages::full_name;
 use smol_str::SmolStr;
 
 use super::unknown;
+use crate::call::reserved::UNNAMED_REPLY;
 use crate::call::{Call, GrainError, Reply, ReplyTo};
 use crate::grain::message_types::MessageTypes;
 pub use crate::grain::message_types::MethodTypes;
@@ -81,7 +82,7 @@ pub fn dispatch<'a, G: Grain>(
         let mut renamed = call.envelope().copy_for(ReplyTo::default());
         renamed.message = SmolStr::new_static(types.method);
         let reply = grain.receive(Call::new(&renamed), context).await?;
-        Ok(Reply { message: SmolStr::new_static(types.reply.unwrap_or_default()), ..reply })
+        Ok(Reply { message: SmolStr::new_static(types.reply.unwrap_or(UNNAMED_REPLY)), ..reply })
     })
 }
 

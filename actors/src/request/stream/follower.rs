@@ -93,7 +93,10 @@ async fn pass_last(last: Option<Box<Pulled>>, reader: &Reader) -> bool {
     let continues = match &mut *last {
         Err(error) if is_transient(error) => return true,
         Err(_) => false,
-        Ok(batch) => batch.end.take_if(|end| result_of(end.clone()).is_err_and(|it| is_transient(&it))).is_some(),
+        Ok(batch) => {
+            let interruption = batch.end.take_if(|end| result_of(end.clone()).is_err_and(|it| is_transient(&it)));
+            interruption.is_some()
+        }
     };
     drop(reader.send(last).await);
     continues

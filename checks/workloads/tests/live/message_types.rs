@@ -3,7 +3,7 @@
 use gristmill::{Call, ErrorCode, GrainContext, GrainError, Kind, Reply, RequestError};
 use gristmill_testkit::Say;
 
-use crate::harness::{SECOND, eventually, run};
+use crate::harness::run;
 
 const TILL: (&str, &str) = ("till", "a");
 
@@ -125,7 +125,8 @@ fn topic_calls_only_methods_that_interceptors_allow() {
         context.subscribe_grain("sales", TILL).await.unwrap();
         context.publish("sales", 5_u32).await.unwrap();
         context.publish("sales", 1_i64).await.unwrap();
-        eventually(world, SECOND, "only `set` runs", async || context.request(TILL, ()).await == Ok(5_i64)).await;
+        world.settle().await;
+        assert_eq!(context.request(TILL, ()).await, Ok(5_i64));
     });
 }
 

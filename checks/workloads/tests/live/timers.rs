@@ -206,7 +206,7 @@ fn memory_budget_deactivates_a_grain_that_only_ticks() {
             sleep(SECOND).await;
         }
         let mut lines = world.history_from(0).into_iter().map(|entry| entry.to_string());
-        assert!(lines.any(|line| line.contains("game/a: deactivated")));
+        assert!(lines.any(|line| line.contains("game/a: deactivated") && line.contains("memory budget")));
     });
 }
 

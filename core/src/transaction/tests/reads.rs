@@ -60,13 +60,13 @@ fn read_of_a_stored_snapshot_does_not_wait() {
 fn read_waits_for_the_last_finished_turn() {
     let (mut alice, _) = Activation::loaded().with_snapshot();
     let a = alice.change("a");
-    alice.flush();
+    alice.prepare();
     assert_eq!((alice.stored_snapshot(), alice.view()), (None, vec![]));
     let b = alice.change("b");
     assert_eq!(alice.view(), []);
     let c = alice.change("c");
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("read", Read(a)), Prepare]);
-    alice.flush();
+    alice.prepare();
     assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("read", Read(b)), Reply("c", Confirmed)]);
     assert_eq!(alice.stored_snapshot(), Some(c));
 }
@@ -75,14 +75,14 @@ fn read_waits_for_the_last_finished_turn() {
 fn read_passes_a_running_turn_and_its_marker() {
     let (mut alice, loaded) = Activation::with_call(&call("alice", NOW - 5_000)).with_snapshot();
     assert_eq!(alice.step(Input::Ticket), [Pause, Prepare]);
-    alice.flush();
+    alice.prepare();
     assert_eq!(alice.view(), [Reply("read", Read(loaded.clone()))]);
     alice.stored();
     assert!(matches!(alice.step(Input::Ticket)[..], [RunTurn(_)]));
     assert_eq!(alice.stored_snapshot(), Some(loaded.clone()));
     assert_eq!(alice.view(), [Reply("read", Read(loaded))]);
     alice.change("a");
-    let [Commit(write)] = &alice.flush()[..] else { panic!("no commit") };
+    let [Commit(write)] = &alice.prepare()[..] else { panic!("no commit") };
     assert_eq!(write.rows, [(inbox_key(1), RowChange::Remove)], "the turn still belongs to its call");
 }
 
@@ -90,12 +90,12 @@ fn read_passes_a_running_turn_and_its_marker() {
 fn read_passes_a_turn_that_needs_a_third_commit() {
     let (mut alice, _) = Activation::loaded().with_snapshot();
     alice.change("a");
-    alice.flush();
+    alice.prepare();
     let b = alice.change("b");
     alice.change_with_sql("sql");
     assert_eq!(alice.view(), []);
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Prepare]);
-    alice.flush();
+    alice.prepare();
     assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("read", Read(b)), Prepare]);
 }
 
@@ -116,9 +116,9 @@ fn rejected_sql_restores_the_snapshot_for_reads_and_turns() {
     let a = alice.change("a");
     alice.change_with_sql("sql");
     assert_eq!(alice.view(), []);
-    alice.flush();
+    alice.prepare();
     alice.stored();
-    alice.flush();
+    alice.prepare();
     assert_eq!(alice.reject_statement(), [Reply("sql", Failed("unique")), Reply("read", Read(a.clone()))]);
     assert_eq!(alice.0.snapshot(), Some(&a));
 }
@@ -128,7 +128,7 @@ fn read_does_not_wait_for_the_refusal_of_rejected_sql() {
     let (mut alice, loaded) = Activation::with_call(&call("alice", NOW)).with_snapshot();
     alice.step(Input::Ticket);
     alice.change_with_sql("sql");
-    alice.flush();
+    alice.prepare();
     assert_eq!(alice.view(), []);
     assert_eq!(alice.reject_statement(), [Reply("read", Read(loaded)), Prepare]);
 }
@@ -137,7 +137,7 @@ fn read_does_not_wait_for_the_refusal_of_rejected_sql() {
 fn stale_activation_does_not_read_after_rejected_sql() {
     let (mut alice, _) = Activation::loaded().with_snapshot();
     alice.change_with_sql("sql");
-    alice.flush();
+    alice.prepare();
     alice.view();
     assert_eq!(alice.load(LOADED + 1), [Deactivate]);
     assert_eq!(alice.reject_statement(), [Reply("sql", Aborted), Reply("read", Aborted)]);
@@ -148,7 +148,7 @@ fn failed_commit_gives_no_snapshot_to_a_read() {
     for error in [CommitError::Conflict, CommitError::NotStored, CommitError::Unknown] {
         let (mut alice, _) = Activation::loaded().with_snapshot();
         alice.change("a");
-        alice.flush();
+        alice.prepare();
         alice.view();
         let effects = alice.not_confirmed(error("lost"));
         assert_eq!(effects, [Deactivate, Reply("a", Failed("lost")), Reply("read", Failed("lost"))]);
@@ -161,7 +161,7 @@ fn deleting_turn_gives_no_snapshot_to_a_read() {
     let (mut alice, _) = Activation::loaded().with_snapshot();
     alice.change_and("a", |turn| turn.delete_grain(vec![]));
     assert_eq!(alice.view(), []);
-    alice.flush();
+    alice.prepare();
     alice.step(Input::Scanned(Scan::Commit, Ok(vec![])));
     assert_eq!(alice.stored(), [Deactivate, Reply("a", Confirmed), Reply("read", Aborted)]);
     assert_eq!(alice.stored_snapshot(), None);
@@ -174,7 +174,7 @@ fn close_answers_waiting_reads_and_aborts_new_ones() {
     alice.view();
     alice.step(Input::Close);
     assert_eq!(alice.view(), [Reply("read", Aborted)]);
-    alice.flush();
+    alice.prepare();
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("read", Read(a))]);
 }
 
@@ -191,7 +191,7 @@ fn change_in_memory_waits_for_earlier_commits() {
     let (mut alice, _) = Activation::loaded().with_snapshot();
     let b = Snapshot::new("b");
     alice.change("a");
-    alice.flush();
+    alice.prepare();
     let mut transaction = in_memory(&b);
     assert!(!alice.0.end_turn_in_memory(&mut transaction, || NOW));
     assert_eq!([alice.step(Input::TurnEnded("b", returned(), Some(transaction))), alice.view()], [[], []]);
@@ -207,7 +207,7 @@ fn change_in_memory_by_a_durable_call_is_committed() {
     assert!(!alice.0.end_turn_in_memory(&mut transaction, || NOW));
     assert_eq!(alice.step(Input::TurnEnded("a", returned(), Some(transaction))), [Prepare]);
     assert_eq!(alice.view(), []);
-    assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, vec![(inbox_key(0), RowChange::Remove)]))]);
+    assert_eq!(alice.prepare(), [Commit(changes(LOADED, 1, vec![(inbox_key(0), RowChange::Remove)]))]);
     assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("read", Read(a))]);
 }
 

@@ -28,7 +28,7 @@ impl Activation {
             return (lookups, false);
         }
         self.write("a");
-        let [Commit(write)] = &self.flush()[..] else { panic!("no commit") };
+        let [Commit(write)] = &self.prepare()[..] else { panic!("no commit") };
         let [(row, RowChange::Add(answer))] = &write.rows[..] else { panic!("{write:?}") };
         assert_eq!(answers.insert(row.clone(), answer.clone()), None, "key {number} has run twice");
         self.stored();
@@ -44,7 +44,7 @@ impl Activation {
         assert!(matches!(self.step(Input::Ticket)[..], [RunTurn(_)]));
         self.write("a");
         self.step(Input::Ticket);
-        self.flush();
+        self.prepare();
         self.stored();
     }
 }
@@ -100,7 +100,7 @@ fn key_filter_is_not_used_before_the_first_commit() {
     alice.step(Input::Scanned(Scan::Answers, Ok(vec![])));
     assert!(alice.0.needs_lookup(&key(1)), "a late commit may still add the answer");
     alice.write("a");
-    alice.flush();
+    alice.prepare();
     alice.stored();
     assert!(!alice.0.needs_lookup(&key(1)));
 }
@@ -118,7 +118,7 @@ fn wake_carries_only_the_sole_call_of_an_inbox() {
     ] {
         let mut alice = Activation::loaded();
         alice.turn("a", |turn| calls.iter().for_each(|call| _ = turn.push(Outgoing::Send((*call).clone()))));
-        alice.flush();
+        alice.prepare();
         let appended = (5..).take(calls.len()).map(|number| Appended { number, is_first }).collect();
         assert_eq!(alice.step(Input::Committed(Ok(appended))), [Reply("a", Confirmed), WakeGrain(grain("bob"), due)]);
     }
@@ -132,7 +132,7 @@ fn carried_call_runs_without_a_scan() {
     assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(call))]);
     alice.write("a");
     let rows = vec![(numbered(5), RowChange::Remove)];
-    assert_eq!(alice.flush(), [Commit(Write { rows, ..saves(LOADED, 1, "a") })]);
+    assert_eq!(alice.prepare(), [Commit(Write { rows, ..saves(LOADED, 1, "a") })]);
     assert_eq!(alice.stored(), [Reply("a", Confirmed)]);
 }
 
