@@ -173,6 +173,13 @@ impl ClusterContext {
         self.node().telemetry.metrics.snapshot()
     }
 
+    /// Whether a grain of this member has changes to flush, for the simulation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __has_unsaved_state(&self) -> bool {
+        self.node().telemetry.metrics.unsaved_state_age.oldest().is_some()
+    }
+
     /// Sends a request to a system actor. If a withdrawal has stopped it, that of the next instance is asked.
     pub(crate) async fn ask_part<M: ractor::Message, T>(
         &self,

@@ -145,6 +145,7 @@ impl<'a> Engine<'a> {
                 self.next_supervision += SUPERVISION_INTERVAL;
                 self.supervisor.supervise(self.now);
                 self.check_liveness();
+                self.shared.lock().has_unsaved_state = self.supervisor.has_unsaved_state();
                 heartbeat.beat();
             }
             self.advance();

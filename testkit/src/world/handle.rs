@@ -103,8 +103,8 @@ impl World {
     /// are done. Plain reads then succeed: faults resume only with the next [`retry`](Self::retry),
     /// [`jump`](Self::jump) or `settle`, or a call that commits a change.
     ///
-    /// It waits for retries, and for scheduled calls and waiting jobs that are due within ten seconds. The run fails
-    /// if work keeps failing, or keeps running for five simulated minutes. A dead letter counts as done.
+    /// It waits for retries, and for scheduled calls, waiting jobs and flushes that are due within ten seconds. The run
+    /// fails if work keeps failing, or keeps running for five simulated minutes. A dead letter counts as done.
     ///
     /// It skips backoffs by advancing the wall clocks, and deactivates a grain that may have missed a late commit.
     pub async fn settle(&self) {

@@ -131,7 +131,8 @@ impl Settling {
         }
         let keeps_failing = self.keeps_failing(&unfinished, state.now);
         if unfinished.is_empty() {
-            return if is_quiet || self.is_never_quiet(state) { Poll::Ready(Ok(())) } else { Poll::Pending };
+            let is_done = is_quiet && !state.has_unsaved_state;
+            return if is_done || self.is_never_quiet(state) { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
         if state.now > self.stable_since + self.timeout || keeps_failing {
             return Poll::Ready(Err(unfinished));

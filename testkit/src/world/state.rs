@@ -57,6 +57,8 @@ pub(super) struct State {
     pub(super) settled_entries: usize,
     pub(super) turns: Vec<RunningTurn>,
     pub(super) last_activity: Duration,
+    /// A member has write-behind changes to flush.
+    pub(super) has_unsaved_state: bool,
     /// For each grain whose last turns were those of timers, their number.
     timer_turns: HashMap<ClusterIdentity, u32>,
     pub(super) violation: Option<Violation>,
@@ -136,6 +138,7 @@ impl Shared {
             settled_entries: 0,
             turns: Vec::new(),
             last_activity: Duration::ZERO,
+            has_unsaved_state: false,
             timer_turns: HashMap::new(),
             violation: None,
             random_of_test: Random::new(seed, "test"),

@@ -128,6 +128,10 @@ impl Supervisor {
         Ok(())
     }
 
+    pub(super) fn has_unsaved_state(&self) -> bool {
+        self.members.iter().filter_map(Member::context).any(ClusterContext::__has_unsaved_state)
+    }
+
     fn continue_deploy(&mut self) {
         self.restarting.retain(|number| self.members.get(*number).and_then(Member::context).is_none());
         if !self.restarting.is_empty() {
