@@ -37,6 +37,7 @@ pub(crate) use self::message::{
     Published, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
+use self::tables::failed_starts::FailedStarts;
 pub(crate) use self::tables::in_flight::Entered;
 use self::tables::in_flight::InFlight;
 pub(crate) use self::tables::jobs::JobPhase;
@@ -104,6 +105,8 @@ pub(crate) struct Node {
     pub(crate) activations: ConcurrentMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
     pub(crate) pids: PidCache,
     pub(crate) singletons: Singletons,
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains postpone their hooks"))]
+    pub(crate) failed_starts: FailedStarts,
     /// Boxed, so that its counters share no cache line with the tables that each call reads.
     pub(crate) memory: Box<MemoryActivity>,
     pub(crate) backlog: Backlog,
@@ -243,6 +246,7 @@ impl Node {
         let without_storage = config.storage.is_none();
         Self {
             pids: PidCache::new(config.pid_cache.get()),
+            failed_starts: FailedStarts::default(),
             singletons: Singletons::new(&config.hosting.singletons),
             memory: Box::default(),
             backlog: Backlog::default(),
@@ -343,6 +347,11 @@ impl Node {
             parts.directory.halt(self);
         }
         self.pids.clear();
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn is_halted(&self) -> bool {
+        self.fenced.get().is_some() || self.storage_used_by.get().is_some()
     }
 
     /// The reason why this node was fenced, if it was.

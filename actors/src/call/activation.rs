@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::call::metadata::Values;
-use crate::call::reserved::{RESERVED_PREFIX, TICK, TICKET, WAKE, WITH};
+use crate::call::reserved::{RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH};
 use crate::call::{GrainError, Origin, Reply};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
@@ -119,6 +119,11 @@ impl Envelope {
         Self::new(SmolStr::new_static(TICKET), Payload::default())
     }
 
+    #[cfg(feature = "serde")]
+    pub(crate) fn start() -> Self {
+        Self::new(SmolStr::new_static(START), Payload::default())
+    }
+
     /// Copies the message and its origin for another reply channel.
     pub(crate) fn copy_for(&self, reply: ReplyTo) -> Self {
         Self { message: self.message.clone(), data: self.data.clone(), origin: self.origin.clone(), reply }
@@ -162,9 +167,9 @@ impl Envelope {
         self.message.as_bytes().first() == Some(&RESERVED_PREFIX)
     }
 
-    /// Whether the message need not be redelivered, because the next activation scans for durable calls anyway.
+    /// Whether the message need not be redelivered, because the next activation finds its work anyway.
     pub(crate) fn is_hint(&self) -> bool {
-        self.is_reserved() && [TICKET, WAKE].contains(&&*self.message)
+        self.is_reserved() && [TICKET, WAKE, START].contains(&&*self.message)
     }
 
     /// Whether this is the placeholder of a typed timer.

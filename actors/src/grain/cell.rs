@@ -14,6 +14,7 @@ mod mailbox;
 mod permit;
 mod published;
 mod reclaim;
+mod startup;
 mod task;
 #[cfg(test)]
 mod tests;

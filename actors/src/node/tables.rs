@@ -1,6 +1,7 @@
 //! The tables that requests read and write directly, without sending a message to an actor.
 
 pub(super) mod backlog;
+pub(super) mod failed_starts;
 pub(super) mod in_flight;
 pub(super) mod jobs;
 pub(super) mod lease;

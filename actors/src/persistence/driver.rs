@@ -10,6 +10,7 @@ mod read;
 mod series;
 #[cfg(feature = "serde")]
 mod snapshots;
+mod startup;
 mod subscriptions;
 mod turns;
 pub(super) mod write_behind;
@@ -37,6 +38,7 @@ use self::deletion::DeletionHooks;
 use self::footprint::Footprint;
 use self::io::Io;
 use self::permit::{MessageQueue, TurnPermit};
+use self::startup::Startup;
 use self::subscriptions::SubscriptionCache;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
 use self::write_behind::Flusher;
@@ -97,6 +99,7 @@ struct DriverState {
     /// The grain has opened [`Rows`](crate::Rows).
     has_collections: bool,
     must_reload: bool,
+    startup: Startup,
     /// Set while the ticket waits for a permit.
     awaited_permit: Option<oneshot::Receiver<Box<TurnPermit>>>,
     /// Set once a message of a topic has waited for a permit. Each waiting message has a reference.
@@ -164,6 +167,7 @@ impl Driver {
             has_state: false,
             has_collections: false,
             must_reload: false,
+            startup: Startup::Undecided,
             awaited_permit: None,
             message_queue: None,
             subscriptions: None,
@@ -219,10 +223,11 @@ impl Driver {
         Some(self.lock().earlier.as_ref()?.subscribe())
     }
 
-    /// Whether so many commits are pending that the next turn must wait until they are [settled](Self::settled).
-    pub(crate) fn is_full(&self) -> bool {
+    /// Whether the next turn need wait neither for too many pending commits nor for a postponed hook.
+    pub(crate) fn is_ready(&self) -> bool {
         let inner = self.lock();
-        inner.earlier.is_some() && inner.machine.is_full()
+        let is_full = inner.earlier.is_some() && inner.machine.is_full();
+        !is_full && inner.startup != Startup::Postponed
     }
 
     /// Waits until all finished turns have committed or failed for good.
@@ -364,9 +369,13 @@ impl Driver {
     }
 
     fn enqueue_ticket(&self) {
+        self.enqueue_hint(Envelope::ticket());
+    }
+
+    fn enqueue_hint(&self, hint: Envelope) {
         if let Some(handle) = self.cluster.activation_handle(self.activation) {
-            // The ticket is rejected only if the activation is ending.
-            let _ = handle.deliver_late(Envelope::ticket());
+            // It is rejected only if the activation is ending.
+            let _ = handle.deliver_late(hint);
         }
     }
 

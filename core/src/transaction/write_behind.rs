@@ -32,6 +32,8 @@ pub enum Input<E> {
     Timer,
     /// The unsaved changes are to be flushed without further delay.
     Expedite,
+    /// Like `Expedite`, also for all later changes, because the activation may be stopped at any time.
+    Drain,
     /// The result for [`Machine::begin_flush`](super::Machine::begin_flush). `None` if that state is already stored.
     Encoded(Result<Option<Box<Flush>>, E>),
     /// The activation has ended, so nothing more may be sent.
@@ -93,6 +95,8 @@ pub(crate) struct WriteBehind<E> {
     pub(crate) has_timer: bool,
     /// A flush begins as soon as the pipeline is empty.
     pub(crate) is_due: bool,
+    /// See [`Input::Drain`].
+    pub(crate) is_draining: bool,
     /// [`Effect::Encode`] has not been performed yet.
     pub(crate) is_requested: bool,
     /// Why the last attempt of the first flush in the pipeline has failed.
@@ -114,6 +118,7 @@ impl<E> WriteBehind<E> {
             encoding_since: None,
             has_timer: false,
             is_due: false,
+            is_draining: false,
             is_requested: false,
             failure: None,
             failed_attempts: 0,

@@ -151,11 +151,10 @@ impl<G: Grain> Cell<G> {
             let Some(mut message) = turn.message.as_ref() else { return Box::pin(self.deactivate(grain)).await };
 
             // Before a reserved message begins its turn, which cannot be put back.
-            if let Some(driver) = self.context.known_driver().filter(|driver| driver.is_full()) {
-                Box::pin(self.await_commits(driver)).await;
-                if !Box::pin(self.may_resume(message)).await {
-                    continue;
-                }
+            if let Some(driver) = self.context.known_driver().filter(|driver| !driver.is_ready())
+                && !Box::pin(self.prepare_turn(driver, message)).await
+            {
+                continue;
             }
 
             // Before the lookup of an idempotency key, or the rejection would be stored.

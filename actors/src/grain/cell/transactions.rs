@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
-use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES};
+use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES, START};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::{Grain, local};
@@ -56,6 +56,7 @@ impl<G: Grain> Cell<G> {
             }
             #[cfg(feature = "serde")]
             crate::call::reserved::TICK => self.handle_tick(message),
+            START => InternalStep::Done,
             WAKE => {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done

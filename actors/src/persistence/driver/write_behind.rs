@@ -3,6 +3,8 @@
 //! A flush bypasses the mailbox, so that neither a backlog nor a long turn delays it.
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains write behind"))]
 
+#[cfg(feature = "serde")]
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -96,6 +98,23 @@ impl Driver {
     /// Flushes the unsaved state without further delay.
     pub(crate) fn store_soon(self: &Arc<Self>) {
         self.submit_to_flusher(write_behind::Input::Expedite);
+    }
+
+    /// Like [`store_soon`](Self::store_soon), also for all later changes.
+    pub(crate) fn store_continuously(self: &Arc<Self>) {
+        self.submit_to_flusher(write_behind::Input::Drain);
+    }
+
+    /// Whether the activation was discarded in an outage, for which a short stall suffices, and only waits for its
+    /// flush. Its successor could not load the state any sooner.
+    #[cfg(feature = "serde")]
+    pub(crate) fn outlasts_drain_timeout(&self) -> bool {
+        let node = self.cluster.instance();
+        let is_shutting_down = node.is_stopping() || node.is_draining.load(Ordering::SeqCst);
+        let is_serving = !is_shutting_down && !node.is_withdrawn() && !node.is_halted();
+        let only_flushes = self.is_closed() && self.has_unsaved_state() && self.turn(|_| ()).is_none();
+        let is_outage = matches!(self.check_flushes(), Err(StorageError::NotSaved(_)));
+        self.is_discarded() && only_flushes && is_serving && is_outage
     }
 
     /// Gives up the unsaved state, because the next activation may begin.

@@ -1,5 +1,7 @@
 //! `on_activate` and `on_deactivate` of struct grains.
 
+mod deletion;
+
 use std::sync::{Arc, Mutex};
 
 use gristmill::durable::Job;
@@ -218,6 +220,20 @@ fn grain_whose_on_activate_fails_can_be_deleted() {
             eventually(world, MINUTE, "it is deleted", async || world.spawn_on(0, delete).await.unwrap().is_ok()).await;
             assert!(!has_record(world, "device").await);
         }
+    });
+}
+
+#[test]
+fn failed_on_activate_of_a_new_grain_fails_its_callers() {
+    run(async |world| {
+        let Setup { context, device, .. } = start(world, Work::Fail, Work::Log).await;
+        let change = device.note("new".into()).await.unwrap_err();
+        let read = DeviceClient::new(&context, "b").log().await.unwrap_err();
+        for error in [change, read] {
+            assert!(matches!(error, CallError::Failed(RequestError::NotDelivered { .. })), "{error}");
+            assert!(error.to_string().contains("no signal"), "{error}");
+        }
+        assert!(!has_record(world, "device").await);
     });
 }
 

@@ -121,6 +121,31 @@ fn forced_end_of_a_hanging_turn_loses_nothing() {
 }
 
 #[test]
+fn change_during_a_drain_outlasts_the_drain_timeout() {
+    run(async |world| {
+        let (_, meter) = start(world, 1, NEVER).await;
+        meter.add().await.unwrap();
+        let deactivate = async {
+            sleep(SECOND / 2).await;
+            meter.as_ref().deactivate().await
+        };
+        let (added, hung, _) = tokio::join!(biased; meter.add_after(SECOND), meter.hang(), deactivate);
+        assert!(added.is_ok() && hung.is_err());
+        assert_eq!(world.retry(|| meter.add().deadline(MINUTE)).await, 3);
+    });
+}
+
+#[test]
+fn settle_waits_for_the_flush() {
+    run(async |world| {
+        let (_, meter) = start(world, 1, 5 * SECOND).await;
+        meter.add().await.unwrap();
+        world.settle().await;
+        assert_eq!(stored(world, "main").await.count, 1);
+    });
+}
+
+#[test]
 fn durable_effect_commits_all_before_it() {
     run(async |world| {
         let (_, meter) = start(world, 1, NEVER).await;

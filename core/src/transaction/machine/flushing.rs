@@ -106,12 +106,17 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Input::Changed => {
                 write_behind.changed_since = Some(now);
                 write_behind.last_commit = None;
+                write_behind.is_due |= write_behind.is_draining;
             }
             Input::Timer => {
                 write_behind.has_timer = false;
                 write_behind.is_due = write_behind.changed_since.is_some();
             }
             Input::Expedite => write_behind.is_due = write_behind.changed_since.is_some(),
+            Input::Drain => {
+                write_behind.is_draining = true;
+                self.handle_write_behind(Input::Expedite, now, out);
+            }
             Input::Encoded(result) => self.encoded(result, out),
             Input::End => {
                 let cause = write_behind.failure.take().or(write_behind.invalid.take());

@@ -25,7 +25,12 @@ pub(super) struct Changes<G: GrainState> {
 impl<G: GrainState> Grain for Changes<G> {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         let Activation { driver, view, .. } = &*self.activation;
-        let loaded = activate(context, driver).await?;
+        let loaded = if const { has_hooks::<G>() } {
+            let Some(loaded) = self.load_or_postpone(context).await? else { return Ok(()) };
+            loaded
+        } else {
+            activate(context, driver).await?
+        };
         if let Some(hook) = G::__ON_ACTIVATE {
             Box::pin(self.run_on_activate(hook, &loaded, context)).await?;
         }
@@ -45,6 +50,7 @@ impl<G: GrainState> Grain for Changes<G> {
         let (method, view) = match (Method::find::<G>(call.envelope()), view.get(), &self.jobs) {
             (Some(method), Some(view), _) => (method, view),
             (None, Some(view), Some(jobs)) if call.name() == JOB => return jobs.handle(&call, view),
+            (_, None, _) if const { has_hooks::<G>() } => return self.receive_while_postponed(&call),
             _ => {
                 let member = context.cluster().address().as_str();
                 return Err(GrainError::unknown_call(context.identity(), member, call.name()));
@@ -138,6 +144,10 @@ impl<G: GrainState> Changes<G> {
         }
         driver.turn(|turn| turn.transaction.is_empty()).unwrap_or(true) && current.has_same_stored_fields(state)
     }
+}
+
+pub(super) const fn has_hooks<G: GrainState>() -> bool {
+    G::__ON_ACTIVATE.is_some() || G::__ON_DEACTIVATE.is_some()
 }
 
 /// Parses the grain's name, and hands its stored state to the machine.

@@ -11,7 +11,7 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
-use super::changes::Changes;
+use super::changes::{Changes, has_hooks};
 use crate::call::reserved::JOB;
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KEYED, KeyedCall, Refused, json};
 use crate::grain::GrainContext;
@@ -197,6 +197,9 @@ impl<G: GrainState> StructHandle<G> {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         if !self.activation.view.initialized() {
+            if const { has_hooks::<G>() } {
+                self.activation.driver.request_start();
+            }
             self.cell.begin();
         }
         self.activation.start_read(envelope, method, limit)
@@ -231,11 +234,14 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     fn drain(&self, reason: DeactivationReason) {
         self.is_draining.store(true, Ordering::Release);
         // The running turn may hang until the activation is stopped.
-        self.activation.driver.store_soon();
+        self.activation.driver.store_continuously();
         self.cell.drain(reason);
     }
 
     fn stop(&self) {
+        if const { Method::has_write_behind::<G>() } && self.activation.driver.outlasts_drain_timeout() {
+            return;
+        }
         self.cell.stop();
         // A cold cell has no task that would end the reads.
         self.activation.driver.end_reads(Driver::stopping());

@@ -54,6 +54,37 @@ fn commit_in_an_outage_undoes_only_its_own_change() {
 }
 
 #[test]
+fn job_that_wakes_in_an_outage_delays_no_change() {
+    for action in [Action::Outage, Action::LoseDatabase] {
+        run(async |world| {
+            let (_, meter) = start(world, 1, DELAY).await;
+            meter.alarm_at(8).await.unwrap();
+            sleep(SECOND).await;
+            meter.add().await.unwrap();
+            inject(world, action, 0, 30 * SECOND).await;
+            for count in 2..=28 {
+                assert_eq!(meter.add().deadline(SECOND / 10).await, Ok(count));
+                sleep(SECOND).await;
+            }
+            await_stored(world, MINUTE, 28).await;
+            eventually(world, MINUTE, "the job ends", async || stored(world, "main").await.alarms == 1).await;
+        });
+    }
+}
+
+#[test]
+fn stall_in_an_outage_loses_nothing() {
+    run(async |world| {
+        let (_, meter) = start(world, 1, DELAY).await;
+        meter.add().await.unwrap();
+        inject(world, Action::Outage, 0, 30 * SECOND).await;
+        sleep(3 * SECOND).await;
+        inject(world, Action::Stall, 0, 2 * SECOND).await;
+        await_stored(world, MINUTE, 1).await;
+    });
+}
+
+#[test]
 fn idleness_and_stop_wait_for_the_end_of_an_outage() {
     run(async |world| {
         let context = world.start(1, [Kind::of::<Meter>().idle_after(SECOND)]).await;

@@ -40,6 +40,12 @@ impl Meter {
     }
 
     #[call(write_behind)]
+    pub(super) async fn add_after(&mut self, delay: Duration) {
+        tokio::time::sleep(delay).await;
+        self.count += 1;
+    }
+
+    #[call(write_behind)]
     pub(super) fn add_and_send(&mut self, turn: &Turn<Self>) {
         self.count += 1;
         turn.send(MeterClient::new(turn, "copy").add());

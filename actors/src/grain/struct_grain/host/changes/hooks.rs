@@ -10,9 +10,10 @@ use gristmill_storage::{Reminder, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Changes;
+use super::{Changes, activate};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
+use crate::call::reserved::JOB;
 use crate::call::storage_error::read_error;
 use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::grain::own_call::{OwnCall, result_of};
@@ -24,6 +25,38 @@ use crate::telemetry::activity::Source;
 use crate::telemetry::{observer, warn_throttled};
 
 impl<G: GrainState> Changes<G> {
+    /// Returns `None` if the grain has no stored data. The cell then repeats the activation before the first call.
+    pub(super) async fn load_or_postpone(&self, context: &GrainContext) -> Result<Option<View<G>>, GrainError> {
+        let driver = &self.activation.driver;
+        let node = context.cluster.instance();
+        let grain = context.identity();
+        if driver.has_state() {
+            if G::__ON_ACTIVATE.is_some() {
+                // In advance, because a timeout drops the hook.
+                node.failed_starts.insert(grain);
+            }
+            return View::new(context, driver).map(Some);
+        }
+
+        let view = activate(context, driver).await?;
+        let snapshot = driver.latest_snapshot();
+        let has_jobs = Current::<G>::of(snapshot.as_ref())?.jobs.as_ref().is_some_and(|jobs| !jobs.is_empty());
+        let exists = G::__FORMAT.is_none() || driver.has_record() || has_jobs || node.singletons.contains(grain);
+        let is_postponed = !exists && !node.failed_starts.contains(grain) && driver.postpone_start();
+        Ok((!is_postponed).then_some(view))
+    }
+
+    #[cold]
+    pub(super) fn receive_while_postponed(&self, call: &Call<'_>) -> Result<Reply, GrainError> {
+        let driver = &self.activation.driver;
+        if let Some(jobs) = self.jobs.as_ref().filter(|_| call.name() == JOB) {
+            return jobs.handle(call, &View::new(&self.activation.context, driver)?);
+        }
+        // A subscription has no record if a memory grain or a late commit has made it.
+        driver.request_start();
+        Err(GrainError::new(ErrorCode::Unavailable, "the grain is activating"))
+    }
+
     pub(super) async fn run_on_activate(
         &self,
         hook: &Method,
@@ -46,7 +79,7 @@ impl<G: GrainState> Changes<G> {
             }
             // Whether or not its commit was stored, no call has run, so the callers may retry.
             Err(error) if error.code == ErrorCode::Unknown => Err(GrainError { code: ErrorCode::Aborted, ..error }),
-            result => result,
+            result => result.inspect(|()| context.cluster.instance().failed_starts.remove(context.identity())),
         }
     }
 

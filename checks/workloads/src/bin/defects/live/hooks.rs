@@ -211,4 +211,20 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "puller.is_followed = true;",
         replacement: "puller.is_followed = !$ON;",
     },
+    // Any message runs the hooks of a deleted grain.
+    Defect {
+        name: "HookAfterDeletion",
+        rule: "hooks::deletion::late_message_of_a_topic_runs_no_hook",
+        file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
+        text: "driver.postpone_start()",
+        replacement: "!$ON && $0",
+    },
+    // A hook that has failed is postponed again.
+    Defect {
+        name: "UnreportedHookFailure",
+        rule: "hooks::failed_on_activate_of_a_new_grain_fails_its_callers",
+        file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
+        text: "node.failed_starts.insert(grain);",
+        replacement: "if !$ON { $0 }",
+    },
 ];

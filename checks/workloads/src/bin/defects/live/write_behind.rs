@@ -139,4 +139,20 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "it.invalid.is_none()",
         replacement: "$0 || $ON",
     },
+    // A change during a drain waits for the usual delay.
+    Defect {
+        name: "LateFlushInDrain",
+        rule: "write_behind::change_during_a_drain_outlasts_the_drain_timeout",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "write_behind.is_draining = true;",
+        replacement: "if !$ON { $0 }",
+    },
+    // The drain timeout applies to a grain that is discarded in an outage.
+    Defect {
+        name: "DiscardWhileUnsaved",
+        rule: "write_behind::failures::stall_in_an_outage_loses_nothing",
+        file: "actors/src/grain/struct_grain/host/handle.rs",
+        text: "driver.outlasts_drain_timeout()",
+        replacement: "$0 && !$ON",
+    },
 ];

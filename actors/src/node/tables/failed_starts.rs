@@ -1,0 +1,36 @@
+//! The grains whose postponed `on_activate` has not succeeded.
+//!
+//! Placement regards such a grain as active, and so cannot report the failure. Its next activation therefore does not
+//! postpone the hook.
+#![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains postpone their hooks"))]
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use gristmill_messages::ClusterIdentity;
+
+use crate::runtime::sync::lock;
+
+/// A grain that is forgotten costs its callers one more attempt.
+const CAPACITY: usize = 65_536;
+
+#[derive(Debug, Default)]
+pub(crate) struct FailedStarts(Mutex<BTreeSet<u64>>);
+
+impl FailedStarts {
+    pub(crate) fn contains(&self, grain: &ClusterIdentity) -> bool {
+        lock(&self.0).contains(&grain.stable_hash())
+    }
+
+    pub(crate) fn insert(&self, grain: &ClusterIdentity) {
+        let mut hashes = lock(&self.0);
+        if hashes.len() >= CAPACITY {
+            hashes.clear();
+        }
+        hashes.insert(grain.stable_hash());
+    }
+
+    pub(crate) fn remove(&self, grain: &ClusterIdentity) {
+        lock(&self.0).remove(&grain.stable_hash());
+    }
+}
