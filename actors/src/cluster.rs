@@ -302,6 +302,12 @@ pub enum ShutdownError {
         /// The number of these grains.
         grains: usize,
     },
+    /// Grains ended during a graceful shutdown before their write-behind changes were known to be stored.
+    #[error("{grains} grains may have lost acknowledged write-behind changes: the log has their names and the cause")]
+    UnsavedState {
+        /// The number of these grains.
+        grains: usize,
+    },
     /// A part did not stop in time and was killed.
     #[error("{part} did not stop in time")]
     Stuck {

@@ -388,9 +388,12 @@ impl GrainContext {
     /// that activated it. If that message has expired, the grain is deactivated within 10 s.
     pub fn stop(&self) {
         // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
-        if self.change_phase(ACTIVATING, STOP_DEFERRED) != ACTIVE {
-            return;
+        if self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE {
+            self.deactivate();
         }
+    }
+
+    fn deactivate(&self) {
         let writes_behind = self.known_driver().is_some_and(|driver| driver.writes_behind());
         match self.cluster.activation_handle(self.activation).filter(|_| writes_behind) {
             // Placement would enforce the drain timeout, and so lose the unsaved state in an outage.
@@ -423,7 +426,7 @@ impl GrainContext {
         if self.phase.load(Ordering::Relaxed) == STOP_DEFERRED
             && self.change_phase(STOP_DEFERRED, ACTIVE) == STOP_DEFERRED
         {
-            self.cluster.deactivate(self.activation);
+            self.deactivate();
         }
     }
 

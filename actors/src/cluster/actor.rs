@@ -418,7 +418,8 @@ async fn stop_instance(
     how: Shutdown,
     interrupt: &CancellationToken,
 ) -> Result<(), ShutdownError> {
-    let drained = match how.grace {
+    let lost_before = instance.node.telemetry.metrics.lost_unsaved_states.get();
+    let mut drained = match how.grace {
         Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace)).await {
             Some(drained) => drained,
             None => check_forced_stops(instance.node.activations.len()),
@@ -428,6 +429,10 @@ async fn stop_instance(
     let stopped = instance.stop().await;
 
     let node = &instance.node;
+    let lost = node.telemetry.metrics.lost_unsaved_states.get() - lost_before;
+    if lost > 0 && how.grace.is_some() {
+        drained = Err(ShutdownError::UnsavedState { grains: lost.try_into().unwrap_or(usize::MAX) });
+    }
     let fenced = node.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
     let displaced = node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));
     fenced.and(displaced).and(drained).and(stopped)

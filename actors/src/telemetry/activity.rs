@@ -51,8 +51,10 @@ pub enum Source {
     Direct,
     /// A durable or scheduled call.
     Durable,
-    /// A message of a typed topic.
+    /// A message of a durable topic.
     Topic,
+    /// A message of an at-most-once topic.
+    LiveTopic,
     /// A timer of the activation.
     Timer,
     /// A reminder.
@@ -68,7 +70,7 @@ impl Source {
         match self {
             Self::Direct | Self::Job => "",
             Self::Durable => " (durable call)",
-            Self::Topic => " (topic)",
+            Self::Topic | Self::LiveTopic => " (topic)",
             Self::Timer => " (timer)",
             Self::Reminder => " (reminder)",
             Self::Hook => " (hook)",

@@ -260,7 +260,8 @@ impl State {
     }
 
     fn begin_turn(&mut self, process: ProcessId, grain: &ClusterIdentity, source: Source) {
-        if source == Source::Timer {
+        // A tick may publish, and so cause a turn of each subscriber.
+        if matches!(source, Source::Timer | Source::LiveTopic) {
             *self.timer_turns.entry(grain.clone()).or_default() += 1;
         } else {
             self.timer_turns.remove(grain);

@@ -28,8 +28,9 @@ impl<G: Grain> Cell<G> {
         if !self.may_resume(message).await {
             return Ok(InternalStep::Done);
         }
+        let source = if published.entry.is_durable { Source::Topic } else { Source::LiveTopic };
         Ok(match driver.begin_published(published, state) {
-            Ok(call) => InternalStep::Call(Box::new(call), Source::Topic),
+            Ok(call) => InternalStep::Call(Box::new(call), source),
             Err(answer) => {
                 // The answer may depend on pending commits, so it waits for them like that of any turn.
                 self.end_turn(answer);

@@ -32,7 +32,7 @@ impl<G: Grain> Cell<G> {
         }
         if driver.has_unsaved_state() && !only_ticks {
             drop(inner);
-            driver.store_soon();
+            driver.flush_soon();
             return Reclaim::Storing;
         }
         if driver.earlier().is_some() && !only_ticks {

@@ -215,8 +215,8 @@ impl<G: Grain> Cell<G> {
         let earlier = driver.and_then(|driver| driver.earlier());
         let Some(running) = running else { return };
         if let Some(driver) = driver {
-            running.background =
-                matches!(source, Source::Durable | Source::Topic).then(|| Arc::clone(driver.priority()));
+            running.background = matches!(source, Source::Durable | Source::Topic | Source::LiveTopic)
+                .then(|| Arc::clone(driver.priority()));
         }
         running.origin.clone_from(&message.origin);
         running.earlier = earlier;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use gristmill_core::transaction::write_behind::{self, Change, Effect, Event, Flush};
 use gristmill_core::transaction::{CommitError, Snapshot, Write};
+use gristmill_messages::logging;
 use gristmill_storage::{Sql, StorageError};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -95,13 +96,18 @@ impl Driver {
         self.lock().machine.unsaved_since().is_some()
     }
 
+    /// Whether the last flush could not encode the state.
+    pub(crate) fn has_invalid_state(&self) -> bool {
+        self.lock().machine.has_invalid_state()
+    }
+
     /// Flushes the unsaved state without further delay.
-    pub(crate) fn store_soon(self: &Arc<Self>) {
+    pub(crate) fn flush_soon(self: &Arc<Self>) {
         self.submit_to_flusher(write_behind::Input::Expedite);
     }
 
-    /// Like [`store_soon`](Self::store_soon), also for all later changes.
-    pub(crate) fn store_continuously(self: &Arc<Self>) {
+    /// Like [`flush_soon`](Self::flush_soon), also for all later changes.
+    pub(crate) fn flush_continuously(self: &Arc<Self>) {
         self.submit_to_flusher(write_behind::Input::Drain);
     }
 
@@ -230,18 +236,20 @@ impl Driver {
         let identity = &self.grain;
         match event {
             Event::Failed(error) => {
+                let error = after_activation(error);
                 warn_throttled!(node, %identity, %error, "write-behind changes could not be stored, and are retried");
             }
             Event::Invalid(error) => {
                 let problem = "write-behind changes cannot be stored, so only a change that repairs the state succeeds";
-                warn_throttled!(node, %identity, %error, "{problem}");
+                logging::error!(%identity, %error, "{problem}");
                 node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
             }
             Event::Lost(error) => {
                 let problem = "acknowledged write-behind changes may be lost";
+                let error = error.map(after_activation);
                 let error = error.map_or_else(|| "the activation was stopped".into(), |error| error.to_string());
                 node.telemetry.metrics.lost_unsaved_states.add_one();
-                warn_throttled!(node, %identity, error, "{problem}");
+                logging::error!(%identity, error, "{problem}");
                 node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
             }
         }

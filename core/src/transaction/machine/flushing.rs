@@ -77,6 +77,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.write_behind.is_some() && self.pipeline.batches().any(Batch::is_flush)
     }
 
+    /// Whether the last flush could not encode the state.
+    #[must_use]
+    pub fn has_invalid_state(&self) -> bool {
+        self.write_behind.as_ref().is_some_and(|it| it.invalid.is_some())
+    }
+
     /// The error of a flush that is being retried.
     #[must_use]
     pub fn flush_failure(&self) -> Option<&E> {

@@ -138,11 +138,15 @@ impl<G: GrainState> Changes<G> {
     #[cold]
     fn has_nothing_to_store(&self, method: &Method, current: &Current<G>, state: &G) -> bool {
         let driver = &self.activation.driver;
-        // A flush follows anyway, so the tick of a game loop need not encode the state.
-        if method.is_write_behind && driver.has_unsaved_state() {
+        if driver.turn(|turn| !turn.transaction.is_empty()).unwrap_or(false) {
             return false;
         }
-        driver.turn(|turn| turn.transaction.is_empty()).unwrap_or(true) && current.has_same_stored_fields(state)
+        // A flush follows anyway, so the tick of a game loop need not encode the state.
+        if method.is_write_behind && driver.has_unsaved_state() && !driver.has_invalid_state() {
+            return false;
+        }
+        // Nothing would repeat the call for a reader that has left, so an invalid state must not make it fail.
+        current.has_same_stored_fields(state) || driver.has_unsaved_state() && current.stays_invalid(state)
     }
 }
 

@@ -234,7 +234,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     fn drain(&self, reason: DeactivationReason) {
         self.is_draining.store(true, Ordering::Release);
         // The running turn may hang until the activation is stopped.
-        self.activation.driver.store_continuously();
+        self.activation.driver.flush_continuously();
         self.cell.drain(reason);
     }
 

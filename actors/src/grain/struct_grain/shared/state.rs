@@ -133,6 +133,11 @@ impl<G: GrainState> Current<G> {
             && (codec.check_round_trip)(state, &self.state).is_ok()
     }
 
+    /// Whether neither this state nor `state` has JSON, which only a write-behind change can bring about.
+    pub(crate) fn stays_invalid(&self, state: &G) -> bool {
+        G::__FORMAT.is_some_and(|Format { codec, .. }| codec.json(&self.state).is_err() && codec.json(state).is_err())
+    }
+
     /// The successor after a change that is written behind, or has nothing to store.
     pub(crate) fn unsaved(&self, state: G) -> Self {
         self.successor(state, self.stored.clone())

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use gristmill::Kind;
-use gristmill::storage::Record;
+use gristmill::storage::{MemoryStorage, Record};
+use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown, ShutdownError};
 use gristmill_testkit::internal::{Action, Internals as _};
 use tokio::time::sleep;
 
@@ -182,4 +182,27 @@ fn invalid_state_fails_changes_until_one_repairs_it() {
         assert_eq!(meter.add().await, Ok(2));
         await_stored(world, DELAY, 2).await;
     });
+}
+
+#[test]
+fn reader_leaves_although_the_state_is_invalid() {
+    run(async |world| {
+        let (_, meter) = start(world, 1, DELAY).await;
+        let stream = meter.attend().await.unwrap();
+        meter.divide(0.0).await.unwrap();
+        sleep(DELAY).await;
+        assert_eq!(meter.readers().await, Ok(1));
+
+        drop(stream);
+        eventually(world, SECOND, "the reader has left", async || meter.readers().await == Ok(0)).await;
+    });
+}
+
+#[tokio::test]
+async fn shutdown_reports_lost_changes() {
+    let config = ClusterConfig::builder("meters").storage(MemoryStorage::new()).kind(Kind::of::<Meter>());
+    let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+    MeterClient::new(&context, "valid").add().await.unwrap();
+    MeterClient::new(&context, "invalid").divide(0.0).await.unwrap();
+    assert_eq!(cluster.shutdown(Shutdown::graceful(MINUTE)).await, Err(ShutdownError::UnsavedState { grains: 1 }));
 }

@@ -23,6 +23,8 @@ pub(super) struct Meter {
     pub(super) count: usize,
     pub(super) alarms: u32,
     ratio: f64,
+    #[serde(skip)]
+    readers: i32,
 }
 
 #[derive(Debug, thiserror::Error, Serialize, Deserialize)]
@@ -87,6 +89,19 @@ impl Meter {
 
     pub(super) fn watch(&self, view: &View<Self>) -> impl Stream<Item = usize> {
         view.changes().map(|meter| meter.count)
+    }
+
+    pub(super) fn attend(&self, view: &View<Self>) -> impl Stream<Item = i32> {
+        view.track_presence(view.me().add_readers(1), view.me().add_readers(-1));
+        view.changes().map(|meter| meter.readers)
+    }
+
+    pub(super) fn readers(&self) -> i32 {
+        self.readers
+    }
+
+    fn add_readers(&mut self, count: i32) {
+        self.readers += count;
     }
 
     async fn alarm(job: &Job<Self>, count: usize) {

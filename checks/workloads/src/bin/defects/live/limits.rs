@@ -64,7 +64,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "NoFlushForBudget",
         rule: "memory_budget::unsaved_state_is_flushed_before_its_deactivation",
         file: "actors/src/grain/cell/reclaim.rs",
-        text: "driver.store_soon();",
+        text: "driver.flush_soon();",
         replacement: "if !$ON { $0 }",
     },
     // The budget deactivates a grain before its flush has succeeded.
