@@ -1,18 +1,13 @@
 //! What the history shows of the topics' own grains.
 
-use std::ops::Range;
-
 use gristmill::generated::simulation::STORED_TOPIC_KIND;
-use gristmill::monitoring::ClusterEvent;
 use gristmill_core::topic::log::{Entry, Subscription, subscriber_rows};
 use gristmill_core::transaction::keys::{self, RowKind};
-use gristmill_testkit::internal::Event;
 use prost::Message as _;
 
 use crate::change::{Change, ChangeId, Delivery, Grain};
 use crate::grains::topic;
 use crate::history::{History, RowVersion};
-use crate::recorder::Moment;
 
 pub(super) struct StoredMessage<'a> {
     pub(super) id: ChangeId,
@@ -41,11 +36,4 @@ pub(super) fn stored_subscribers(history: &History, delivery: Delivery) -> Vec<G
     let keys = subscriber_rows(&owner);
     let rows = history.rows.iter().filter(|row| row.removed.is_none() && keys.contains(&row.key));
     rows.filter_map(|row| Grain::of(&Subscription::decode(row.value.clone()).unwrap().grain)).collect()
-}
-
-pub(super) fn is_topic_deactivated(history: &History, period: &Range<Moment>) -> bool {
-    history.events_during(period).any(|event| match event {
-        Event::Cluster(ClusterEvent::ActivationTerminated { identity, .. }) => identity.kind == STORED_TOPIC_KIND,
-        _ => false,
-    })
 }

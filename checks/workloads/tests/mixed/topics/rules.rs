@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::stored::WorkKind;
 
-use super::log::{StoredMessage, is_topic_deactivated, stored_messages, stored_subscribers};
+use super::log::{StoredMessage, stored_messages, stored_subscribers};
 use super::subscriptions::{Subscription, subscribing_turn};
 use super::{Published, Publishing, Received};
 use crate::caller::TIMEOUT;
@@ -141,11 +141,9 @@ fn at_most_once_message_is_not_lost_without_a_cause(history: &History) -> Verdic
                 continue;
             }
             let in_flight = history.period_with_recovery(*started, TIMEOUT);
-            let is_deactivated = is_topic_deactivated(history, &in_flight);
             let is_disturbed = history.has_faults(&in_flight) || history.loses_a_peer(&in_flight);
             ensure!(
-                history.permits("also lost when the topic's activation ends", is_deactivated)
-                    || history.permits("A grain misses a message […] if there is no answer", is_disturbed),
+                history.permits("A grain misses a message […] if there is no answer", is_disturbed),
                 "{grain:?} has subscribed at {began:?}, but misses {message:?}"
             );
         }
