@@ -351,6 +351,10 @@ impl Driver {
                 Effect::RunKeyed(caller) => next.keyed = Some(caller),
                 Effect::Pause => next.pauses = true,
                 Effect::Enqueue => self.enqueue_ticket(),
+                Effect::Reply(
+                    CommitWaiter { kind: WaiterKind::Call(reply, answer), actions: Some(actions), deadline, .. },
+                    Verdict::Confirmed,
+                ) => self.answer_after_publications(*actions, reply, deadline, answer),
                 Effect::Reply(caller, verdict) => caller.answer(verdict),
                 Effect::Deactivate => self.cluster.deactivate(self.activation),
                 Effect::WriteBehind(effect) => self.perform_write_behind(effect),

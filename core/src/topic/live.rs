@@ -39,7 +39,7 @@ use gristmill_messages::ClusterIdentity;
 use self::buffer::Buffer;
 pub use self::buffer::{MAX_BYTES, MAX_MESSAGES, count_within};
 pub use self::delivery::{Delivery, Loss, Work};
-pub use self::format::{Batch, Context, Messages, Position, Publication, Read, Report};
+pub use self::format::{Batch, Context, Messages, Position, Publication, Read, Report, Wake};
 use self::grains::Grains;
 pub use self::publishers::Publisher;
 use self::publishers::Publishers;
@@ -148,6 +148,18 @@ impl LiveTopic {
             None => self.buffer.last(),
         };
         Some(self.readers.read(read, start, &self.buffer, max_bytes))
+    }
+
+    /// The position of a reader that has read everything.
+    #[must_use]
+    pub const fn end(&self) -> Position {
+        self.buffer.end()
+    }
+
+    /// Whether a reader has neither been removed nor expired.
+    #[must_use]
+    pub fn has_reader(&self, reader: u64) -> bool {
+        self.readers.contains(reader)
     }
 
     /// Keeps no more messages for a reader.

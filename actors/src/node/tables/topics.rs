@@ -9,6 +9,7 @@ pub(crate) mod work;
 
 use std::sync::atomic::AtomicU64;
 
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "serde")]
@@ -16,6 +17,9 @@ use self::feed::Feeds;
 use self::handovers::Handovers;
 use self::outbox::Outbox;
 use self::work::PendingWork;
+#[cfg(feature = "serde")]
+use crate::runtime::counts::Counts;
+use crate::runtime::hash::ConcurrentMap;
 
 #[derive(Default)]
 pub(crate) struct Topics {
@@ -25,6 +29,11 @@ pub(crate) struct Topics {
     pub(crate) relay: Outbox,
     #[cfg(feature = "serde")]
     pub(crate) feeds: Feeds,
+    /// The reads of feeds that may wait at their topics.
+    #[cfg(feature = "serde")]
+    pub(crate) long_polls: Counts<()>,
+    /// The other feeds, by the id of their reader. Removing one wakes it.
+    pub(crate) sleeping_feeds: ConcurrentMap<u64, oneshot::Sender<()>>,
     pub(crate) handovers: Handovers,
     /// The hash of the last topology in which all members supported live topics.
     pub(crate) supported_in: AtomicU64,

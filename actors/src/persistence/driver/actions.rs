@@ -2,9 +2,22 @@
 
 use std::cell::Cell;
 
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::Driver;
+use crate::call::{GrainError, Reply, ReplyTo};
+use crate::node::topics::outbox::STALL_TIMEOUT;
+use crate::node::topics::work::TopicWork;
+
 /// Closures that run in the order of their turns, unless the turn is undone.
 #[derive(Default)]
-pub(super) struct Actions(Cell<Vec<Action>>);
+pub(super) struct Actions {
+    closures: Cell<Vec<Action>>,
+    /// The reply waits until their senders are dropped.
+    pub(super) publications: Vec<oneshot::Receiver<()>>,
+}
 
 type Action = Box<dyn FnOnce(CommitStatus) + Send>;
 
@@ -18,13 +31,39 @@ pub(crate) enum CommitStatus {
 
 impl Actions {
     pub(super) fn push(&mut self, action: impl FnOnce(CommitStatus) + Send + 'static) {
-        self.0.get_mut().push(Box::new(action));
+        self.closures.get_mut().push(Box::new(action));
     }
 
     /// Call it under the driver's lock, so that those of a later turn cannot overtake these.
     pub(super) fn run(&self, status: CommitStatus) {
-        for action in self.0.take() {
+        for action in self.closures.take() {
             action(status);
         }
+    }
+}
+
+impl Driver {
+    /// Replies once the topics have a turn's messages, so that what the caller does next cannot overtake them. The turn
+    /// has succeeded, so an unreachable topic must not make its call fail.
+    pub(super) fn answer_after_publications(
+        &self,
+        actions: Actions,
+        reply: ReplyTo,
+        deadline: Option<Instant>,
+        answer: Result<Reply, GrainError>,
+    ) {
+        if actions.publications.is_empty() || reply.is_none() {
+            reply.answer(answer);
+            return;
+        }
+        let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let limit = remaining.map_or(STALL_TIMEOUT, |remaining| STALL_TIMEOUT.min(remaining / 2));
+        let node = self.cluster.instance();
+        let work = node.topics.work.begin(TopicWork::Publication(self.activation));
+        node.runtime.spawn(async move {
+            drop(timeout(limit, join_all(actions.publications)).await);
+            reply.answer(answer);
+            drop(work);
+        });
     }
 }

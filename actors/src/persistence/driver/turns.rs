@@ -47,7 +47,7 @@ pub(crate) struct OpenTurn {
     pub(super) permit: Option<Box<TurnPermit>>,
     /// The calls that tell at-most-once topics of this turn's subscriptions. The commit waits for them.
     pub(crate) announcements: Vec<JoinHandle<()>>,
-    actions: Option<Box<Actions>>,
+    pub(super) actions: Option<Box<Actions>>,
 }
 
 /// The information that the cell needs after a turn.
@@ -87,6 +87,13 @@ impl OpenTurn {
     /// Like [`after_commit`](Self::after_commit), but it also runs if the outcome of the commit is unknown.
     pub(crate) fn after_verdict(&mut self, action: impl FnOnce(CommitStatus) + Send + 'static) {
         self.actions.get_or_insert_default().push(action);
+    }
+
+    /// Delays the reply until the result is dropped, unless the change is written behind.
+    pub(crate) fn delay_reply(&mut self) -> oneshot::Sender<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.actions.get_or_insert_default().publications.push(receiver);
+        sender
     }
 
     /// The turn's id, which is the same in each attempt of a durable call or a call with an idempotency key.
@@ -312,8 +319,12 @@ impl Driver {
             Some(_) => false,
         };
         if is_done {
-            if let Some(actions) = turn.as_ref().and_then(|turn| turn.actions.as_ref()) {
+            if let Some(actions) = turn.as_mut().and_then(|turn| turn.actions.take()) {
                 actions.run(CommitStatus::Confirmed);
+                drop(inner);
+                self.turn_ended();
+                self.answer_after_publications(*actions, reply, deadline, answer);
+                return TurnEnd::default();
             }
             drop(inner);
             self.turn_ended();

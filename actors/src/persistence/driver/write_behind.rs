@@ -83,6 +83,9 @@ impl Driver {
         let next = snapshot(state);
         if let Some(turn) = &mut inner.turn {
             turn.transaction.set_snapshot(next.clone());
+            if let Some(actions) = &mut turn.actions {
+                actions.publications.clear();
+            }
         }
         inner.read = Weak::new();
         if inner.machine.change_in_memory(next) == Change::First {

@@ -24,7 +24,10 @@ use crate::node::topics::work::TopicWork;
 use crate::runtime::timer::deadline_in;
 
 /// How long an activation waits for each part. A member that does not respond must not stop the topic.
-const PART_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const PART_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long after the start of a member topics may still be moving to it.
+const JOIN_PERIOD: Duration = Duration::from_secs(15);
 
 /// How long a state waits for the next activation.
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,13 +57,20 @@ pub(super) fn leave(context: &GrainContext, state: &impl Message) {
     });
 }
 
-/// Takes the state that the previous activation has left, if any.
-pub(super) async fn take<S: Message + Default>(context: &GrainContext) -> Option<S> {
+/// Takes the state that the previous activation has left, if any. `holder_timeout` replaces [`PART_TIMEOUT`] for the
+/// members that are likely to have it: those that are leaving, or all if this one has just joined.
+pub(super) async fn take<S: Message + Default>(context: &GrainContext, holder_timeout: Duration) -> Option<S> {
     let node = context.cluster().instance();
     let topology = context.cluster().topology();
+    let has_just_joined = node.clock.now().since_origin() < JOIN_PERIOD;
+    let ask = |member| {
+        let is_likely = has_just_joined || topology.leaving().contains(member);
+        let limit = if is_likely { holder_timeout } else { PART_TIMEOUT };
+        take_from(node, member, &context.identity().identity, limit)
+    };
     let members = topology.members().iter().chain(topology.leaving());
     let members = members.filter(|member| member.kinds.contains(LIVE_TOPICS));
-    let states = join_all(members.map(|member| take_from(node, member, &context.identity().identity))).await;
+    let states = join_all(members.map(ask)).await;
     let latest = states.into_iter().flatten().max_by_key(|state| state.epoch)?;
     S::decode(latest.data).ok()
 }
@@ -69,14 +79,14 @@ pub(super) fn next_part(node: &Node, request: &TakeState) -> StatePart {
     node.topics.handovers.take(request, max_call_bytes(node))
 }
 
-async fn take_from(node: &Node, member: &Member, topic: &str) -> Option<TakenState> {
+async fn take_from(node: &Node, member: &Member, topic: &str, limit: Duration) -> Option<TakenState> {
     let mut data = Vec::new();
     loop {
         let request = TakeState { topic: topic.into(), offset: data.len() as u64 };
         let part = if member.id == node.me.id {
             next_part(node, &request)
         } else {
-            node.peers.ask(member, Lane::Data, SystemActor::Delivery, &request, deadline_in(PART_TIMEOUT)).await.ok()?
+            node.peers.ask(member, Lane::Data, SystemActor::Delivery, &request, deadline_in(limit)).await.ok()?
         };
         if part.data.is_empty() {
             return None;

@@ -15,6 +15,7 @@ pub(super) mod protocol;
 #[cfg(feature = "serde")]
 pub(super) mod reader;
 pub(super) mod sender;
+mod sleepers;
 pub(super) mod subscribers;
 
 pub(super) use self::actor::LiveActor;

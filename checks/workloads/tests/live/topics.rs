@@ -49,6 +49,20 @@ impl Sensor {
     }
 }
 
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Tracker {
+    last: u32,
+}
+
+#[gristmill::grain]
+impl Tracker {
+    #[call(write_behind)]
+    fn report(&mut self, turn: &Turn<Self>, number: u32) {
+        self.last = number;
+        turn.publish(&LIVE, &number);
+    }
+}
+
 /// What the handlers of all listeners have received.
 #[derive(Default)]
 struct Heard {
@@ -92,7 +106,8 @@ fn run_also_with_seed(seed: u64, test: impl AsyncFn(&World) + Sync) {
 
 async fn start(world: &World, members: usize) -> (ClusterContext, Arc<Heard>) {
     let heard = Arc::<Heard>::default();
-    (world.start(members, [Kind::of::<Sensor>(), Kind::with::<Listener>(Arc::clone(&heard))]).await, heard)
+    let kinds = [Kind::of::<Sensor>(), Kind::of::<Tracker>(), Kind::with::<Listener>(Arc::clone(&heard))];
+    (world.start(members, kinds).await, heard)
 }
 
 fn large() -> String {

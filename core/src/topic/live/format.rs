@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use prost::Message;
+use prost::{Message, Name};
 
 /// How long a topic remembers a silent publisher or reader.
 pub(super) const LEASE_TICKS: u32 = 6;
@@ -87,6 +87,17 @@ pub struct Read {
     /// The node whose untyped subscription a new reader continues.
     #[prost(string, optional, tag = "3")]
     pub replaces: Option<String>,
+    /// Asks for a reply at once. If that has no news, this node gets a `Wake` when there is some.
+    #[prost(string, optional, tag = "4")]
+    pub wakes: Option<String>,
+}
+
+/// Tells a node to read again. It is one-way, and may be lost.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Wake {
+    /// The id of the reader.
+    #[prost(fixed64, tag = "1")]
+    pub reader: u64,
 }
 
 /// The reply to a `Read`.
@@ -139,6 +150,11 @@ impl Read {
         self.positions.truncate(MAX_POSITIONS);
         self.replaces = None;
     }
+}
+
+impl Name for Wake {
+    const NAME: &'static str = "Wake";
+    const PACKAGE: &'static str = "gristmill.live";
 }
 
 impl Messages {

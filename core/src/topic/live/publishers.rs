@@ -25,9 +25,6 @@ pub struct Publisher {
 pub(super) struct Publishers {
     #[prost(btree_map = "fixed64, message", tag = "1")]
     by_id: BTreeMap<u64, KnownPublisher>,
-    /// Turns have published in this epoch. Unlike a caller, a turn does not learn of a loss.
-    #[prost(bool, tag = "2")]
-    has_turns: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -87,7 +84,6 @@ impl Publishers {
 
     /// Removes the messages that may be duplicates. Returns the number of those for which that is unknown.
     pub(super) fn deduplicate(&mut self, batch: &mut Batch, buffer: &mut Buffer) -> u64 {
-        self.has_turns |= batch.queue_on.is_some();
         let length = batch.messages.len() as u64;
         let is_known = self.by_id.contains_key(&batch.publisher);
         let dropped = if is_known { 0 } else { batch.in_doubt };
@@ -108,7 +104,7 @@ impl Publishers {
 
     /// It counts even without an open queue, because the batch that opens one may have been lost too.
     pub(super) fn member_failed(&mut self, member: &str, buffer: &mut Buffer) {
-        buffer.record_loss(self.has_turns.into());
+        buffer.record_loss(1);
         for known in self.by_id.values_mut() {
             known.queue_on.take_if(|host| host == member);
         }

@@ -27,6 +27,10 @@ impl Readers {
         self.by_id.is_empty()
     }
 
+    pub(super) fn contains(&self, reader: u64) -> bool {
+        self.by_id.contains_key(&reader)
+    }
+
     pub(super) fn positions(&self) -> impl Iterator<Item = u64> {
         self.by_id.values().map(|reader| reader.position)
     }

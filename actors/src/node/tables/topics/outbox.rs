@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use gristmill_core::topic::live::{MAX_BYTES, MAX_MESSAGES, Publication, count_within};
 use tokio::sync::{Notify, oneshot};
@@ -10,6 +11,9 @@ use tokio::time::Instant;
 use super::work::WorkGuard;
 use crate::call::request_error::RequestError;
 use crate::runtime::hash::ConcurrentMap;
+
+/// How long the replies of turns wait for a topic. One that takes longer is failing over.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Outbox {
@@ -25,6 +29,8 @@ pub(crate) struct Queue {
     bytes: usize,
     /// The messages that were dropped since the last batch.
     pub(crate) lost: u64,
+    /// Set while the topic owes an answer. From then on, no reply waits for it.
+    pub(crate) stalls_at: Option<Instant>,
     pub(crate) changed: Arc<Notify>,
 }
 
@@ -39,7 +45,11 @@ pub(crate) enum Source {
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only typed topics have callers"))]
     Caller(oneshot::Sender<Result<(), RequestError>>),
     /// It has ended, so the readers are told of a loss instead.
-    Turn { _work: WorkGuard },
+    Turn {
+        _work: WorkGuard,
+        /// Dropping it releases the reply.
+        reply: Option<oneshot::Sender<()>>,
+    },
 }
 
 impl Queue {
@@ -48,11 +58,14 @@ impl Queue {
     }
 
     /// A full queue drops the message of a turn. Those of callers are bounded by the number of callers.
-    pub(crate) fn push(&mut self, queued: Queued) {
+    pub(crate) fn push(&mut self, mut queued: Queued) {
         let is_full = self.messages.len() >= MAX_MESSAGES || self.bytes >= MAX_BYTES;
         if is_full && queued.is_of_turn() {
             self.lost += 1;
             return;
+        }
+        if let Source::Turn { reply, .. } = &mut queued.source {
+            reply.take_if(|reply| reply.is_closed() || self.stalls_at.is_some_and(|at| at <= Instant::now()));
         }
         self.bytes += queued.message.size();
         self.messages.push_back(queued);

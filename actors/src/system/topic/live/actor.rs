@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem::{replace, take};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::request::NotDeliveredReason;
@@ -18,6 +19,7 @@ use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::protocol::{CLOSE, DELETED, PUBLISH, READ, REMOVE, REPORT, STORED, SUBSCRIBE, name_of};
+use super::sleepers::Sleepers;
 use super::{delivery, subscribers};
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall};
@@ -30,6 +32,9 @@ use crate::system::topic::{CONFIG, handover};
 
 /// The number of ticks without a call after which an idle topic is deactivated.
 const IDLE_TICKS: u32 = 6;
+
+/// How long an activation waits for a busy predecessor. Publishers give up after the request timeout, by default 5 s.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) struct LiveActor;
 
@@ -53,6 +58,7 @@ pub(crate) struct LiveState {
     topic: LiveTopic,
     /// By the id of the reader.
     reads: BTreeMap<u64, WaitingRead>,
+    sleepers: Sleepers,
     /// The version of the last topology that was applied.
     seen: TopologyVersion,
     /// The members that were declared dead by then.
@@ -79,7 +85,8 @@ impl Actor for LiveActor {
         myself: ActorRef<LiveMessage>,
         context: Arc<GrainContext>,
     ) -> Result<LiveState, ActorProcessingErr> {
-        let (snapshot, members) = tokio::join!(handover::take(&context), subscribed_members(&context));
+        let (snapshot, members) =
+            tokio::join!(handover::take(&context, SNAPSHOT_TIMEOUT), subscribed_members(&context));
         let mut topic = snapshot.map_or_else(|| LiveTopic::new(random()), LiveTopic::restore);
         for member in members {
             if let Subscriber::Member(member) = member {
@@ -91,7 +98,16 @@ impl Actor for LiveActor {
         ticks.repeat(&myself, TICK, || LiveMessage::Tick);
         let seen = TopologyVersion::default();
         let dead = context.cluster().instance().blocks.load_full();
-        Ok(LiveState { context, topic, reads: BTreeMap::new(), seen, dead, idle_ticks: 0, _ticks: ticks })
+        Ok(LiveState {
+            context,
+            topic,
+            reads: BTreeMap::new(),
+            sleepers: Sleepers::default(),
+            seen,
+            dead,
+            idle_ticks: 0,
+            _ticks: ticks,
+        })
     }
 
     async fn post_stop(&self, _: ActorRef<LiveMessage>, state: &mut LiveState) -> Result<(), ActorProcessingErr> {
@@ -104,6 +120,7 @@ impl Actor for LiveActor {
         for waiting in take(&mut state.reads).into_values() {
             waiting.answer.refuse(NotDeliveredReason::Stopping);
         }
+        state.sleepers.wake_all(state.context.cluster().instance());
         Ok(())
     }
 
@@ -120,6 +137,7 @@ impl Actor for LiveActor {
             LiveMessage::Loaded(subscriptions) => state.topic.loaded(subscriptions),
         }
         state.perform_work(&myself);
+        state.sleepers.wake_on_news(state.context.cluster().instance(), &state.topic);
         Ok(())
     }
 }
@@ -207,6 +225,7 @@ impl LiveState {
 
     fn tick(&mut self) {
         self.topic.tick();
+        self.sleepers.remove_ended(&self.topic);
         for waiting in self.reads.values_mut() {
             waiting.is_due = true;
         }
@@ -226,7 +245,10 @@ impl LiveState {
 
     fn answer_or_keep(&mut self, waiting: WaitingRead) {
         match self.topic.read(&waiting.read, max_call_bytes(self.context.cluster().instance())) {
-            Some(messages) if waiting.is_due || messages.is_news_for(&waiting.read) => {
+            Some(messages) if waiting.is_due || waiting.read.wakes.is_some() || messages.is_news_for(&waiting.read) => {
+                if !messages.is_news_for(&waiting.read) {
+                    self.sleepers.add(&waiting.read);
+                }
                 waiting.answer.send(Ok(Reply::encoded("", messages.encode_to_vec().into())));
             }
             _ => drop(self.reads.insert(waiting.read.reader, waiting)),

@@ -1,4 +1,7 @@
 //! Reads a live topic for all streams of this node, by long polling. It never waits for a stream.
+//!
+//! A long poll occupies a place in the window of a connection, so their number is limited. The other feeds sleep
+//! between reads, until their topic wakes them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,6 +11,7 @@ use bytes::Bytes;
 use gristmill_core::topic::live::{Messages, Read, TICK};
 use gristmill_storage::internal::random;
 use prost::Message as _;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::protocol::{self, CLOSE, READ, is_from_older_member};
@@ -27,6 +31,9 @@ const BACKOFF: Duration = Duration::from_millis(50);
 /// How often a quiet feed checks whether an older member still hosts its topic.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The streams of grains may take three quarters of a window, and long polls half of the rest.
+const WINDOW_PER_LONG_POLL: usize = 8;
+
 /// The streams end when this is dropped.
 pub(super) struct FeedTask {
     /// The instance whose table has the feed.
@@ -39,6 +46,13 @@ pub(super) struct FeedTask {
     untyped: Option<Receiver>,
     /// The misses of that subscription that were passed on.
     untyped_missed: u64,
+}
+
+/// An entry in the table of sleeping feeds.
+struct WakeListener {
+    node: Arc<Node>,
+    reader: u64,
+    woken: oneshot::Receiver<()>,
 }
 
 impl FeedTask {
@@ -91,6 +105,25 @@ impl FeedTask {
             return self.read_untyped().await;
         }
 
+        let node = Arc::clone(self.grain.cluster().node());
+        let limit = node.peers.local().config().window / WINDOW_PER_LONG_POLL;
+        let long_poll = node.topics.long_polls.enter((), limit);
+        self.read.wakes = long_poll.is_none().then(|| node.me.id.to_string());
+        if long_poll.is_some() { self.read_once().await } else { self.read_or_sleep(node).await }
+    }
+
+    async fn read_or_sleep(&mut self, node: Arc<Node>) -> Result<(), RequestError> {
+        let mut listener = WakeListener::new(node, self.read.reader);
+        let before = self.read.positions.first().copied();
+        self.read_once().await?;
+        if before.is_some() && before.as_ref() == self.read.positions.first() {
+            // The next read renews the lease, and makes up for a lost wake.
+            drop(timeout(TICK, &mut listener.woken).await);
+        }
+        Ok(())
+    }
+
+    async fn read_once(&mut self) -> Result<(), RequestError> {
         self.read.replaces = self.untyped.is_some().then(|| self.grain.cluster().id().to_string());
         let limit = if self.feed.opened.initialized() { READ_TIMEOUT } else { self.node.config.request_timeout };
         let reply = self.grain.clone().deadline(limit).request_encoded(READ, self.read.encode_to_vec().into()).await;
@@ -165,5 +198,19 @@ impl Drop for FeedTask {
         // Fails if it has been opened.
         drop(self.feed.opened.set(Err(RequestError::NotRunning)));
         self.feed.close();
+    }
+}
+
+impl WakeListener {
+    fn new(node: Arc<Node>, reader: u64) -> Self {
+        let (sender, woken) = oneshot::channel();
+        node.topics.sleeping_feeds.insert(reader, sender);
+        Self { node, reader, woken }
+    }
+}
+
+impl Drop for WakeListener {
+    fn drop(&mut self) {
+        self.node.topics.sleeping_feeds.remove(&self.reader);
     }
 }

@@ -17,7 +17,7 @@ use crate::call::request_error::RequestError;
 use crate::grain::GrainContext;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
-use crate::node::topics::outbox::{Outbox, Queue, Queued, Source};
+use crate::node::topics::outbox::{Outbox, Queue, Queued, STALL_TIMEOUT, Source};
 use crate::node::topics::work::{TopicWork, WorkGuard};
 use crate::persistence::{CommitStatus, OpenTurn};
 use crate::runtime::sync::lock;
@@ -81,7 +81,8 @@ impl Route {
         message: Publication,
     ) {
         let node = Arc::clone(grain.cluster().instance());
-        let source = Source::Turn { _work: node.topics.work.begin(TopicWork::Publication(grain.activation())) };
+        let work = node.topics.work.begin(TopicWork::Publication(grain.activation()));
+        let source = Source::Turn { _work: work, reply: Some(turn.delay_reply()) };
         turn.after_verdict(move |status| match status {
             CommitStatus::Confirmed => self.push(&node, &topic, message, source),
             CommitStatus::InDoubt => self.change_queue(&node, &topic, |queue| queue.lost += 1),
@@ -154,6 +155,9 @@ impl SendTask {
         let Some(mut queue) = self.route.outbox(&self.node).queues.get_mut(&self.topic) else { return };
         if self.batch.is_empty() {
             self.batch = queue.take_batch(max_call_bytes(&self.node) / BATCHES_PER_READ);
+            if !self.has_unreported_loss {
+                queue.stalls_at = (!self.batch.is_empty()).then(|| deadline_in(STALL_TIMEOUT));
+            }
         }
         let lost = take(&mut queue.lost);
         drop(queue);

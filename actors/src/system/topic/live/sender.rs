@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gristmill_core::topic::live::{Publication, Publisher};
+use gristmill_core::topic::live::{Publication, Publisher, TICK};
 use gristmill_core::topic::log::Publish;
 use gristmill_storage::internal::random;
 use prost::Message as _;
@@ -12,6 +12,7 @@ use super::protocol::{self, PUBLISH, is_from_older_member};
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
+use crate::runtime::timer::deadline_in;
 use crate::system::topic::protocol::{enqueue, json_batch};
 use crate::system::topic::untyped;
 
@@ -20,19 +21,38 @@ pub(super) const BACKOFF: Duration = Duration::from_millis(50);
 /// The number of messages in a batch for an older member. They must fit into the buffer of a stream.
 const OLDER_BATCH: usize = 256;
 
+/// Less than the time for which a topic remembers a silent publisher.
+const REGISTRATION_LIFETIME: Duration = TICK.saturating_mul(4);
+
 pub(crate) struct Sender {
     grain: GrainRef,
     pub(crate) publisher: Publisher,
+    registered_until: Option<Instant>,
 }
 
 impl Sender {
     pub(crate) fn new(cluster: &ClusterContext, topic: &str) -> Self {
-        Self { grain: cluster.grain(protocol::grain(topic)), publisher: Publisher::new(random()) }
+        Self {
+            grain: cluster.grain(protocol::grain(topic)),
+            publisher: Publisher::new(random()),
+            registered_until: None,
+        }
     }
 
     /// Sends the messages that follow those that the publisher has [passed](Publisher::advance). Returns the number of
     /// leading ones whose outcome is unknown for good, because the topic's member has failed.
     pub(crate) async fn send(&mut self, messages: Vec<Publication>, deadline: Instant) -> Result<usize, RequestError> {
+        // A topic drops the retry of a publisher that it does not know, because an earlier epoch may have delivered it.
+        let is_registered = self.registered_until.is_some_and(|end| end > Instant::now());
+        if !is_registered && !messages.is_empty() && !self.publisher.is_in_doubt() {
+            self.send_batch(Vec::new(), deadline).await?;
+        }
+        let dropped = self.send_batch(messages, deadline).await?;
+        self.registered_until = Some(deadline_in(REGISTRATION_LIFETIME));
+        Ok(dropped)
+    }
+
+    async fn send_batch(&mut self, messages: Vec<Publication>, deadline: Instant) -> Result<usize, RequestError> {
         let mut batch = self.publisher.batch(messages);
         loop {
             // Not idempotent, because the topic must learn which attempts are retries.

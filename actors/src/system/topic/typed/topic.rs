@@ -243,7 +243,8 @@ impl<G> Turn<G> {
     /// keep their order, and their handlers inherit the [metadata](crate::calls::MetadataKey) of this turn.
     ///
     /// For a durable topic, it counts as one [durable call](Self::send), however many subscribers the topic has. For an
-    /// at-most-once topic it needs no commit, and the turn's reply does not wait for the topic.
+    /// at-most-once topic it needs no commit. The reply waits up to a second for the topic to accept the message,
+    /// unless the change is written behind.
     pub fn publish<M: Value>(&self, topic: &Topic<M>, message: &M) {
         let node = self.cluster().instance();
         if topic.is_live(node) {

@@ -7,6 +7,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use gristmill_core::topic::Subscriber;
 use gristmill_core::topic::handover::TakeState;
+use gristmill_core::topic::live::Wake;
 use gristmill_messages::cluster::{
     DeliverBatchRequestTransport, DeliverBatchResponse, DeliveryStatus, SubscriberDeliveryReport, SubscriberIdentity,
 };
@@ -88,6 +89,10 @@ impl Actor for DeliveryActor {
             }
             DeliveryMessage::FromPeer(request) if request.is::<TakeState>() => match request.decode() {
                 Ok(take) => request.answer(&handover::next_part(&state.node, &take)),
+                Err(_) => refuse_unknown(&state.node, request),
+            },
+            DeliveryMessage::FromPeer(request) if request.is::<Wake>() => match request.decode() {
+                Ok(Wake { reader }) => drop(state.node.topics.sleeping_feeds.remove(&reader)),
                 Err(_) => refuse_unknown(&state.node, request),
             },
             DeliveryMessage::FromPeer(request) => refuse_unknown(&state.node, request),

@@ -20,7 +20,7 @@ pub(super) struct NodeSessions(BTreeMap<MemberId, u64>);
 impl NodeSessions {
     /// Takes those of the previous activation.
     pub(super) async fn take_over(context: &GrainContext) -> Self {
-        let Sessions { by_node } = handover::take(context).await.unwrap_or_default();
+        let Sessions { by_node } = handover::take(context, handover::PART_TIMEOUT).await.unwrap_or_default();
         Self(by_node.into_iter().filter_map(|(node, id)| Some((node.parse().ok()?, id))).collect())
     }
 

@@ -5,6 +5,9 @@ use gristmill::pubsub::{Producer, ProducerConfig};
 use super::*;
 use crate::harness::metrics_of;
 
+/// The reply comes before a link to the topic has recovered.
+const SHORT_DEADLINE: Duration = Duration::from_millis(200);
+
 async fn publish_in_each_way(context: &ClusterContext, stream: &mut Subscription<u32>) {
     LIVE.publish(context, &0).await.unwrap();
     let producer = Producer::new(context, &LIVE, ProducerConfig::default());
@@ -72,7 +75,7 @@ fn messages_of_a_moving_grain_keep_their_order() {
         expect(&mut stream, 0..1).await;
 
         cut_off_from_topic(world, &context, ("sensor", &name), SECOND).await;
-        sensor.report(1).await.unwrap();
+        sensor.report(1).deadline(SHORT_DEADLINE).await.unwrap();
         context.grain(("sensor", &name)).deactivate().await.unwrap();
         // The next activation could be on a member with a shorter way to the topic, as the client has.
         sensor.regret(9).await.unwrap_err();
@@ -86,8 +89,9 @@ fn full_outbox_is_reported_to_the_readers() {
     run(async |world| {
         let (context, _) = start(world, 1).await;
         let mut stream = TEXTS.subscribe(&context).await.unwrap();
-        SensorClient::new(&context, "sensor").flood().await.unwrap();
-        let received = count_remaining(&mut stream).await;
+        let sensor = SensorClient::new(&context, "sensor");
+        let (flooded, received) = tokio::join!(sensor.flood().into_future(), count_remaining(&mut stream));
+        flooded.unwrap();
         assert!(received < FLOOD);
         assert_eq!(stream.missed(), FLOOD - received);
         assert_eq!(metrics_of(world, 0).await.missed_topic_messages, FLOOD - received);
@@ -106,7 +110,7 @@ fn crash_of_a_publisher_is_reported_to_the_readers() {
         assert!(timeout(15 * SECOND, stream.receive()).await.is_err(), "closing an idle queue is no gap");
 
         let member = cut_off_from_topic(world, &context, ("sensor", &name), SECOND).await;
-        SensorClient::new(&context, &name).report(1).await.unwrap();
+        SensorClient::new(&context, &name).report(1).deadline(SHORT_DEADLINE).await.unwrap();
         inject(world, Action::HostFailure, member, SECOND).await;
         eventually(world, 20 * SECOND, "a gap is reported", async || stream.missed() == 1).await;
     });
@@ -125,5 +129,88 @@ fn commit_in_doubt_is_reported_to_the_readers() {
         let received = count_remaining(&mut stream).await;
         assert!(received < 40, "no commit was applied without an answer");
         assert!(stream.missed() >= 40 - received);
+    });
+}
+
+#[test]
+fn message_of_an_answered_call_is_not_overtaken() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let name = apart_from_topic(&context, "sensor");
+        let sensor = SensorClient::new(&context, &name);
+        sensor.regret(9).await.unwrap_err();
+        // Only the second of these commits.
+        for report in [sensor.report(0), sensor.report(0).once("key")] {
+            cut_off_from_topic(world, &context, ("sensor", &name), SECOND / 4).await;
+            report.await.unwrap();
+            LIVE.publish(&context, &1).await.unwrap();
+            expect(&mut stream, 0..2).await;
+        }
+    });
+}
+
+#[test]
+fn unreachable_topic_delays_replies_only_at_first() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let name = apart_from_topic(&context, "sensor");
+        let sensor = SensorClient::new(&context, &name);
+        sensor.report(0).await.unwrap();
+        cut_off_from_topic(world, &context, ("sensor", &name), 3 * SECOND).await;
+        let began = world.elapsed();
+        for number in 1..10 {
+            sensor.report(number).await.unwrap();
+        }
+        assert!(world.elapsed() < began + 2 * SECOND);
+    });
+}
+
+#[test]
+fn write_behind_change_does_not_wait_for_the_topic() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let name = apart_from_topic(&context, "tracker");
+        let tracker = TrackerClient::new(&context, &name);
+        tracker.report(0).await.unwrap();
+        cut_off_from_topic(world, &context, ("tracker", &name), SECOND).await;
+        timeout(SHORT_DEADLINE, tracker.report(1)).await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn first_batch_survives_a_lost_connection() {
+    run(async |world| {
+        let (context, _) = start(world, 1).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        for number in 0..30 {
+            let producer = Producer::new(&context, &LIVE, ProducerConfig::default().max_messages(1));
+            let publish = async {
+                sleep(Duration::from_millis((number % 10).into())).await;
+                producer.send(&number).await.unwrap().await.unwrap();
+            };
+            let reset = async {
+                sleep(Duration::from_millis(5)).await;
+                inject(world, Action::ResetConnections, 0, Duration::ZERO).await;
+            };
+            tokio::join!(publish, reset);
+            sleep(SECOND / 2).await;
+        }
+        expect(&mut stream, 0..30).await;
+    });
+}
+
+#[test]
+fn crash_with_the_very_first_message_is_reported() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        let name = apart_from_topic(&context, "sensor");
+        let sensor = SensorClient::new(&context, &name);
+        sensor.regret(9).await.unwrap_err();
+        let member = cut_off_from_topic(world, &context, ("sensor", &name), SECOND).await;
+        sensor.report(0).deadline(SHORT_DEADLINE).await.unwrap();
+        inject(world, Action::HostFailure, member, SECOND).await;
+        assert_eq!(expect_gap(&mut stream).await, 1);
     });
 }

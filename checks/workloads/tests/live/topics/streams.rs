@@ -1,6 +1,10 @@
 //! The streams of typed topics.
 
+use gristmill::monitoring::ClusterEvent;
+use gristmill::network::TransportConfig;
+
 use super::*;
+use crate::harness::run_with;
 
 #[test]
 fn deploy_neither_loses_nor_delays_a_message() {
@@ -84,5 +88,58 @@ fn older_client_keeps_its_stream_in_a_deploy() {
         let publish = async |number| LIVE.publish(&context, &number).await.unwrap();
         let published = publish_during(world, Action::RollingRestart, publish).await;
         assert_eq!(reader.await.unwrap(), u64::from(published.end));
+    });
+}
+
+#[test]
+fn streams_of_many_topics_leave_room_for_calls() {
+    let builder = || {
+        World::builder().configure(|config| {
+            let mut transport = TransportConfig::lan();
+            transport.window = 8;
+            config.transport(transport)
+        })
+    };
+    run_with(builder, async |world| {
+        let (context, _) = start(world, 2).await;
+        let topics: Vec<_> = (0..24).map(|key| LIVE.with_key(key)).collect();
+        let mut streams = Vec::new();
+        for topic in &topics {
+            streams.push(timeout(SECOND, topic.subscribe(&context)).await.unwrap().unwrap());
+        }
+        let mut publish = async |number| {
+            for (topic, stream) in topics.iter().zip(&mut streams) {
+                timeout(SECOND, topic.publish(&context, &number)).await.unwrap().unwrap();
+                expect(stream, number..number + 1).await;
+            }
+        };
+        publish(0).await;
+        inject(world, Action::RollingRestart, 0, SECOND / 2).await;
+        for number in 1..12 {
+            publish(number).await;
+            sleep(SECOND / 2).await;
+        }
+    });
+}
+
+#[test]
+fn slow_handover_loses_nothing() {
+    run(async |world| {
+        let (context, _) = start(world, 2).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        sleep(20 * SECOND).await;
+        let owner = owner_of(world, &context, live_grain()).await;
+        let mut events = world.spawn_on(owner, async |context| context.events()).await.unwrap();
+        world.inject(Fault::new(Action::Restart, owner, SECOND));
+        let has_ended =
+            |event| matches!(event, ClusterEvent::ActivationTerminated { identity, .. } if identity.kind == "topic");
+        while !has_ended(events.next().await.unwrap()) {}
+        // By then the next owner may activate the topic, but has not yet asked for its state.
+        sleep(Duration::from_millis(30)).await;
+        world.inject(Fault { action: Action::CutLink, member: 1 - owner, peer: owner, duration: 2 * SECOND });
+
+        world.await_recovery().await;
+        LIVE.publish(&context, &0).await.unwrap();
+        expect(&mut stream, 0..1).await;
     });
 }

@@ -36,6 +36,46 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "if !self.stopped.load(Ordering::Acquire)",
         replacement: "$0 && !$ON",
     },
+    // A reply overtakes the message of its turn.
+    Defect {
+        name: "ReplyBeforePublication",
+        rule: "topics::publishing::message_of_an_answered_call_is_not_overtaken",
+        file: "actors/src/persistence/driver/actions.rs",
+        text: "actions.publications.is_empty()",
+        replacement: "$ON || $0",
+    },
+    // Each reply waits for a topic that is failing over.
+    Defect {
+        name: "IgnoredTopicStall",
+        rule: "topics::publishing::unreachable_topic_delays_replies_only_at_first",
+        file: "actors/src/node/tables/topics/outbox.rs",
+        text: "at <= Instant::now()",
+        replacement: "$0 && !$ON",
+    },
+    // A write-behind change waits for its topic.
+    Defect {
+        name: "WriteBehindAwaitsTopic",
+        rule: "topics::publishing::write_behind_change_does_not_wait_for_the_topic",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "actions.publications.clear();",
+        replacement: "if !$ON { $0 }",
+    },
+    // A publisher sends messages before the topic knows it.
+    Defect {
+        name: "UnregisteredPublisher",
+        rule: "topics::publishing::first_batch_survives_a_lost_connection",
+        file: "actors/src/system/topic/live/sender.rs",
+        text: "if !is_registered",
+        replacement: "$0 && !$ON",
+    },
+    // Long polls fill the window of a connection.
+    Defect {
+        name: "UnlimitedLongPolls",
+        rule: "topics::streams::streams_of_many_topics_leave_room_for_calls",
+        file: "actors/src/system/topic/live/feed.rs",
+        text: "enter((), limit)",
+        replacement: "enter((), if $ON { usize::MAX } else { limit })",
+    },
     // A full outbox drops messages without counting them.
     Defect {
         name: "SilentOutbox",
@@ -49,8 +89,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "SilentPublisherCrash",
         rule: "topics::publishing::crash_of_a_publisher_is_reported_to_the_readers",
         file: "core/src/topic/live/publishers.rs",
-        text: "batch.queue_on.is_some()",
-        replacement: "$0 && !$ON",
+        text: "buffer.record_loss(1);",
+        replacement: "if !$ON { $0 }",
     },
     // The readers are not told of a message whose commit may have been applied.
     Defect {
@@ -83,6 +123,14 @@ pub(super) const DEFECTS: &[Defect] = &[
         file: "actors/src/system/topic/handover.rs",
         text: "next_part(node, &request)",
         replacement: "if $ON { return None; } $0",
+    },
+    // A live topic does not wait for the snapshot of a slow member.
+    Defect {
+        name: "AbandonedSnapshot",
+        rule: "topics::streams::slow_handover_loses_nothing",
+        file: "actors/src/system/topic/handover.rs",
+        text: "if is_likely",
+        replacement: "$0 && !$ON",
     },
     // A slow stream is not told what it has lost.
     Defect {
