@@ -59,7 +59,7 @@ impl Queue {
 
     /// A full queue drops the message of a turn. Those of callers are bounded by the number of callers.
     pub(crate) fn push(&mut self, mut queued: Queued) {
-        let is_full = self.messages.len() >= MAX_MESSAGES || self.bytes >= MAX_BYTES;
+        let is_full = self.messages.len() >= MAX_MESSAGES || self.bytes + queued.message.size() > MAX_BYTES;
         if is_full && queued.is_of_turn() {
             self.lost += 1;
             return;
