@@ -215,7 +215,7 @@ impl Kind {
     /// Sets the time within which the changes of methods with `#[call(write_behind)]` are stored, and so how much a
     /// crash can lose while the storage backend is available. The default is 5 s.
     ///
-    /// The commit begins after 60 % to 90 % of this time, and stores all changes of the grain up to then.
+    /// The commit begins after 70 % to 90 % of this time, and stores all changes of the grain up to then.
     #[doc(alias("flush interval", "write-back"))]
     #[must_use]
     pub fn write_behind_delay(mut self, delay: Duration) -> Self {

@@ -240,6 +240,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     /// The fast path of [`Input::TurnEnded`] for a turn without a transaction. True if the reply can leave now, and no
     /// input is needed.
+    #[inline]
     pub fn end_plain_turn(&mut self, now: impl FnOnce() -> u64) -> bool {
         let is_done = self.running.is_none() && self.is_settled() && !self.is_void && !self.version.needs_check(now);
         if is_done {
@@ -293,7 +294,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             self.release_calls(out);
         }
         if self.write_behind.is_some() {
-            self.schedule_flush(out);
+            self.schedule_flush(environment.now, out);
         }
         if self.pipeline.phase == BatchPhase::Idle && !self.pipeline.is_empty() {
             self.pipeline.phase = BatchPhase::Collecting;

@@ -20,6 +20,9 @@ use crate::work::retry::jitter;
 const MIN_BACKOFF: u64 = 50;
 const MAX_BACKOFF: u64 = 2_000;
 
+/// The longest interval between the instants at which flushes begin, in milliseconds.
+const MAX_ALIGNMENT: u64 = 250;
+
 /// A commit that follows a successful one within this many milliseconds is pipelined.
 const BURST_GAP: u64 = 250;
 
@@ -128,12 +131,15 @@ impl<E> WriteBehind<E> {
         }
     }
 
-    /// Between 60 % and 90 % of the delay. That spreads the flushes of many grains, and leaves time for the commit.
-    pub(crate) fn time_until_flush(&self, random: u64) -> u64 {
+    /// Between 70 % and 90 % of the delay, which leaves time for the commit. The flushes of many grains are spread
+    /// over common instants, so that the backend can store those of each instant in few transactions.
+    pub(crate) fn time_until_flush(&self, now: u64, random: u64) -> u64 {
         // An invalid state is encoded again and again.
         let delay = if self.invalid.is_some() { self.delay.max(MAX_BACKOFF) } else { self.delay };
-        let tenth = delay / 10;
-        6 * tenth + jitter(&random.to_be_bytes(), 0, 3 * tenth)
+        let twentieth = delay / 20;
+        let due = now.saturating_add(15 * twentieth + jitter(&random.to_be_bytes(), 0, 3 * twentieth));
+        let aligned = due - due % twentieth.clamp(1, MAX_ALIGNMENT);
+        aligned.saturating_sub(now)
     }
 
     pub(crate) fn backoff(&self, random: u64) -> u64 {
@@ -145,5 +151,20 @@ impl<E> WriteBehind<E> {
     /// grain stays active in an outage.
     pub(crate) fn needs_exclusive_commit(&self, now: u64) -> bool {
         self.last_commit.is_none_or(|last| now.abs_diff(last) > BURST_GAP)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flushes_begin_at_common_instants_within_the_delay() {
+        let write_behind = WriteBehind::<()>::new(5_000);
+        for now in 0..1_000 {
+            let wait = write_behind.time_until_flush(now, now);
+            assert!((3_500..=4_500).contains(&wait), "{wait}");
+            assert_eq!((now + wait) % 250, 0);
+        }
     }
 }

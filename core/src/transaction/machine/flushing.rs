@@ -167,7 +167,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     /// Requests the next flush, or sets its timer.
-    pub(super) fn schedule_flush(&mut self, out: &mut Out<C, S, E>) {
+    pub(super) fn schedule_flush(&mut self, now: u64, out: &mut Out<C, S, E>) {
         if self.is_broken() && self.unsaved_since().is_none() && !self.has_flush() {
             if self.write_behind.as_ref().is_some_and(|it| it.unconfirmed_version.is_some()) {
                 self.pipeline.open(BatchKind::Flush { since: None });
@@ -184,7 +184,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             }
         } else if !write_behind.has_timer {
             write_behind.has_timer = true;
-            let delay = write_behind.time_until_flush(self.version.random());
+            let delay = write_behind.time_until_flush(now, self.version.random());
             out.effect(interface::Effect::WriteBehind(Effect::SetTimer(delay)));
         }
     }

@@ -16,8 +16,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "LateFlush",
         rule: "write_behind::stored_state_lags_by_at_most_the_delay",
         file: "core/src/transaction/write_behind.rs",
-        text: "let tenth = delay / 10;",
-        replacement: "let tenth = if $ON { delay / 5 } else { delay / 10 };",
+        text: "let twentieth = delay / 20;",
+        replacement: "let twentieth = if $ON { delay / 10 } else { delay / 20 };",
     },
     // A save is relative to the last commit of a turn, instead of the last flush.
     Defect {
