@@ -83,6 +83,7 @@ fn reads_and_changes_keep_a_grain_active() {
 fn grains_in_use_stay_active() {
     run_with_budget(BUDGET, async |world, context| {
         let time = SECOND * 4;
+        page(context, "singleton").write().await.unwrap();
         let _stream = page(context, "stream").watch().await.unwrap();
         page(context, "job").start_job(time).await.unwrap();
         let changed = page(context, "change");
@@ -161,6 +162,8 @@ fn nothing_is_deactivated_in_an_outage() {
 #[test]
 fn new_activation_gets_its_first_message() {
     run_with_budget(1, async |world, context| {
+        // The client learns late of the activations, so the budget is checked before it calls them.
+        inject(world, Action::SlowNetwork, 0, SECOND).await;
         join_all((0..30).map(async |number| page(context, number).write().await.unwrap())).await;
         assert_eq!(context.metrics().unwrap().retries, 0);
         eventually(world, SECOND * 6, "each is deactivated once", async || deactivated(world).len() == 30).await;

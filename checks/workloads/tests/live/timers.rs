@@ -132,8 +132,9 @@ fn queued_tick_does_not_run_after_a_stop_or_restart() {
         let game = start(world, Kind::of::<Game>()).await;
         for period in [None, Some(Duration::MAX)] {
             for end in [End::InMemory, End::Commit] {
-                game.set(Duration::ZERO, Some(SECOND), End::Commit).await.unwrap();
-                game.set(2 * SECOND, period, end).await.unwrap();
+                // So soon after a commit, the next turn does not wait for the second one.
+                game.set(Duration::ZERO, Some(SECOND / 10), End::Commit).await.unwrap();
+                game.set(SECOND / 5, period, end).await.unwrap();
                 sleep(2 * SECOND).await;
                 assert_eq!(game.ticks().await, Ok(0));
             }

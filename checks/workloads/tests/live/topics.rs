@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use gristmill::calls::MetadataKey;
 use gristmill::pubsub::{ReceiveError, Subscription, Topic};
 use gristmill::{CallError, ClusterContext, ClusterIdentity, Kind, Turn};
@@ -79,6 +80,10 @@ impl Listener {
         turn.subscribe(&LIVE);
     }
 
+    async fn pause(&mut self) {
+        sleep(SECOND).await;
+    }
+
     async fn leave_slowly(&mut self, turn: &Turn<Self>) {
         sleep(SECOND).await;
         turn.unsubscribe(&LIVE);
@@ -146,6 +151,13 @@ async fn publish_during(world: &World, action: Action, mut publish: impl AsyncFn
     }
     assert!(count > 20, "the fault was too short");
     0..count
+}
+
+/// Publishes a burst, and restarts the member of the topic.
+async fn publish_and_move(world: &World, context: &ClusterContext, numbers: Range<u32>) {
+    try_join_all(numbers.map(|number| LIVE.publish(context, &number))).await.unwrap();
+    inject(world, Action::Restart, owner_of(world, context, live_grain()).await, SECOND / 2).await;
+    sleep(SECOND / 2).await;
 }
 
 /// Each must arrive within a second, and without a gap.

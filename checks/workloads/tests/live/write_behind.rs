@@ -207,6 +207,8 @@ fn waiting_job_sees_a_flushed_state_after_a_crash() {
         // After its first wake-up, a job that only waits has no other before its deadline.
         sleep(15 * SECOND).await;
 
+        // The crash has to come between the flush and the commit of the job.
+        inject(world, Action::SlowDatabase, 0, 2 * SECOND).await;
         meter.add().await.unwrap();
         while stored(world, "main").await.count == 0 {
             sleep(SECOND / 1_000).await;

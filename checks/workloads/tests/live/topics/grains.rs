@@ -78,3 +78,15 @@ fn subscription_outlasts_a_crash_and_an_outage() {
         heard.expect(world, 0..1).await;
     });
 }
+
+#[test]
+fn slow_grain_keeps_its_backlog_when_the_topic_moves() {
+    run(async |world| {
+        let (context, heard) = start(world, 3).await;
+        let listener = ListenerClient::new(&context, apart_from_topic(&context, "listener"));
+        listener.listen().await.unwrap();
+        listener.pause().one_way().await.unwrap();
+        publish_and_move(world, &context, 0..500).await;
+        heard.expect(world, 0..500).await;
+    });
+}

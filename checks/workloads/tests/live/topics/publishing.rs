@@ -53,14 +53,17 @@ fn retried_batch_is_published_once() {
         let mut stream = LIVE.subscribe(&context).await.unwrap();
         let producer = Producer::new(&context, &LIVE, ProducerConfig::default().max_messages(1));
         producer.send(&0).await.unwrap().await.unwrap();
-        for number in 1..30 {
+        expect(&mut stream, 0..1).await;
+        for number in 1..4 {
+            // The batch arrives, but its acknowledgement does not.
+            inject(world, Action::CutLink, 0, SECOND / 5).await;
             let pending = producer.send(&number).await.unwrap();
-            sleep(Duration::from_millis((number % 6).into())).await;
+            sleep(SECOND / 10).await;
             inject(world, Action::ResetConnections, 0, Duration::ZERO).await;
             pending.await.unwrap();
-            sleep(SECOND / 2).await;
+            expect(&mut stream, number..number + 1).await;
         }
-        expect(&mut stream, 0..30).await;
+        assert_eq!(count_remaining(&mut stream).await, 0);
     });
 }
 

@@ -143,3 +143,13 @@ fn slow_handover_loses_nothing() {
         expect(&mut stream, 0..1).await;
     });
 }
+
+#[test]
+fn slow_older_client_keeps_its_backlog_in_a_move() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let mut stream = context.subscribe::<()>(live_grain().identity).await.unwrap();
+        publish_and_move(world, &context, 0..2_000).await;
+        assert_eq!(count_remaining(&mut stream).await, 2_000);
+    });
+}

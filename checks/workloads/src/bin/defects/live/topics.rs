@@ -151,7 +151,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     // The streams of older clients are not handed over.
     Defect {
         name: "ForgottenOlderClient",
-        rule: "topics::streams::older_client_keeps_its_stream_in_a_deploy",
+        rule: "topics::streams::slow_older_client_keeps_its_backlog_in_a_move",
         file: "core/src/topic/live.rs",
         text: "let mut work = Work::default();",
         replacement: "let streams = if $ON { PushedStreams::default() } else { streams }; $0",
@@ -183,7 +183,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     // The positions of the grains are not handed over.
     Defect {
         name: "ForgottenGrains",
-        rule: "topics::grains::grain_misses_nothing_in_a_deploy",
+        rule: "topics::grains::slow_grain_keeps_its_backlog_when_the_topic_moves",
         file: "core/src/topic/live.rs",
         text: "grains.resume_load(&mut work);",
         replacement: "if $ON { grains = Grains::default(); } $0",
