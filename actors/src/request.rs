@@ -311,7 +311,6 @@ impl GrainRef {
         &self.cluster
     }
 
-    #[cfg(feature = "serde")]
     pub(crate) const fn has_key(&self) -> bool {
         self.key.is_some()
     }

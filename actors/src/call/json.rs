@@ -71,6 +71,7 @@ pub(crate) fn describe(error: &serde_json::Error) -> String {
 }
 
 /// Appends the JSON of a value, unless that would lose a part of it.
+#[inline]
 pub(crate) fn write<T: Value>(value: &T, to: &mut Vec<u8>) -> Result<(), String> {
     let start = to.len();
     serde_json::to_writer(&mut *to, value).map_err(|error| error.to_string())?;
@@ -91,6 +92,7 @@ pub(crate) fn encode_checked<T: Value>(value: &T) -> Result<(Vec<u8>, T), String
 }
 
 /// Returns what `write` appends to a buffer. A short message needs no allocation.
+#[inline]
 pub(crate) fn payload(write: impl FnOnce(&mut Vec<u8>) -> Result<(), String>) -> Result<Payload, String> {
     thread_local! {
         static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };

@@ -195,7 +195,8 @@ impl<G: Grain> Cell<G> {
 
     /// Enqueues a message unless the mailbox has reached the limit.
     fn enqueue(&self, mut envelope: Envelope, limit: usize) -> Result<(), Refused> {
-        if envelope.is_reserved() && self.context.serve_stream(&mut envelope) {
+        let is_reserved = envelope.is_reserved();
+        if is_reserved && self.context.serve_stream(&mut envelope) {
             return Ok(());
         }
         self.mark_if_self_sent(&mut envelope);
@@ -224,7 +225,7 @@ impl<G: Grain> Cell<G> {
             driver.raise_priority();
         }
         let deadline = envelope.local_deadline();
-        let is_tick = envelope.is_tick();
+        let is_tick = is_reserved && envelope.is_tick();
         queue.push_back(envelope);
         if inner.is_busy() {
             self.expire_at(&mut inner, deadline);

@@ -53,7 +53,12 @@ impl Backlog {
     /// Whether the grain has waiting messages. If so, later messages must queue behind them.
     #[inline]
     pub(crate) fn has(&self, grain: &ClusterIdentity) -> bool {
-        self.grains.load(Ordering::Acquire) > 0 && lock(&self.queues).by_grain.contains_key(grain)
+        self.grains.load(Ordering::Acquire) > 0 && self.has_queue(grain)
+    }
+
+    #[cold]
+    fn has_queue(&self, grain: &ClusterIdentity) -> bool {
+        lock(&self.queues).by_grain.contains_key(grain)
     }
 
     /// Whether no grain has waiting messages.

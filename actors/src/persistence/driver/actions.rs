@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::Driver;
@@ -17,6 +18,8 @@ pub(super) struct Actions {
     closures: Cell<Vec<Action>>,
     /// The reply waits until their senders are dropped.
     pub(super) publications: Vec<oneshot::Receiver<()>>,
+    /// The commit waits for these tasks.
+    pub(super) announcements: Vec<JoinHandle<()>>,
 }
 
 type Action = Box<dyn FnOnce(CommitStatus) + Send>;

@@ -47,11 +47,12 @@ impl Driver {
         });
     }
 
-    /// Returns the machine's next input, if the effect has one.
+    /// Returns the machine's next input, if the effect has one. The larger paths are boxed, because each commit
+    /// allocates this future.
     pub(super) async fn perform(&self, io: Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
-                wake(self.cluster.clone(), grain, &due).await;
+                Box::pin(wake(self.cluster.clone(), grain, &due)).await;
                 None
             }
             Io::Prepare => Some(Input::Prepare),
@@ -68,10 +69,10 @@ impl Driver {
             }
             Io::Scan(purpose, ranges, limit) => {
                 let caller = self.caller_of_scan(purpose);
-                let rows = self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit).await;
+                let rows = Box::pin(self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit)).await;
                 Some(Input::Scanned(purpose, rows.map_err(changed_nothing)))
             }
-            Io::Load(purpose) => Some(Input::Loaded(purpose, self.load_version(purpose).await)),
+            Io::Load(purpose) => Some(Input::Loaded(purpose, Box::pin(self.load_version(purpose)).await)),
         }
     }
 

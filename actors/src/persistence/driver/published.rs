@@ -43,7 +43,8 @@ impl Driver {
     }
 
     pub(super) async fn await_announcements(&self) {
-        let announcements = self.turn(|turn| take(&mut turn.announcements)).unwrap_or_default();
+        let announcements = self.turn(|turn| turn.actions.as_mut().map(|it| take(&mut it.announcements)));
+        let announcements = announcements.flatten().unwrap_or_default();
         drop(timeout(ANNOUNCEMENT_TIMEOUT, join_all(announcements)).await);
     }
 

@@ -14,7 +14,6 @@ use gristmill_storage::internal::random;
 use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::actions::{Actions, CommitStatus};
@@ -45,8 +44,6 @@ pub(crate) struct OpenTurn {
     /// A read has failed.
     pub(super) is_interrupted: bool,
     pub(super) permit: Option<Box<TurnPermit>>,
-    /// The calls that tell at-most-once topics of this turn's subscriptions. The commit waits for them.
-    pub(crate) announcements: Vec<JoinHandle<()>>,
     pub(super) actions: Option<Box<Actions>>,
 }
 
@@ -87,6 +84,12 @@ impl OpenTurn {
     /// Like [`after_commit`](Self::after_commit), but it also runs if the outcome of the commit is unknown.
     pub(crate) fn after_verdict(&mut self, action: impl FnOnce(CommitStatus) + Send + 'static) {
         self.actions.get_or_insert_default().push(action);
+    }
+
+    /// Delays the commit until this task has told an at-most-once topic of a subscription.
+    #[cfg(feature = "serde")]
+    pub(crate) fn add_announcement(&mut self, task: tokio::task::JoinHandle<()>) {
+        self.actions.get_or_insert_default().announcements.push(task);
     }
 
     /// Delays the reply until the result is dropped, unless the change is written behind.
@@ -228,7 +231,8 @@ impl Driver {
     /// Returns `true` if the running turn must end with [`prepare_exclusive`](Self::prepare_exclusive), and commit
     /// before the next turn starts.
     pub(crate) fn is_exclusive(&self) -> bool {
-        self.turn(|turn| turn.transaction.is_exclusive() || !turn.announcements.is_empty()).unwrap_or(false)
+        let announces = |turn: &OpenTurn| turn.actions.as_ref().is_some_and(|it| !it.announcements.is_empty());
+        self.turn(|turn| turn.transaction.is_exclusive() || announces(turn)).unwrap_or(false)
     }
 
     /// Loads what the commit of an exclusive turn needs. For a deletion, also removes and returns the reminders: they

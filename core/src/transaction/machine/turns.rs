@@ -277,7 +277,9 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         for (key, change) in rows {
             batch.changes.put(key, change);
         }
-        self.record_outgoing(calls);
+        if !calls.is_empty() {
+            self.record_outgoing(calls);
+        }
     }
 
     /// Adds the calls that a turn has sent, scheduled or cancelled to the last batch.

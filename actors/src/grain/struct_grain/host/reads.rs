@@ -39,6 +39,7 @@ struct InFlight<G: GrainState>(Arc<Activation<G>>);
 
 impl<G: GrainState> Activation<G> {
     /// Starts a read, unless `limit` reads are in flight.
+    #[inline]
     pub(super) fn start_read(
         self: &Arc<Self>,
         envelope: Envelope,

@@ -56,6 +56,7 @@ impl ReplyEncoder {
         }))
     }
 
+    #[inline]
     fn write<T: Value>(self, subject: &str, value: &T, to: &mut Vec<u8>) -> Result<(), String> {
         let start = to.len();
         json::write(value, to).map_err(|error| format!("{subject} has no JSON: {error}"))?;

@@ -196,6 +196,7 @@ impl Method {
     }
 
     /// Denies the call of another caller if only the grain itself may call this method.
+    #[inline]
     pub(crate) fn check_caller(&self, is_own: impl FnOnce() -> bool) -> Result<(), GrainError> {
         if !self.is_self_only || is_own() {
             return Ok(());

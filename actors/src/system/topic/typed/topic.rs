@@ -306,7 +306,7 @@ impl<G: GrainState> Turn<G> {
     /// Messages would overtake the durable call, so the live topic is told before the commit.
     fn announce<M>(&self, topic: &Topic<M>, subscription: &log::Subscription) {
         let announcement = subscribers::announce(self.cluster(), &topic.name, subscription);
-        self.scope.driver.turn(|turn| turn.announcements.push(announcement));
+        self.scope.driver.turn(|turn| turn.add_announcement(announcement));
 
         let cache = self.scope.driver.subscriptions();
         let topic = topic.grain().identity;
