@@ -86,6 +86,7 @@ fn numbers(cell: &str) -> Vec<u64> {
 
 #[test]
 fn documented_limits_match_the_code() {
+    use gristmill_core::topic::live;
     use gristmill_core::transaction::job;
 
     let config = ClusterConfig::builder("shop").kind(Kind::new("nothing", Nothing::default)).build().unwrap();
@@ -97,7 +98,7 @@ fn documented_limits_match_the_code() {
         use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
         [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
     };
-    let expected: [(&str, &[usize]); 27] = [
+    let expected: [(&str, &[usize]); 28] = [
         ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
         ("calls in flight on one connection", &[transport.window]),
         ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),
@@ -123,7 +124,8 @@ fn documented_limits_match_the_code() {
             "subscribers, publications",
             &[topics.max_subscribers, topics.max_publications, crate::system::topic::MAX_BYTES],
         ),
-        ("messages in a subscriber's stream", &[crate::system::topic::SUBSCRIBER_BUFFER]),
+        ("messages of a typed topic in memory", &[live::MAX_MESSAGES, live::MAX_BYTES]),
+        ("messages in a stream of an untyped topic", &[crate::system::topic::SUBSCRIBER_BUFFER]),
         ("events that a subscriber", &[DEFAULT_EVENT_BUFFER]),
         ("known members", &[config.settings.timing.membership.max_members]),
         (
