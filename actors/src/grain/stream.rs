@@ -15,6 +15,7 @@ use gristmill_core::stream::{End, Producer, Pull};
 use gristmill_messages::{ClusterIdentity, MemberId, Payload};
 use gristmill_storage::internal::random;
 use smol_str::SmolStr;
+use tokio::sync::oneshot;
 use tokio::time::sleep_until;
 
 use crate::call::outcome::Outcome;
@@ -39,9 +40,8 @@ pub(super) type Streams = Mutex<HashMap<u64, Arc<Mutex<Inbox>>>>;
 pub(super) struct Inbox {
     /// The pull with the highest number. Others are delayed duplicates.
     pull: Option<WaitingPull>,
-    /// The node of the reader, if the first pull has named it.
-    reader: Option<MemberId>,
-    was_pulled: bool,
+    /// Set until the first pull if the reader is [watched](Opening::watch_reader). It gets the node that the pull names.
+    first_pull: Option<oneshot::Sender<Option<MemberId>>>,
     is_renewed: bool,
     is_closed: bool,
     /// The method has returned its stream.
@@ -117,7 +117,7 @@ impl Outlet {
         Opening { id: self.id, inbox: Arc::clone(&self.inbox) }
     }
 
-    /// Serves the items until the reader closes the stream or is gone.
+    /// Serves the items until the reader closes the stream or has disconnected.
     pub(crate) async fn serve<S: Stream>(
         self,
         stream: S,
@@ -130,7 +130,6 @@ impl Outlet {
         let mut stream = pin!(Some(stream));
         let mut producer = Serving(Producer::new(self.node.clock.now(), self.node.peers.local().config().frame_limit));
         let mut timer = pin!(sleep_until(self.node.clock.instant(producer.0.deadline())));
-        let mut departure = None;
         poll_fn(|cx| {
             let producer = &mut producer.0;
             let now = self.node.clock.now();
@@ -141,12 +140,6 @@ impl Outlet {
                 if inbox.is_closed || producer.has_expired(now) {
                     return Poll::Ready(());
                 }
-                if let Some(reader) = inbox.reader.take() {
-                    departure = Some(Box::pin(readers::departure(&self.node, reader)));
-                }
-            }
-            if departure.as_mut().is_some_and(|departure| departure.poll_unpin(cx).is_ready()) {
-                return Poll::Ready(());
             }
 
             fill(producer, stream.as_mut(), &encode, &self, cx);
@@ -242,19 +235,6 @@ impl Opening {
         lock(&self.inbox).has_begun
     }
 
-    /// Completes if the first pull does not arrive in time. The reply was then lost, or the caller has given up.
-    #[cfg(feature = "serde")]
-    pub(crate) fn never_pulled(&self, context: &GrainContext) -> impl Future<Output = ()> + use<> {
-        let inbox = Arc::clone(&self.inbox);
-        let timeout = readers::check_interval(context.cluster.instance()) * gristmill_core::stream::MAX_SILENT_CHECKS;
-        async move {
-            tokio::time::sleep(timeout).await;
-            if lock(&inbox).was_pulled {
-                std::future::pending().await
-            }
-        }
-    }
-
     /// Moves the future that [serves](Outlet::serve) the stream to a task, and returns the reply to the running call.
     pub(crate) fn start<F: Future + Send + 'static>(self, context: &GrainContext, serve: Pin<Box<F>>) -> Reply {
         let origin = Origin { metadata: Running::metadata(), ..Origin::traced(&Running::trace()) };
@@ -264,7 +244,8 @@ impl Opening {
         let running = Box::new(running);
         let method = blocking::current_method();
         context.spawn(async move { drop(running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await) });
-        let opened = Pull::new(self.id, 0, Some(context.cluster.instance().me.id));
+        let wants_heartbeats = lock(&self.inbox).first_pull.is_some();
+        let opened = Pull::new(self.id, 0, wants_heartbeats.then(|| context.cluster.instance().me.id));
         Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&opened) }
     }
 }
@@ -306,8 +287,8 @@ impl GrainContext {
             caller.answer(Reply::empty());
         } else if inbox.pull.as_ref().is_none_or(|waiting| waiting.number <= number) {
             inbox.pull = Some(WaitingPull { number, caller });
-            if !std::mem::replace(&mut inbox.was_pulled, true) {
-                inbox.reader = pull.sender();
+            if let Some(first_pull) = inbox.first_pull.take() {
+                let _ = first_pull.send(pull.sender());
             }
         }
         inbox.wake();

@@ -1,19 +1,41 @@
-//! Watches the nodes that read this member's streams. [`Liveness`](gristmill_core::stream::Liveness) decides when one
-//! is gone.
+//! Watches the nodes that read streams with presence. [`Liveness`](gristmill_core::stream::Liveness) decides when one
+//! is gone. Other streams tolerate a longer silence, until they [expire](gristmill_core::stream::EXPIRY).
+#![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains track presence"))]
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::stream::{Contact, HEARTBEAT_INTERVAL};
+use gristmill_core::stream::{Contact, HEARTBEAT_INTERVAL, MAX_SILENT_CHECKS};
 use gristmill_messages::MemberId;
-use tokio::time::sleep;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
+use super::Opening;
+use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
 use crate::node::{Node, ReaderNode};
 use crate::runtime::sync::lock;
 
-/// Completes when the node of a reader is gone.
-pub(super) async fn departure(node: &Arc<Node>, reader: MemberId) {
+impl Opening {
+    /// Makes the reply ask the reader for heartbeats. The future completes when the reader is gone.
+    pub(crate) fn watch_reader(&self, context: &GrainContext) -> impl Future<Output = ()> + use<> {
+        let (sender, first_pull) = oneshot::channel();
+        lock(&self.inbox).first_pull = Some(sender);
+        let node = Arc::clone(context.cluster.instance());
+        async move {
+            match timeout(check_interval(&node) * MAX_SILENT_CHECKS, first_pull).await {
+                Ok(Ok(Some(reader))) => departure(&node, reader).await,
+                // The reader is on this node, or its version sends no heartbeats.
+                Ok(_) => pending().await,
+                // The reply was lost, or the caller has given up.
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+async fn departure(node: &Arc<Node>, reader: MemberId) {
     let entry = node.stream_readers.hold(reader, || {
         node.runtime.spawn(watch(ClusterContext::new(Arc::clone(node)), reader));
     });
@@ -22,7 +44,7 @@ pub(super) async fn departure(node: &Arc<Node>, reader: MemberId) {
 }
 
 /// A cluster that is configured to tolerate longer stalls of its members tolerates those of its readers too.
-pub(super) fn check_interval(node: &Node) -> Duration {
+fn check_interval(node: &Node) -> Duration {
     HEARTBEAT_INTERVAL.max(node.config.timing.membership.probe_interval)
 }
 

@@ -26,7 +26,7 @@ pub(super) struct Puller {
     stream: u64,
     /// The instance that sends the heartbeats.
     node: Arc<Node>,
-    /// `None` if the grain is on this node, or on a member that expects no heartbeats.
+    /// `None` unless the grain is on another node, and tracks the presence of this reader.
     heartbeats: Option<Arc<SourceNode>>,
     /// The grain may still have the stream.
     is_open: bool,

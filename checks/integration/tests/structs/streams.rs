@@ -51,6 +51,12 @@ impl Feed {
         view.changes().map(|feed| (feed.value, feed.draft))
     }
 
+    /// The value is 1 while the reader is present.
+    fn attend(&self, view: &View<Self>) -> impl Stream<Item = u64> {
+        view.track_presence(view.me().set(1), view.me().set(0));
+        stream::pending()
+    }
+
     fn count(&self, produced: &Produced, end: u64, padding: usize) -> impl Stream<Item = (u64, String)> {
         let open = Arc::clone(produced);
         stream::iter(0..end).map(move |number| {
@@ -184,26 +190,42 @@ async fn a_dropped_or_vanished_reader_frees_its_stream() {
 
     let client = cluster.add_client().await;
     let _stream = FeedClient::new(cluster.member(client).context(), "a").count(u64::MAX, 0).await.unwrap();
-    sleep(SECOND / 2).await;
     cluster.crash(client).await;
-    sleep(3 * SECOND / 2).await;
+    sleep(25 * SECOND).await;
     assert_eq!(Arc::strong_count(&produced), closed + 1);
-    sleep(5 * SECOND / 2).await;
+    sleep(10 * SECOND).await;
     assert_eq!(Arc::strong_count(&produced), closed);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_client_loses_its_stream_within_nine_seconds() {
-    let (mut cluster, _, produced) = start(builder()).await;
+async fn presence_ends_within_four_seconds_of_a_client_crash() {
+    let (mut cluster, feed, _) = start(builder()).await;
+    let client = cluster.add_client().await;
+    let _stream = FeedClient::new(cluster.member(client).context(), "a").attend().await.unwrap();
+    sleep(SECOND / 2).await;
+    cluster.crash(client).await;
+    sleep(3 * SECOND / 2).await;
+    assert_eq!(feed.value().await, Ok(1));
+    sleep(5 * SECOND / 2).await;
+    assert_eq!(feed.value().await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_client_loses_only_its_stream_with_presence() {
+    let (mut cluster, feed, produced) = start(builder()).await;
     let closed = Arc::strong_count(&produced);
     let client = cluster.add_client().await;
-    let _stream = FeedClient::new(cluster.member(client).context(), "a").count(u64::MAX, 0).await.unwrap();
+    let reader = FeedClient::new(cluster.member(client).context(), "a");
+    let _with_presence = reader.attend().await.unwrap();
+    let _ordinary = reader.count(u64::MAX, 0).await.unwrap();
     sleep(SECOND / 2).await;
     cluster.stall(client);
     sleep(6 * SECOND).await;
-    assert_eq!(Arc::strong_count(&produced), closed + 1);
+    assert_eq!(feed.value().await, Ok(1));
     sleep(3 * SECOND).await;
-    assert_eq!(Arc::strong_count(&produced), closed);
+    assert_eq!(feed.value().await, Ok(0));
+    sleep(15 * SECOND).await;
+    assert_eq!(Arc::strong_count(&produced), closed + 1);
 }
 
 #[tokio::test(start_paused = true)]

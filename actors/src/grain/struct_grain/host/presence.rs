@@ -83,7 +83,7 @@ pub(super) async fn start_tracked(
 ) -> Result<Reply, GrainError> {
     let identity = Arc::clone(&context.identity);
     let mut tracker = Tracker { mailbox: OwnMailbox::of(context), identity, owed: Vec::new() };
-    let never_pulled = opening.never_pulled(context);
+    let departure = opening.watch_reader(context);
     let (opener, joined) = oneshot::channel();
     let task = async move {
         let result = tracker.join(presences).await;
@@ -92,7 +92,7 @@ pub(super) async fn start_tracked(
             tokio::select! {
                 biased;
                 _ = AssertUnwindSafe(serve).catch_unwind() => {}
-                () = never_pulled => {}
+                () = departure => {}
             }
         }
         tracker.leave().await;

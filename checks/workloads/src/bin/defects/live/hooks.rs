@@ -143,9 +143,9 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "OrphanedPresence",
         rule: "presence::reader_that_never_pulls_leaves",
-        file: "actors/src/grain/stream.rs",
-        text: "if lock(&inbox).was_pulled",
-        replacement: "$0 || $ON",
+        file: "actors/src/grain/stream/readers.rs",
+        text: "Err(_) => {}",
+        replacement: "Err(_) if $ON => pending().await, $0",
     },
     // A stream outlives the node of its reader.
     Defect {
