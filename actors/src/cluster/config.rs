@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::Downing;
+use gristmill_core::placement::activations;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, KindName};
 use gristmill_messages::logging;
@@ -513,6 +514,7 @@ fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
         let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
         check("kind", name, is_new, "a member hosts each kind once")?;
         check_placement(kind)?;
+        warn_of_long_turns(kind);
         let rule = "its grains store their state: call storage(), or use #[grain(memory)]";
         check("kind", name, !kind.needs_storage || config.settings.storage.is_some(), rule)?;
 
@@ -538,6 +540,17 @@ fn check_placement(kind: &Kind) -> Result<(), ConfigError> {
         check("singleton", &grain, (kind.accepts_name)(&grain.identity), rule)?;
     }
     Ok(())
+}
+
+fn warn_of_long_turns(kind: &Kind) {
+    let settings = kind.settings();
+    let default = activations::Config::lan().drain_timeout;
+    if settings.deactivation_timeout.is_none() && settings.turn_timeout.is_some_and(|turn| turn > default) {
+        logging::warn!(
+            kind = %kind.name(),
+            "a grain that moves is stopped after {default:?}, before its turn_timeout: set deactivation_timeout"
+        );
+    }
 }
 
 fn hosting(kinds: &[Kind]) -> Hosting {

@@ -107,7 +107,7 @@ impl Kind {
             activation_timeout: Some(Duration::from_secs(60)),
             turn_timeout: None,
             write_behind_delay: Duration::from_secs(5),
-            drain_timeout: None,
+            deactivation_timeout: None,
             step_timeout: None,
             max_concurrent_jobs: None,
             max_concurrent_durable_calls: None,
@@ -226,14 +226,14 @@ impl Kind {
     /// Sets how long a grain that moves or deactivates may take for its running turn, its mailbox and `on_deactivate`.
     /// Then it is stopped at its next await. Calls to the grain wait meanwhile, within their deadlines.
     ///
-    /// The default is 10 s. If the [`turn_timeout`](Self::turn_timeout) is longer, the default is that plus 10 s.
+    /// The default is 10 s, also if the [`turn_timeout`](Self::turn_timeout) is longer, which logs a warning.
     ///
     /// When the member shuts down or is drained, its grace period applies instead. After
     /// [`GrainRef::deactivate`](crate::GrainRef::deactivate), a grain gets at most 10 s.
-    #[doc(alias("handover", "deactivation timeout"))]
+    #[doc(alias("handover", "drain timeout"))]
     #[must_use]
-    pub fn drain_timeout(mut self, timeout: Duration) -> Self {
-        Arc::make_mut(&mut self.settings).drain_timeout = Some(timeout);
+    pub fn deactivation_timeout(mut self, timeout: Duration) -> Self {
+        Arc::make_mut(&mut self.settings).deactivation_timeout = Some(timeout);
         self
     }
 

@@ -27,7 +27,7 @@ pub(crate) struct KindSettings {
     pub(crate) activation_timeout: Option<Duration>,
     pub(crate) turn_timeout: Option<Duration>,
     pub(crate) write_behind_delay: Duration,
-    pub(crate) drain_timeout: Option<Duration>,
+    pub(crate) deactivation_timeout: Option<Duration>,
     pub(crate) step_timeout: Option<Duration>,
     pub(crate) max_concurrent_jobs: Option<NonZeroUsize>,
     pub(crate) max_concurrent_durable_calls: Option<NonZeroUsize>,

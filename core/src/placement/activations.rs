@@ -36,7 +36,7 @@
 //! assert!(matches!(out.drain_effects().next(), Some(Effect::Spawn(..))));
 //! ```
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -55,7 +55,6 @@ use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 
-mod drain_timeouts;
 #[doc(hidden)]
 pub mod internal;
 mod local;
@@ -63,7 +62,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use drain_timeouts::DrainTimeouts;
 use internal::{ActivationsOut, InternalEvent, InternalInput};
 use local::LocalKinds;
 use table::{Slot, SlotState, SlotTable};
@@ -197,7 +195,8 @@ pub struct Activations {
     handover: Handover,
     /// Drain deadlines. Entries of grains that have stopped are removed lazily, when they reach the front.
     draining: BTreeSet<(Timestamp, ActivationId)>,
-    drain_timeouts: DrainTimeouts,
+    /// Of the kinds that replace the default.
+    drain_timeouts: BTreeMap<KindName, Duration>,
     alarm: Alarm,
 }
 
@@ -207,7 +206,6 @@ impl Activations {
     #[must_use]
     pub fn new(config: Config, me: MemberId, since_1970: Duration) -> Self {
         Self {
-            drain_timeouts: DrainTimeouts::new(config.drain_timeout),
             config,
             me,
             phase: DirectoryPhase::Idle,
@@ -218,6 +216,7 @@ impl Activations {
             next: NonZeroU64::MIN,
             handover: Handover::new(me, since_1970),
             draining: BTreeSet::new(),
+            drain_timeouts: BTreeMap::new(),
             alarm: Alarm::new(),
         }
     }
@@ -244,7 +243,10 @@ impl Activations {
     pub fn handle_internal(&mut self, now: Timestamp, input: InternalInput, out: &mut ActivationsOut) {
         match input {
             InternalInput::Public(input) => self.input(now, input, out),
-            InternalInput::SetTimeouts(kind, timeouts) => self.drain_timeouts.set(kind, timeouts),
+            InternalInput::SetDrainTimeout(kind, timeout) => {
+                self.drain_timeouts.insert(kind, timeout);
+            }
+            InternalInput::AddLocalKind(kind) => self.local.insert(kind),
             InternalInput::DeactivateOnRequest(activation) => {
                 self.limit_to_default_timeout(now, activation);
                 self.input(now, Input::Deactivate(activation, DeactivationReason::Stopped), out);
@@ -358,12 +360,6 @@ impl Activations {
         if let Some(timer) = self.alarm.wake_at(now, deadline) {
             out.effect(Effect::SetTimer(timer));
         }
-    }
-
-    /// Lets this node activate all identities of a kind, whichever member owns them. Call it before the first input.
-    #[doc(hidden)]
-    pub fn add_local_kind(&mut self, kind: KindName) {
-        self.local.insert(kind);
     }
 
     /// The activation of an identity, whatever its state.
@@ -630,9 +626,13 @@ impl Activations {
         }
     }
 
+    fn drain_timeout_of(&self, kind: &str) -> Duration {
+        self.drain_timeouts.get(kind).copied().unwrap_or(self.config.drain_timeout)
+    }
+
     fn start_drain_timeout(&mut self, now: Timestamp, activation: ActivationId) {
         if let Some(slot) = self.table.of_activation(activation) {
-            self.draining.insert((now + self.drain_timeouts.of(&slot.identity.kind), activation));
+            self.draining.insert((now + self.drain_timeout_of(&slot.identity.kind), activation));
         }
     }
 
@@ -640,7 +640,7 @@ impl Activations {
     fn limit_to_default_timeout(&mut self, now: Timestamp, activation: ActivationId) {
         if self.phase == DirectoryPhase::Serving
             && let Some(slot) = self.table.of_activation(activation)
-            && self.drain_timeouts.of(&slot.identity.kind) > self.config.drain_timeout
+            && self.drain_timeout_of(&slot.identity.kind) > self.config.drain_timeout
         {
             self.draining.insert((now + self.config.drain_timeout, activation));
         }

@@ -254,7 +254,7 @@ fn settings() -> KindSettings {
         activation_timeout: None,
         turn_timeout: None,
         write_behind_delay: Duration::ZERO,
-        drain_timeout: None,
+        deactivation_timeout: None,
         message_types: Default::default(),
         step_timeout: None,
         max_concurrent_jobs: None,

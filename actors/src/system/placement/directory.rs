@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use fnv::FnvHashMap;
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput, KindTimeouts};
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
@@ -475,13 +475,14 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
     let now = node.clock.now();
     let since_1970 = since_1970().saturating_sub(now.since_origin());
     let mut activations = Activations::new(Config::lan(), node.me.id, since_1970);
+    let mut configure = |input| activations.handle_internal(now, input, &mut Outbox::new());
     for kind in kinds {
         if node.hosts_locally(kind.name().as_str()) {
-            activations.add_local_kind(kind.name().clone());
+            configure(InternalInput::AddLocalKind(kind.name().clone()));
         }
-        let settings = kind.settings();
-        let timeouts = KindTimeouts { drain: settings.drain_timeout, turn: settings.turn_timeout };
-        activations.handle_internal(now, InternalInput::SetTimeouts(kind.name().clone(), timeouts), &mut Outbox::new());
+        if let Some(timeout) = kind.settings().deactivation_timeout {
+            configure(InternalInput::SetDrainTimeout(kind.name().clone(), timeout));
+        }
     }
     activations
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use gristmill::{Call, ClusterEvent, Grain, GrainContext, GrainError, Kind, Reply};
+use gristmill::{Call, ClusterConfig, ClusterEvent, Grain, GrainContext, GrainError, Kind, Reply};
 use gristmill_messages::logging;
 use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::TestCluster;
@@ -107,4 +107,18 @@ fn unescaped(source: &str) -> Vec<String> {
     let values = code.match_indices("display(").filter(|(at, _)| !code[..*at].ends_with(['.', '_']));
     let values = values.filter_map(|(at, _)| code[at..].split(')').next()).filter(|it| !it.contains("Escaped("));
     macros.chain(values).map(str::to_owned).collect()
+}
+
+#[test]
+fn turn_that_a_move_would_cut_off_is_a_warning() {
+    capture_log();
+    let minute = Duration::from_secs(60);
+    let warns = |kind| {
+        ClusterConfig::builder("shop").kind(kind).build().unwrap();
+        take_log().contains("set deactivation_timeout")
+    };
+    let kind = Kind::new("troubled", || Troubled);
+    assert!(warns(kind.clone().turn_timeout(minute)));
+    assert!(!warns(kind.clone().turn_timeout(minute).deactivation_timeout(minute)));
+    assert!(!warns(kind));
 }

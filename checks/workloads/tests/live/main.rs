@@ -1,7 +1,7 @@
 //! The rules of live grains, on simulated real nodes. `.ci/defects` plants a defect for each.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
-mod drain_timeout;
+mod deactivation_timeout;
 mod following;
 mod handover;
 mod harness;

@@ -4,10 +4,10 @@
 //! This module is not a stable API.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use gristmill_messages::{ActivationId, TopologyVersion};
 
-pub use super::drain_timeouts::KindTimeouts;
 use super::{Effect, Event, Input};
 use crate::member::KindName;
 use crate::outbox::Outbox;
@@ -21,7 +21,9 @@ pub enum InternalInput {
     /// An input of the public API.
     Public(Input),
     /// Replaces the [default drain timeout](super::Config::drain_timeout) for a kind.
-    SetTimeouts(KindName, KindTimeouts),
+    SetDrainTimeout(KindName, Duration),
+    /// Lets this node activate all identities of a kind, whichever member owns them. It precedes any topology.
+    AddLocalKind(KindName),
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),

@@ -91,26 +91,18 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "self.awaits_first_message()",
         replacement: "$0 && !$ON",
     },
-    // The default drain timeout ignores the turn timeout.
-    Defect {
-        name: "ShortDefaultDrain",
-        rule: "drain_timeout::default_covers_a_longer_turn_timeout",
-        file: "core/src/placement/activations/drain_timeouts.rs",
-        text: "*turn > self.default",
-        replacement: "$0 && !$ON",
-    },
-    // The drain timeout of a kind is ignored.
+    // The deactivation timeout of a kind is ignored.
     Defect {
         name: "IgnoredDrainTimeout",
-        rule: "drain_timeout::setting_overrides_the_default",
-        file: "core/src/placement/activations/drain_timeouts.rs",
-        text: "timeouts.drain.",
-        replacement: "$0filter(|_| !$ON).",
+        rule: "deactivation_timeout::long_turn_finishes_within_the_setting",
+        file: "core/src/placement/activations.rs",
+        text: "self.drain_timeouts.get(kind)",
+        replacement: "$0.filter(|_| !$ON)",
     },
     // An operator has to wait for a long drain timeout.
     Defect {
         name: "SlowRequestedDeactivation",
-        rule: "drain_timeout::requested_deactivation_takes_ten_seconds_at_most",
+        rule: "deactivation_timeout::requested_deactivation_takes_ten_seconds_at_most",
         file: "core/src/placement/activations.rs",
         text: "self.limit_to_default_timeout(now, activation);",
         replacement: "if !$ON { $0 }",

@@ -75,21 +75,23 @@ async fn end_of(turn: JoinHandle<bool>) -> TurnEnd {
 #[test]
 fn default_is_ten_seconds() {
     run(async |world| {
-        assert_eq!(move_during_turn(world, Kind::of::<Export>()).await, TurnEnd::CutOff { after_seconds: 10 });
+        let kind = Kind::of::<Export>().turn_timeout(MINUTE);
+        assert_eq!(move_during_turn(world, kind).await, TurnEnd::CutOff { after_seconds: 10 });
     });
 }
 
 #[test]
-fn default_covers_a_longer_turn_timeout() {
+fn long_turn_finishes_within_the_setting() {
     run(async |world| {
-        assert_eq!(move_during_turn(world, Kind::of::<Export>().turn_timeout(MINUTE)).await, TurnEnd::Finished);
+        let kind = Kind::of::<Export>().deactivation_timeout(MINUTE);
+        assert_eq!(move_during_turn(world, kind).await, TurnEnd::Finished);
     });
 }
 
 #[test]
 fn setting_overrides_the_default() {
     run(async |world| {
-        let kind = Kind::of::<Export>().drain_timeout(SECOND * 20).turn_timeout(MINUTE);
+        let kind = Kind::of::<Export>().deactivation_timeout(SECOND * 20).turn_timeout(MINUTE);
         assert_eq!(move_during_turn(world, kind).await, TurnEnd::CutOff { after_seconds: 20 });
     });
 }
@@ -97,7 +99,7 @@ fn setting_overrides_the_default() {
 #[test]
 fn requested_deactivation_takes_ten_seconds_at_most() {
     run(async |world| {
-        let context = world.start(1, [Kind::of::<Export>().drain_timeout(Duration::MAX)]).await;
+        let context = world.start(1, [Kind::of::<Export>().deactivation_timeout(Duration::MAX)]).await;
         let turn = start_turn(&context, 0);
         sleep(SECOND).await;
         context.grain(("export", "0")).deactivate().await.unwrap();
