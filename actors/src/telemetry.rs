@@ -57,8 +57,10 @@ impl CountedCalls {
 
 impl Telemetry {
     pub(crate) fn new(has_metrics: bool, events: Events, statistics: Arc<Statistics>) -> Self {
+        let mut metrics = Metrics::new(has_metrics);
+        metrics.lost_unsaved_states = Arc::clone(&statistics.lost_unsaved_states);
         Self {
-            metrics: Metrics::new(has_metrics),
+            metrics,
             statistics,
             events,
             warnings: Throttle::default(),

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::runtime::clock::wall_clock;
@@ -68,7 +68,8 @@ macro_rules! number {
 
 macro_rules! metrics {
     ($($(#[doc = $help:literal])* $metric:ident: $storage:ident as $value:ident $(in $unit:literal)?,)*) => {
-        /// The metrics of a node since it started. A [rejoin](crate::OnEviction::Rejoin) resets them to zero.
+        /// The metrics of a node since it started. A [rejoin](crate::OnEviction::Rejoin) resets them to zero, except
+        /// `lost_unsaved_states`.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct MetricsSnapshot { $($(#[doc = $help])* pub $metric: $value),* }
@@ -172,7 +173,7 @@ metrics! {
     /// Age of the oldest write-behind change on this member that is not stored yet.
     unsaved_state_age: AgeGauge as Duration in "seconds",
     /// Activations that ended on this member before their write-behind changes were known to be stored.
-    lost_unsaved_states: Counter as u64,
+    lost_unsaved_states: SharedCounter as u64,
     /// Messages that a system actor of this node refused because its queue was full.
     shed: Counter as u64,
     /// Malformed or unexpected messages from peers.
@@ -254,6 +255,9 @@ impl Counter {
         self.0.iter().map(|shard| shard.load(Ordering::Relaxed)).sum()
     }
 }
+
+/// A counter that all instances of a node share.
+pub(crate) type SharedCounter = Arc<Counter>;
 
 /// A gauge that a single actor writes.
 #[derive(Debug, Default)]

@@ -32,6 +32,7 @@ pub(crate) use self::served::{Begun, KindSlot, Served};
 pub(crate) use self::storage::{Operations, StorageMonitor};
 pub use self::storage::{OperationsReport, StorageReport, Withdrawal};
 pub use self::top::{HotGrain, SlowCall};
+use super::metrics::SharedCounter;
 use crate::runtime::clock::{milliseconds, since_1970};
 use crate::runtime::sync::lock;
 
@@ -60,6 +61,8 @@ pub(crate) struct Statistics {
     pub(crate) run: OnceLock<u64>,
     /// The number of grains that the last drain stopped forcibly.
     pub(crate) cut_off: AtomicU64,
+    /// Such a loss often ends the instance, before a scrape could see a counter of its own.
+    pub(crate) lost_unsaved_states: SharedCounter,
     pub(crate) calls: Calls,
     pub(crate) served: Served,
     pub(crate) running: LongRunning,

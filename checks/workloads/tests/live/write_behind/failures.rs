@@ -7,8 +7,8 @@ use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown, ShutdownError};
 use gristmill_testkit::internal::{Action, Internals as _};
 use tokio::time::sleep;
 
-use super::meter::{DELAY, Meter, MeterClient, await_stored, commits_since, identity, start, stored};
-use crate::harness::{MINUTE, SECOND, eventually, inject, metrics_of, owner_of, run};
+use super::meter::{DELAY, Meter, MeterClient, NEVER, await_stored, commits_since, identity, start, stored};
+use crate::harness::{MINUTE, SECOND, eventually, inject, metrics_of, owner_of, run, run_with, with_rejoin};
 
 #[test]
 fn grain_answers_in_an_outage_and_stores_afterwards() {
@@ -163,6 +163,22 @@ fn activation_without_a_lease_does_not_flush() {
         world.await_recovery().await;
         assert_eq!(commits_since(world, position), 0);
     });
+}
+
+#[test]
+fn loss_in_a_withdrawal_or_an_eviction_stays_counted() {
+    for action in [Action::LoseDatabase, Action::Disconnect] {
+        run_with(with_rejoin, async |world| {
+            let (context, meter) = start(world, 3, NEVER).await;
+            let owner = owner_of(world, &context, identity("main")).await;
+            meter.add().await.unwrap();
+            inject(world, action, owner, 20 * SECOND).await;
+            world.await_recovery().await;
+
+            assert_eq!(world.retry(|| meter.state()).await.count, 0);
+            assert_eq!(metrics_of(world, owner).await.lost_unsaved_states, 1);
+        });
+    }
 }
 
 #[test]
