@@ -17,7 +17,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The backoff of one singleton on one owner.
 #[derive(Debug)]
-pub struct Backoff {
+pub struct SingletonBackoff {
     policy: RetryPolicy,
     /// The number of members that share one rate of failing requests.
     requesters: u32,
@@ -28,7 +28,7 @@ pub struct Backoff {
     retries: u32,
 }
 
-impl Backoff {
+impl SingletonBackoff {
     /// Creates the backoff of the owner.
     #[must_use]
     pub const fn of_owner(policy: RetryPolicy) -> Self {

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use gristmill_messages::MemberId;
 use prost::Message;
 
-pub use self::backoff::Backoff;
+pub use self::backoff::FollowerBackoff;
 pub use self::liveness::{Contact, HEARTBEAT_INTERVAL, Liveness, MAX_SILENT_CHECKS};
 use crate::time::Timestamp;
 

@@ -59,6 +59,6 @@ fn heap_stays_near_the_budget() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let ratio = runtime.block_on(peak_of_scan(grains, lines)) as f64 / BUDGET as f64;
         println!("states of {lines} lines of 50 bytes: the heap peaks at {ratio:.2} of the budget");
-        assert!((0.6..1.5).contains(&ratio));
+        assert!((0.6..1.0).contains(&ratio));
     }
 }

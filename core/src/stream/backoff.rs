@@ -6,12 +6,12 @@ use crate::request::RetryPolicy;
 
 /// The backoff of a follower. It reopens at once after a move, but does not spin on a stream that keeps failing.
 #[derive(Debug)]
-pub struct Backoff {
+pub struct FollowerBackoff {
     policy: RetryPolicy,
     attempts: u32,
 }
 
-impl Backoff {
+impl FollowerBackoff {
     /// The backoff of a stream that has not failed yet.
     #[must_use]
     pub const fn new(policy: RetryPolicy) -> Self {
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn only_a_stream_that_has_lasted_resets_the_backoff() {
-        let mut backoff = Backoff::new(RetryPolicy::lan());
+        let mut backoff = FollowerBackoff::new(RetryPolicy::lan());
         let delays = [0, 0, 0, 1, 2].map(|seconds| {
             backoff.interrupted(Duration::from_secs(seconds));
             backoff.next_delay(0).as_millis()

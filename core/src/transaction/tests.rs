@@ -1,3 +1,4 @@
+mod flushes;
 mod reads;
 mod shortcuts;
 

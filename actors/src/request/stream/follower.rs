@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use gristmill_core::stream::Backoff;
+use gristmill_core::stream::FollowerBackoff;
 use gristmill_storage::internal::random;
 use tokio::time::{Instant, timeout};
 
@@ -19,7 +19,7 @@ use crate::telemetry::warn_throttled;
 pub(super) struct Follower {
     grain: GrainRef,
     message: Box<dyn Outgoing + Send>,
-    backoff: Backoff,
+    backoff: FollowerBackoff,
 }
 
 impl Follower {
@@ -28,7 +28,7 @@ impl Follower {
         Self {
             grain: GrainRef { metadata: grain.metadata.inheriting(&Running::metadata()), ..grain.clone() },
             message,
-            backoff: Backoff::new(grain.cluster.node().config.timing.retry),
+            backoff: FollowerBackoff::new(grain.cluster.node().config.timing.retry),
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill_core::Member;
-use gristmill_core::singleton::Backoff;
+use gristmill_core::singleton::SingletonBackoff;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::random;
 use tokio::sync::Notify;
@@ -66,13 +66,13 @@ impl Singleton<'_> {
         }
     }
 
-    fn backoff(&self, owner: &Member) -> Backoff {
+    fn backoff(&self, owner: &Member) -> SingletonBackoff {
         let policy = self.node.config.timing.retry;
         if owner.id == self.node.me.id {
-            return Backoff::of_owner(policy);
+            return SingletonBackoff::of_owner(policy);
         }
         let view = self.node.view.load();
         let hosts = view.topology().members().iter().filter(|member| member.kinds.contains(&*self.grain.kind));
-        Backoff::of_peer(policy, hosts.count())
+        SingletonBackoff::of_peer(policy, hosts.count())
     }
 }

@@ -188,6 +188,10 @@ fn on_deactivate_is_stored_at_each_planned_end() {
         inject(world, Action::Restart, owner_of(world, &context, ("device", "a")).await, SECOND).await;
         world.await_recovery().await;
         assert_eq!(device.log().await.unwrap(), ["idle", "stopped", "next", "ownership_moved"]);
+
+        context.operator("test").drain(context.owner(("device", "a")).unwrap().id).await.unwrap();
+        let log = device.log().await.unwrap();
+        assert!(log.len() == 5 && ["ownership_moved", "shutting_down"].contains(&&*log[4]), "{log:?}");
     });
 }
 

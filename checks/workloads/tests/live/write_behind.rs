@@ -95,6 +95,18 @@ fn rolling_restart_loses_nothing() {
 }
 
 #[test]
+fn drain_of_a_member_loses_nothing() {
+    run(async |world| {
+        let (context, meter) = start(world, 2, NEVER).await;
+        meter.add().await.unwrap();
+        let owner = context.owner(meter::identity("main")).unwrap();
+        context.operator("test").drain(owner.id).await.unwrap();
+        assert_eq!(stored(world, "main").await.count, 1);
+        assert_eq!(meter.add().await, Ok(2));
+    });
+}
+
+#[test]
 fn stop_and_turn_timeout_flush_first() {
     run(async |world| {
         let kind = Kind::of::<Meter>().write_behind_delay(NEVER).turn_timeout(SECOND);
@@ -121,7 +133,7 @@ fn forced_end_of_a_hanging_turn_loses_nothing() {
 }
 
 #[test]
-fn change_during_a_drain_outlasts_the_drain_timeout() {
+fn change_during_a_deactivation_outlasts_its_timeout() {
     run(async |world| {
         let (_, meter) = start(world, 1, NEVER).await;
         meter.add().await.unwrap();

@@ -67,6 +67,36 @@ fn stopped_reader_delays_nobody_and_learns_its_loss() {
 }
 
 #[test]
+fn slow_and_stalled_nodes_cost_a_client_no_message() {
+    run(async |world| {
+        let (context, _) = start(world, 3).await;
+        let stalled = (owner_of(world, &context, live_grain()).await + 1) % 3;
+        let read_slowly = async |context: ClusterContext| {
+            let mut stream = LIVE.subscribe(&context).await.unwrap();
+            for number in 0..3_000 {
+                assert_eq!(stream.receive().await, Some(Ok(number)));
+                sleep(SECOND / 250).await;
+            }
+        };
+        let slow = [stalled, (stalled + 1) % 3].map(|member| world.spawn_on(member, read_slowly));
+        let mut healthy = LIVE.subscribe(&context).await.unwrap();
+        sleep(SECOND).await;
+
+        inject(world, Action::Stall, stalled, 2 * SECOND).await;
+        for first in (0..3_000).step_by(100) {
+            let numbers = first..first + 100;
+            let published = try_join_all(numbers.clone().map(|number| LIVE.publish(&context, &number)));
+            timeout(SECOND / 2, published).await.unwrap().unwrap();
+            timeout(SECOND / 2, expect(&mut healthy, numbers)).await.unwrap();
+            sleep(SECOND / 10).await;
+        }
+        for reader in slow {
+            reader.await.unwrap();
+        }
+    });
+}
+
+#[test]
 fn crash_of_the_topic_is_reported_without_a_later_message() {
     run(async |world| {
         let (context, _) = start(world, 3).await;

@@ -227,4 +227,20 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "node.failed_starts.insert(grain);",
         replacement: "if !$ON { $0 }",
     },
+    // A follower opens its stream again without the inherited metadata.
+    Defect {
+        name: "FollowerLosesMetadata",
+        rule: "following::follower_keeps_inherited_metadata_until_it_is_denied",
+        file: "actors/src/request/stream/follower.rs",
+        text: "grain.metadata.inheriting(&Running::metadata())",
+        replacement: "if $ON { grain.metadata.clone() } else { $0 }",
+    },
+    // A kind commits its hooks although they write behind.
+    Defect {
+        name: "HookCommits",
+        rule: "hooks::hooks_can_write_behind",
+        file: "actors/src/grain/struct_grain/host/changes.rs",
+        text: "method.is_write_behind && !stores_nothing",
+        replacement: "$0 && !($ON && call.origin.metadata.is_implicit())",
+    },
 ];

@@ -171,4 +171,12 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "TypeId::of::<DefaultReceive>()",
         replacement: "$0 || $ON",
     },
+    // The reply of a method that was called by its message has no name.
+    Defect {
+        name: "UnnamedReply",
+        rule: "message_types::message_identifies_its_method",
+        file: "actors/src/grain/generated/by_type.rs",
+        text: "types.reply.unwrap_or",
+        replacement: "types.reply.filter(|_| !$ON).unwrap_or",
+    },
 ];

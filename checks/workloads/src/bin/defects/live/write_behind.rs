@@ -142,7 +142,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     // A change during a drain waits for the usual delay.
     Defect {
         name: "LateFlushInDrain",
-        rule: "write_behind::change_during_a_drain_outlasts_the_drain_timeout",
+        rule: "write_behind::change_during_a_deactivation_outlasts_its_timeout",
         file: "core/src/transaction/machine/flushing.rs",
         text: "write_behind.is_draining = true;",
         replacement: "if !$ON { $0 }",
@@ -154,5 +154,45 @@ pub(super) const DEFECTS: &[Defect] = &[
         file: "actors/src/grain/struct_grain/host/handle.rs",
         text: "driver.outlasts_drain_timeout()",
         replacement: "$0 && !$ON",
+    },
+    // A flush waits for the running turn.
+    Defect {
+        name: "FlushAwaitsTurn",
+        rule: "write_behind::hanging_turn_delays_no_flush",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "Effect::Encode =>",
+        replacement: "Effect::Encode if $ON && self.turn(|_| ()).is_some() => {} $0",
+    },
+    // A turn that times out ends its activation without a flush.
+    Defect {
+        name: "NoFlushAfterTimeout",
+        rule: "write_behind::stop_and_turn_timeout_flush_first",
+        file: "actors/src/grain/cell/task.rs",
+        text: "driver.end_turn(ReplyTo::default(), None, error);",
+        replacement: "$0 if $ON { return Break(reason); }",
+    },
+    // The age of unsaved state is not measured.
+    Defect {
+        name: "NoUnsavedAge",
+        rule: "write_behind::failures::grain_answers_in_an_outage_and_stores_afterwards",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "if self.unsaved_since != unsaved_since",
+        replacement: "$0 && !$ON",
+    },
+    // A shutdown hides that it has lost changes.
+    Defect {
+        name: "SilentShutdownLoss",
+        rule: "write_behind::failures::shutdown_reports_lost_changes",
+        file: "actors/src/cluster/actor.rs",
+        text: "if lost > 0",
+        replacement: "$0 && !$ON",
+    },
+    // A rejoin resets the count of losses.
+    Defect {
+        name: "ForgottenLoss",
+        rule: "write_behind::failures::loss_in_a_withdrawal_or_an_eviction_stays_counted",
+        file: "actors/src/telemetry.rs",
+        text: "Arc::clone(&statistics.lost_unsaved_states)",
+        replacement: "if $ON { Arc::default() } else { $0 }",
     },
 ];

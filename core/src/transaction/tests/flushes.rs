@@ -1,0 +1,74 @@
+//! Changes that are written behind, and their flushes.
+
+use super::*;
+use crate::transaction::write_behind::Effect::{Backoff, Encode, SetTimer};
+use crate::transaction::write_behind::Input::{Changed, Encoded, Timer};
+use crate::transaction::write_behind::{self, Change, Flush};
+
+impl Activation {
+    /// Has a change that was written behind.
+    fn unsaved() -> Self {
+        let mut this = Self::loaded();
+        this.0.enable_write_behind(1_000);
+        assert_eq!(this.0.change_in_memory(Snapshot::new("a")), Change::First);
+        assert!(matches!(this.step(Input::WriteBehind(Changed))[..], [Effect::WriteBehind(SetTimer(700..=900))]));
+        this
+    }
+
+    /// Has the flush of that change in flight.
+    fn flushing() -> Self {
+        let mut this = Self::unsaved();
+        assert_eq!(this.step(Input::WriteBehind(Timer)), [Effect::WriteBehind(Encode)]);
+        assert!(matches!(this.0.begin_flush(), Ok(Some(_))));
+        let flush = Flush { state: state("a"), entries: vec![], wake_up: None };
+        assert_eq!(this.step(Input::WriteBehind(Encoded(Ok(Some(Box::new(flush)))))), [Prepare]);
+        assert_eq!(this.prepare(), [first_flush()]);
+        this
+    }
+}
+
+fn first_flush() -> Effect<Text, Text, Text> {
+    Effect::WriteBehind(write_behind::Effect::Commit(Box::new(saves(LOADED, 1, "a"))))
+}
+
+#[test]
+fn flush_takes_the_latest_of_several_changes() {
+    let mut alice = Activation::unsaved();
+    let latest = Snapshot::new("b");
+    assert_eq!(alice.0.change_in_memory(latest.clone()), Change::Coalesced);
+    assert_eq!(alice.0.begin_flush(), Ok(Some(latest)));
+}
+
+#[test]
+fn turn_commits_after_the_flush_before_it() {
+    let mut alice = Activation::flushing();
+    assert_eq!(alice.write("b"), []);
+    assert_eq!(alice.0.unsaved_since(), Some(NOW));
+    assert_eq!(alice.stored(), [Prepare]);
+    assert_eq!(alice.0.unsaved_since(), None);
+    assert_eq!(alice.prepare(), [Commit(saves(version(1), 2, "b"))]);
+}
+
+#[test]
+fn failed_flush_undoes_a_turn_and_keeps_its_version() {
+    let mut alice = Activation::flushing();
+    alice.write("b");
+    let effects = alice.not_confirmed(CommitError::Unknown("timeout"));
+    assert!(matches!(effects[..], [Effect::WriteBehind(Backoff(_)), Reply("b", Failed("timeout"))]), "{effects:?}");
+    assert_eq!(alice.prepare(), [first_flush()]);
+}
+
+#[test]
+fn conflict_with_its_own_earlier_attempt_confirms_a_flush() {
+    let mut alice = Activation::flushing();
+    assert_eq!(alice.not_confirmed(CommitError::Conflict("conflict")), [Effect::Load(Load::Resolve)]);
+    assert_eq!(alice.step(Input::Loaded(Load::Resolve, Ok(Some(version(1))))), []);
+    assert_eq!(alice.0.unsaved_since(), None);
+}
+
+#[test]
+fn conflict_with_another_writer_ends_the_activation() {
+    let mut alice = Activation::flushing();
+    alice.not_confirmed(CommitError::Conflict("conflict"));
+    assert_eq!(alice.step(Input::Loaded(Load::Resolve, Ok(Some(LOADED + 1)))), [Deactivate]);
+}
