@@ -64,6 +64,12 @@ impl Parse for Options {
                     return Err(Error::new(key.span(), "`writes_prost` also reads prost: set only one of the two"));
                 }
                 "reads_prost" | "writes_prost" => options.prost = Some((key.clone(), value()?.parse()?)),
+                "write_behind" => {
+                    return Err(Error::new(key.span(), "put `#[call(write_behind)]` on each such method"));
+                }
+                "singleton" | "local" => {
+                    return Err(Error::new(key.span(), format!("this is a setting of the kind: use `Kind::{key}`")));
+                }
                 _ => return Err(Error::new(key.span(), KNOWN)),
             }
             seen.push(key);
@@ -119,6 +125,9 @@ impl CallOptions {
                     }
                     "self_only" => options.is_self_only = true,
                     "subscriber" => options.is_subscriber = true,
+                    "write_behind" if meta.input.peek(Token![=]) => {
+                        return Err(meta.error("`write_behind` takes no value: set `Kind::write_behind_delay`"));
+                    }
                     "write_behind" => options.is_write_behind = true,
                     "on_activate" | "on_deactivate" if options.hook.is_some() => {
                         return Err(meta.error("a method is either `on_activate` or `on_deactivate`"));

@@ -71,6 +71,9 @@ fn errors_point_at_the_mistake() {
     check("", "impl<V> T<V> {}", "T: `T<V>` cannot be a grain");
     check("memory", "impl T { #[call(write_behind)] fn a(&mut self) {} }", "a: `T` stores nothing");
     check("", "impl T { #[call(write_behind)] fn a(&self) {} }", "a: only a method with `&mut self`");
+    check("singleton", "impl T {}", "singleton: this is a setting of the kind: use `Kind::singleton`");
+    check("write_behind", "impl T {}", "write_behind: put `#[call(write_behind)]` on each such method");
+    check("", "impl T { #[call(write_behind = 1)] fn a(&mut self) {} }", "write_behind: `write_behind` takes no value");
     check("memory", "impl T { const A: Collection<u8, u8> = a(); }", "A: `T` stores nothing");
     for (items, expected) in [
         ("methods!();", "methods: #[grain] cannot see the methods"),
