@@ -22,7 +22,7 @@ pub mod generated;
 mod hosted;
 pub(crate) mod intercept;
 mod kind;
-mod local;
+pub(crate) mod local;
 mod message_types;
 #[cfg(feature = "serde")]
 mod own_call;
@@ -389,16 +389,7 @@ impl GrainContext {
     pub fn stop(&self) {
         // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
         if self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE {
-            self.deactivate();
-        }
-    }
-
-    fn deactivate(&self) {
-        let writes_behind = self.known_driver().is_some_and(|driver| driver.writes_behind());
-        match self.cluster.activation_handle(self.activation).filter(|_| writes_behind) {
-            // Placement would enforce the drain timeout, and so lose the unsaved state in an outage.
-            Some(handle) => handle.drain(DeactivationReason::Stopped),
-            None => self.cluster.deactivate(self.activation),
+            self.cluster.deactivate(self.activation);
         }
     }
 
@@ -426,7 +417,7 @@ impl GrainContext {
         if self.phase.load(Ordering::Relaxed) == STOP_DEFERRED
             && self.change_phase(STOP_DEFERRED, ACTIVE) == STOP_DEFERRED
         {
-            self.deactivate();
+            self.cluster.deactivate(self.activation);
         }
     }
 

@@ -349,9 +349,10 @@ impl Node {
         self.pids.clear();
     }
 
-    #[cfg(feature = "serde")]
-    pub(crate) fn is_halted(&self) -> bool {
-        self.fenced.get().is_some() || self.storage_used_by.get().is_some()
+    /// Whether this instance is ending for any reason, and so stops all its grains.
+    pub(crate) fn is_ending(&self) -> bool {
+        let is_halted = self.fenced.get().is_some() || self.storage_used_by.get().is_some();
+        is_halted || self.is_stopping() || self.is_draining.load(Ordering::SeqCst) || self.is_withdrawn()
     }
 
     /// The reason why this node was fenced, if it was.

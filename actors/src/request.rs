@@ -285,8 +285,8 @@ impl GrainRef {
     ///
     /// The grain first handles its queued messages. After 10 s it is cancelled at its next await, and its callers get
     /// [`RequestError::UnknownOutcome`]. Code that never awaits cannot be cancelled. This method returns once the
-    /// deactivation has started, and the next call to the grain waits for it to finish. Write-behind changes that
-    /// cannot be stored within those 10 s are lost.
+    /// deactivation has started, and the next call to the grain waits for it to finish. Write-behind changes are
+    /// stored even after a cancellation.
     ///
     /// # Errors
     /// [`RequestError::UnknownOutcome`] if the owner did not respond. Retrying is safe.

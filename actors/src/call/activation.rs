@@ -48,6 +48,12 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// kind has passed. If so, the grain may already refuse messages and must be drained.
     fn sweep(&self, interval: Duration) -> bool;
 
+    /// Shortly before a shutdown stops all grains, stops this one if it needs the remaining time to store its state.
+    /// Returns whether it has done so.
+    fn preempt(&self) -> bool {
+        false
+    }
+
     /// Returns what the memory budget needs to know.
     fn memory_use(&self) -> MemoryUse {
         MemoryUse::PLAIN

@@ -85,6 +85,8 @@ struct CellState<G> {
     idle_sweeps: u32,
     /// The task has work other than the ticks of typed timers, which do not keep a grain active.
     is_in_use: bool,
+    /// The memory budget has chosen the grain during a tick. For this many sweeps, the next one deactivates it instead.
+    reclaim_sweeps: u8,
 }
 
 enum TaskStart<G> {
@@ -112,6 +114,7 @@ impl<G: Grain> Cell<G> {
                 bursts: 0,
                 idle_sweeps: 0,
                 is_in_use: true,
+                reclaim_sweeps: 0,
             }),
             stopped: AtomicBool::new(false),
         })
@@ -387,15 +390,10 @@ impl<G: Grain> ActivationHandle for Cell<G> {
         let awaits_permit = self.awaits_permit();
         let mut inner = self.lock();
         let is_busy = inner.is_busy() || awaits_permit;
-        // A long turn is not idle, unless it is a tick.
+        // A long turn is not idle, unless it is a tick. The grain is then deactivated before the next one.
         let is_in_use = inner.is_busy() && (inner.is_in_use || inner.drain.is_some()) || awaits_permit;
         inner.idle_sweeps = if is_in_use { 0 } else { inner.idle_sweeps.saturating_add(1) };
-        let is_idle = !is_in_use && self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
-        if is_idle {
-            // Drain now, so that the next message does not start work that is cancelled immediately.
-            inner.drain.get_or_insert(DeactivationReason::Idle);
-        }
-
+        inner.reclaim_sweeps = inner.reclaim_sweeps.saturating_sub(1);
         if is_busy {
             // Its callers time out on schedule, even if the turn blocks the thread.
             let known = inner.expires;
@@ -404,7 +402,13 @@ impl<G: Grain> ActivationHandle for Cell<G> {
             if let Some(next) = self.expire(Instant::now()).filter(|next| known.is_none_or(|known| *next < known)) {
                 self.context.cluster.expire_at(self.context.activation, next);
             }
-            return is_idle;
+            return false;
+        }
+
+        let is_idle = self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
+        if is_idle {
+            // Drain now, so that the next message does not start work that is cancelled immediately.
+            inner.drain.get_or_insert(DeactivationReason::Idle);
         }
         if inner.idle_sweeps > 1 {
             inner.bursts = 0;

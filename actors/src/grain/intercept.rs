@@ -128,6 +128,10 @@ impl ActivationHandle for Intercepted {
         self.inner.sweep(interval)
     }
 
+    fn preempt(&self) -> bool {
+        self.inner.preempt()
+    }
+
     fn memory_use(&self) -> MemoryUse {
         self.inner.memory_use()
     }

@@ -11,11 +11,12 @@ use crate::call::{ErrorCode, GrainError};
 
 pub(super) const RECEIVE_DURABLE_CALLS: &str = "receive durable or scheduled calls: call it directly";
 pub(super) const USE_IDEMPOTENCY_KEYS: &str = "store the reply for an idempotency key: call it without one";
+pub(crate) const SUBSCRIBE: &str = "subscribe: let it read the stream of the topic in a task";
 const SCHEDULE_CALLS: &str = "schedule calls: use a timer";
 const STORE_DATA: &str =
     "store a state, rows, subscriptions or reminders, or execute SQL: call a stored grain for that";
 
-pub(super) fn unsupported(kind: &str, action: &str) -> GrainError {
+pub(crate) fn unsupported(kind: &str, action: &str) -> GrainError {
     GrainError::new(ErrorCode::FailedPrecondition, format!("a grain of the local kind `{kind}` cannot {action}"))
 }
 

@@ -40,7 +40,7 @@ pub(super) type Streams = Mutex<HashMap<u64, Arc<Mutex<Inbox>>>>;
 pub(super) struct Inbox {
     /// The pull with the highest number. Others are delayed duplicates.
     pull: Option<WaitingPull>,
-    /// Set until the first pull if the reader is [watched](Opening::watch_reader). It gets the node that the pull names.
+    /// Set until the first pull if the reader is [watched](Opening::watch_reader). It gets the reader's node.
     first_pull: Option<oneshot::Sender<Option<MemberId>>>,
     is_renewed: bool,
     is_closed: bool,

@@ -64,7 +64,7 @@ pub enum Reclaim {
     Deactivating,
     /// It was deactivating before.
     AlreadyDeactivating,
-    /// It stores its unsaved state first, and a later check can deactivate it.
+    /// It first stores its unsaved state or ends a tick, and is deactivated after that.
     Storing,
     /// It is in use, or could not be loaded again.
     Refused,

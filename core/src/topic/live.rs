@@ -122,6 +122,12 @@ impl LiveTopic {
             && self.grains.is_idle(&self.buffer)
     }
 
+    /// The number of messages that the subscribed grains have yet to confirm.
+    #[must_use]
+    pub fn undelivered(&self) -> u64 {
+        self.grains.undelivered(&self.buffer)
+    }
+
     /// Adds the messages that are no duplicates. Returns the number of leading ones that it has dropped because an
     /// earlier epoch may have delivered them.
     pub fn publish(&mut self, mut batch: Batch) -> u64 {

@@ -268,7 +268,9 @@ impl State {
         }
         if let Injection::AfterChange { called } = &mut self.injection {
             called.retain(|other| other != grain);
-            if source == Source::Direct {
+            // The test has not made the calls of a tick.
+            let is_ticking = self.turns.iter().any(|turn| self.timer_turns.contains_key(&turn.grain));
+            if source == Source::Direct && !is_ticking {
                 called.push(grain.clone());
             }
         }

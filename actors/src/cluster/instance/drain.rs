@@ -1,12 +1,13 @@
 //! The steps of a graceful shutdown.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gristmill_core::placement::DeactivationReason;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{DRAIN_POLL_INTERVAL, Instance, STOP_TIMEOUT, check_forced_stops};
 use crate::call::reserved::{TOPIC_KIND, is_reserved};
@@ -19,6 +20,12 @@ use crate::system::storage::{ReminderMessage, StorageMessage};
 
 /// The most that the last host of a kind withholds from the steps of its jobs.
 const MAX_DRAIN_RESERVE: Duration = Duration::from_secs(5);
+
+/// The most that a shutdown withholds from the turns of write-behind grains, for their last flush.
+const MAX_FLUSH_RESERVE: Duration = Duration::from_secs(2);
+
+/// How long a shutdown waits for the reports of the deliveries that it has aborted.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The end of the grace period that is reserved for handing over jobs whose steps are still running.
 const JOB_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -39,6 +46,8 @@ impl Instance {
         // Once this member has left, no activation could record the steps of these kinds.
         let waited = await_jobs(&node, |kind| is_last_host(&node, kind), end_of_steps).await;
         let grace = grace.saturating_sub(waited);
+        let waited = await_subscribers(&node, grace / 4).await;
+        let grace = grace.saturating_sub(waited);
         let waited = deactivate_local_grains_early(&node, parts, grace / 4).await;
         let grace = grace.saturating_sub(waited);
 
@@ -47,14 +56,14 @@ impl Instance {
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
         let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
 
-        let drained = drain_grains(parts, grace).await;
+        let drained = drain_grains(&node, parts, grace).await;
         drop(timeout(STOP_TIMEOUT.min(grace), forward_backlog(&node)).await);
 
         let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
         self.send_to_storage(StorageMessage::StopHosting);
         await_jobs(&node, |kind| !is_last_host(&node, kind), deadline).await;
         node.jobs.advance(JobPhase::Stopped);
-        drop(timeout(STOP_TIMEOUT.min(grace), flush_topics(&node)).await);
+        flush_topics(&node, STOP_TIMEOUT.min(grace), deadline).await;
         node.end_of_streams.cancel();
         // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
         // the application's.
@@ -109,12 +118,33 @@ async fn deactivate_local_grains_early(node: &Node, parts: &node::Parts, limit: 
     begun.elapsed()
 }
 
-async fn drain_grains(parts: &node::Parts, grace: Duration) -> Result<(), ShutdownError> {
+async fn drain_grains(node: &Node, parts: &node::Parts, grace: Duration) -> Result<(), ShutdownError> {
     let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
-    match timeout(grace.saturating_add(STOP_TIMEOUT), drained).await {
-        Ok(Some(grains)) => check_forced_stops(grains),
-        Ok(None) | Err(_) => Err(ShutdownError::Stuck { part: "placement" }),
+    let mut drained = pin!(timeout(grace.saturating_add(STOP_TIMEOUT), drained));
+    let mut preempted = 0;
+    let outcome = match timeout(grace - (grace / 8).min(MAX_FLUSH_RESERVE), &mut drained).await {
+        Ok(outcome) => outcome,
+        Err(_) => {
+            preempted = preempt_grains(node);
+            drained.await
+        }
+    };
+
+    let Ok(Some(abandoned)) = outcome else { return Err(ShutdownError::Stuck { part: "placement" }) };
+    // Some of the abandoned grains may be among the preempted ones.
+    check_forced_stops(abandoned.max(preempted))
+}
+
+/// Stops the grains that would acknowledge write-behind changes until it is too late to store them. Returns their
+/// number.
+fn preempt_grains(node: &Node) -> usize {
+    let mut activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
+    activations.sort_unstable();
+    let mut preempted = 0;
+    for handle in activations.into_iter().filter_map(|activation| node.activation_handle(activation)) {
+        preempted += usize::from(handle.preempt());
     }
+    preempted
 }
 
 /// Waits until the one-way messages that came too late for the drained grains have gone to the new owners.
@@ -126,11 +156,32 @@ async fn forward_backlog(node: &Arc<Node>) {
 }
 
 /// Waits until the publications of the drained grains and the state of the drained topics are on other members.
-async fn flush_topics(node: &Node) {
+/// After `limit`, it waits only for messages, until the deadline. A delivery that is aborted then must be reported, or
+/// its subscriber would stall.
+async fn flush_topics(node: &Node, limit: Duration, deadline: Instant) {
+    let work = &node.topics.work;
     node.topics.closing.cancel();
-    while !node.topics.work.is_empty() && !is_last_host(node, TOPIC_KIND) {
+    drop(timeout(limit, await_topics(node, || work.is_empty())).await);
+    drop(timeout_at(deadline, await_topics(node, || !work.has_messages())).await);
+    node.topics.aborting.cancel();
+    drop(timeout(REPORT_TIMEOUT, await_topics(node, || !work.has_messages())).await);
+}
+
+/// Waits for a condition, for as long as another member hosts topics.
+async fn await_topics(node: &Node, is_done: impl Fn() -> bool) {
+    while !is_done() && !is_last_host(node, TOPIC_KIND) {
         sleep(DRAIN_POLL_INTERVAL).await;
     }
+}
+
+/// On the last host of topics, lets the subscribed grains catch up, because no member could take the messages over.
+/// Returns the time that it has waited.
+async fn await_subscribers(node: &Node, limit: Duration) -> Duration {
+    let begun = Instant::now();
+    while node.topics.work.has_messages() && is_last_host(node, TOPIC_KIND) && begun.elapsed() < limit {
+        sleep(DRAIN_POLL_INTERVAL).await;
+    }
+    begun.elapsed()
 }
 
 /// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the

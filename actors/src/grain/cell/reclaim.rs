@@ -13,6 +13,9 @@ use crate::grain::Grain;
 /// How long a new activation is kept for its first message, which another node sends only once it is active.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the choice of a grain that runs a tick lasts. The budget is checked at least once per sweep, and renews it.
+const RECLAIM_SWEEPS: u8 = 2;
+
 impl<G: Grain> Cell<G> {
     pub(super) fn drain_for_memory(&self) -> Reclaim {
         let Some(driver) = self.context.known_driver() else { return Reclaim::Refused };
@@ -30,6 +33,10 @@ impl<G: Grain> Cell<G> {
         if inner.is_busy() && !only_ticks || self.context.has_tasks() {
             return Reclaim::Refused;
         }
+        if inner.is_busy() {
+            inner.reclaim_sweeps = RECLAIM_SWEEPS;
+            return Reclaim::Storing;
+        }
         if driver.has_unsaved_state() && !only_ticks {
             drop(inner);
             driver.flush_soon();
@@ -39,12 +46,6 @@ impl<G: Grain> Cell<G> {
             return Reclaim::Refused;
         }
         inner.drain = Some(DeactivationReason::MemoryPressure);
-        if only_ticks && driver.writes_behind() {
-            // Placement would enforce the drain timeout, and so lose the unsaved state in an outage.
-            self.wake(inner);
-            self.context.cluster.instance().telemetry.metrics.memory_deactivations.add_one();
-            return Reclaim::AlreadyDeactivating;
-        }
         Reclaim::Deactivating
     }
 

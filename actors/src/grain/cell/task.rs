@@ -117,6 +117,11 @@ impl<G: Grain> Cell<G> {
             task.end = end;
             if !matches!(task.end, TaskExit::Cold) {
                 task.cell.context.shut_down_tasks().await;
+                if task.cell.stopped.load(Ordering::Acquire)
+                    && let Some(driver) = task.cell.context.known_driver()
+                {
+                    Box::pin(driver.finish_after_stop()).await;
+                }
                 Box::pin(task.cell.await_publications()).await;
             }
             drop(task);

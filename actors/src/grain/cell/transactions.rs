@@ -137,12 +137,33 @@ impl<G: Grain> Cell<G> {
 
     #[cfg(feature = "serde")]
     fn handle_tick(&self, placeholder: &Envelope) -> InternalStep {
+        let call = if self.deactivate_if_unused() { None } else { self.context.begin_tick(placeholder) };
         self.end_use_if_only_ticks_wait();
-        let Some(call) = self.context.begin_tick(placeholder) else {
+        let Some(call) = call else {
             self.take_caller().reply.answer(Reply::empty());
             return InternalStep::Done;
         };
         InternalStep::Call(Box::new(call), Source::Timer)
+    }
+
+    /// A grain that always runs a tick can become idle or be reclaimed only between two of them. Otherwise its
+    /// deactivation timeout would cut the tick off.
+    #[cfg(feature = "serde")]
+    fn deactivate_if_unused(&self) -> bool {
+        let node = self.context.cluster.instance();
+        let mut inner = self.lock();
+        let may_be_down = || node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down());
+        let is_reclaimed = std::mem::take(&mut inner.reclaim_sweeps) > 0 && !may_be_down();
+        let is_idle = self.settings.is_idle(inner.idle_sweeps, node.config.timing.sweep);
+        if !is_reclaimed && !is_idle || inner.is_in_use || inner.drain.is_some() || self.context.has_tasks() {
+            return false;
+        }
+
+        inner.drain = Some(if is_idle { DeactivationReason::Idle } else { DeactivationReason::MemoryPressure });
+        drop(inner);
+        node.telemetry.metrics.memory_deactivations.add((!is_idle).into());
+        self.context.cluster.deactivate(self.context.activation);
+        true
     }
 
     /// With slow ticks, the task may never run out of work.

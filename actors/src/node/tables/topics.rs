@@ -39,5 +39,7 @@ pub(crate) struct Topics {
     pub(crate) supported_in: AtomicU64,
     /// Cancelled once the grains have drained.
     pub(crate) closing: CancellationToken,
+    /// Cancelled when a shutdown has no more time for deliveries. They are still reported.
+    pub(crate) aborting: CancellationToken,
     pub(crate) work: PendingWork,
 }

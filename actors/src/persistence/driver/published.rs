@@ -57,7 +57,8 @@ impl Driver {
             return Ok(pending);
         }
         self.learn_version().await?;
-        Ok(keys.position_in(&self.read_rows(keys.range(), Order::Ascending, SubscriberKeys::ROWS).await?))
+        let rows = self.read_promptly(self.read_rows(keys.range(), Order::Ascending, SubscriberKeys::ROWS)).await?;
+        Ok(keys.position_in(&rows))
     }
 
     /// Reads what the grain needs to admit a message.
@@ -92,7 +93,7 @@ impl Driver {
     }
 
     async fn deferred_number(&self, topic: &ClusterIdentity) -> Result<Option<u64>, StorageError> {
-        let rows = self.storage.first_rows(keys::only(deferred_key(&self.grain, topic)), 1).await?;
+        let rows = self.read_promptly(self.storage.first_rows(keys::only(deferred_key(&self.grain, topic)), 1)).await?;
         Ok(Entry::all(rows).find_map(|entry| DeferredMessage::of(&entry.call)).map(|message| message.number))
     }
 

@@ -182,9 +182,9 @@ impl Driver {
 
     /// Looks up the stored replies for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
-        self.check_flushes()?;
+        self.check_backend()?;
         let Lookup { ranges, limit } = self.submit(self.lock(), Input::LookUp(keys)).lookup;
-        let rows = self.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
+        let rows = self.read_promptly(self.storage.first_rows_of_each(ranges, limit)).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
         self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));
         result

@@ -3,8 +3,6 @@
 //! A flush bypasses the mailbox, so that neither a backlog nor a long turn delays it.
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains write behind"))]
 
-#[cfg(feature = "serde")]
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -13,7 +11,7 @@ use gristmill_core::transaction::{CommitError, Snapshot, Write};
 use gristmill_messages::logging;
 use gristmill_storage::{Sql, StorageError};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::io::Io;
 use super::{Driver, Input};
@@ -21,8 +19,17 @@ use crate::call::outcome::Outcome;
 use crate::call::storage_error::{after_activation, changed_nothing};
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
+use crate::runtime::timer::deadline_in;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::warn_throttled;
+
+/// How long an activation that was stopped by force waits for a backend that is up. It exceeds the longest backoff.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a read that precedes a turn may delay the changes that need no backend.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Encodes the snapshots of an activation, whose type belongs to a higher layer.
 pub(crate) trait SnapshotEncoder: Send + Sync {
@@ -114,16 +121,25 @@ impl Driver {
         self.submit_to_flusher(write_behind::Input::Drain);
     }
 
-    /// Whether the activation was discarded in an outage, for which a short stall suffices, and only waits for its
-    /// flush. Its successor could not load the state any sooner.
-    #[cfg(feature = "serde")]
-    pub(crate) fn outlasts_drain_timeout(&self) -> bool {
-        let node = self.cluster.instance();
-        let is_shutting_down = node.is_stopping() || node.is_draining.load(Ordering::SeqCst);
-        let is_serving = !is_shutting_down && !node.is_withdrawn() && !node.is_halted();
-        let only_flushes = self.is_closed() && self.has_unsaved_state() && self.turn(|_| ()).is_none();
-        let is_outage = matches!(self.check_flushes(), Err(StorageError::NotSaved(_)));
-        self.is_discarded() && only_flushes && is_serving && is_outage
+    /// Stores the acknowledged changes of an activation whose turn was cancelled, unless it has been given up. It waits
+    /// for as long as the backend takes no writes, in which a successor could store nothing either.
+    pub(crate) async fn finish_after_stop(self: &Arc<Self>) {
+        let Some(struct_grain) = self.struct_grain.as_ref().filter(|_| self.writes_behind()) else { return };
+        let timed_out = async {
+            let mut deadline = deadline_in(FINAL_FLUSH_TIMEOUT);
+            while Instant::now() < deadline {
+                sleep(OUTAGE_POLL_INTERVAL).await;
+                if self.storage.monitor().may_be_down() {
+                    deadline = deadline_in(FINAL_FLUSH_TIMEOUT);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = struct_grain.ended.wait() => {}
+            () = self.finish() => {}
+            () = timed_out => {}
+        }
     }
 
     /// Gives up the unsaved state, because the next activation may begin.
@@ -160,8 +176,50 @@ impl Driver {
     }
 
     /// Fails while a flush is being retried, so that a turn need not wait for a backend that is down.
-    pub(crate) fn check_flushes(&self) -> Result<(), StorageError> {
+    fn check_flushes(&self) -> Result<(), StorageError> {
         self.lock().machine.flush_failure().cloned().map_or(Ok(()), |error| Err(after_activation(error)))
+    }
+
+    /// Like [`check_flushes`](Self::check_flushes), and also fails if other operations of this member have shown an
+    /// outage. A grain without unsaved state would otherwise wait for the backend in each call.
+    pub(crate) fn check_backend(&self) -> Result<(), StorageError> {
+        self.check_flushes()?;
+        if self.writes_behind() && self.storage.monitor().is_down() { Err(self.outage()) } else { Ok(()) }
+    }
+
+    /// Whether the running turn has a durable effect or an idempotency key, or handles a durable call.
+    pub(crate) fn turn_commits(&self) -> bool {
+        let inner = self.lock();
+        inner.machine.turn_commits(inner.turn.as_deref().map(|turn| &*turn.transaction))
+    }
+
+    /// Whether [`check_backend`](Self::check_backend) would fail in a grain that writes behind.
+    pub(crate) fn is_in_outage(&self) -> bool {
+        self.check_flushes().is_err() || self.storage.monitor().is_down()
+    }
+
+    /// Runs a read for which the whole mailbox waits. In an outage, it must not delay write-behind changes for long.
+    pub(super) async fn read_promptly<T>(
+        &self,
+        read: impl Future<Output = Result<T, StorageError>>,
+    ) -> Result<T, StorageError> {
+        if !self.writes_behind() {
+            return read.await;
+        }
+        self.check_backend()?;
+        timeout(READ_TIMEOUT, read).await.unwrap_or_else(|_| Err(self.outage()))
+    }
+
+    /// Also records the failure in the running turn, so that it does not count against a durable call.
+    fn outage(&self) -> StorageError {
+        self.turn(|turn| turn.is_interrupted = true);
+        after_activation(StorageError::Unavailable("the storage backend does not respond".into()))
+    }
+
+    /// Waits until the unsaved state is stored, however many attempts that takes, unless it is invalid.
+    pub(crate) async fn await_flush(self: &Arc<Self>) {
+        self.flush_soon();
+        self.await_progress(|| !self.has_unsaved_state() || self.has_invalid_state()).await;
     }
 
     /// Prevents further turns, and waits until all that have finished are stored or have failed for good.

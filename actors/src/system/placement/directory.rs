@@ -356,7 +356,15 @@ impl DirectoryState {
                 }
             }
             Effect::Drain(activation, reason) => return Some(DeferredAction::Drain(activation, reason)),
-            Effect::Stop(activation) => return Some(DeferredAction::Stop(activation)),
+            Effect::Stop(activation) => {
+                if !node.is_ending()
+                    && let Some(handle) = node.activation_handle(activation)
+                {
+                    let identity = handle.identity();
+                    warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
+                }
+                return Some(DeferredAction::Stop(activation));
+            }
             Effect::Announce(location, identity, reason) => {
                 self.announce(node, location, Arc::clone(&identity), reason);
                 return Some(DeferredAction::Forget(location.activation, identity));

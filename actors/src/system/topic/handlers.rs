@@ -25,7 +25,13 @@ pub(super) async fn call_handlers(
     let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
     let answers = join_all(calls.iter().map(call)).await;
     let is_reached = answers.first().is_some_and(Result::is_ok);
-    answers.into_iter().map(|answer| outcome(answer, is_reached)).collect()
+    let is_live = calls.first().is_some_and(|call| call.live.is_some());
+    let classify = |answer| match answer {
+        // Other topics may have filled the mailbox, and nothing else would send these messages again.
+        Err(RequestError::Overloaded) if is_live => Outcome::Early,
+        answer => outcome(answer, is_reached),
+    };
+    answers.into_iter().map(classify).collect()
 }
 
 /// `is_reached` is set if the first call of the delivery has succeeded.

@@ -22,6 +22,7 @@ use crate::grain::GrainContext;
 use crate::node::Node;
 use crate::node::topics::work::TopicWork;
 use crate::runtime::timer::deadline_in;
+use crate::telemetry::warn_throttled;
 
 /// How long an activation waits for each part. A member that does not respond must not stop the topic.
 pub(super) const PART_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +39,8 @@ struct TakenState {
 }
 
 /// Leaves the state of an activation that is ending, and activates the next one, because this member may be leaving.
-pub(super) fn leave(context: &GrainContext, state: &impl Message) {
+/// If that does not take the state, grains miss `undelivered` messages.
+pub(super) fn leave(context: &GrainContext, state: &impl Message, undelivered: u64) {
     let node = Arc::clone(context.cluster().instance());
     let topic = context.cluster().grain(context.identity()).idempotent().deadline(STATE_TIMEOUT);
     let epoch = context.epoch();
@@ -52,7 +54,11 @@ pub(super) fn leave(context: &GrainContext, state: &impl Message) {
         if let Some(Err(error)) = node.end_of_streams.run_until_cancelled(activated).await {
             logging::debug!(topic = %topic.identity(), %error, "failed to hand over a topic");
         }
-        node.topics.handovers.remove(&topic.identity().identity, epoch);
+        let topic = &topic.identity().identity;
+        if node.topics.handovers.remove(topic, epoch) && undelivered > 0 {
+            node.telemetry.metrics.missed_topic_messages.add(undelivered);
+            warn_throttled!(node, topic, undelivered, "no member has taken over a topic, so its grains miss messages");
+        }
         drop(work);
     });
 }

@@ -39,6 +39,7 @@ use super::protocol::SubscriptionChange;
 use crate::call::NamedMessage;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
+use crate::grain::local;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::telemetry::warn_throttled;
@@ -95,6 +96,9 @@ impl ClusterContext {
         let topic = topic.into();
         let grain = grain.into();
         grain.validate()?;
+        if self.node().config.hosting.is_local(&grain.kind) {
+            return Err(RequestError::Rejected(local::unsupported(&grain.kind, local::SUBSCRIBE)));
+        }
         if !grains::store(self, &topic, &grain, SubscriptionChange::Subscribe).await? {
             warn_throttled!(
                 self.node(),

@@ -140,6 +140,13 @@ impl StorageMonitor {
         }
     }
 
+    /// Whether the reads are down, and no operation has succeeded since the last tick.
+    pub(crate) fn is_down(&self) -> bool {
+        let is_unchanged = |of: &Operations| lock(&of.condition).seen.succeeded == of.successes();
+        let were_down = lock(&self.reads.condition).down_since().is_some();
+        were_down && is_unchanged(&self.reads) && is_unchanged(&self.writes)
+    }
+
     /// Whether the writes are down, or no read has succeeded since a tick in which they all failed or hung.
     pub(crate) fn may_be_down(&self) -> bool {
         if lock(&self.writes.condition).down_since().is_some() {

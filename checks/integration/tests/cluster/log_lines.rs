@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use gristmill::{Call, ClusterConfig, ClusterEvent, Grain, GrainContext, GrainError, Kind, Reply};
+use gristmill::{Call, ClusterConfig, ClusterEvent, DeactivationReason, Grain, GrainContext, GrainError, Kind, Reply};
 use gristmill_messages::logging;
 use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::TestCluster;
@@ -107,6 +107,32 @@ fn unescaped(source: &str) -> Vec<String> {
     let values = code.match_indices("display(").filter(|(at, _)| !code[..*at].ends_with(['.', '_']));
     let values = values.filter_map(|(at, _)| code[at..].split(')').next()).filter(|it| !it.contains("Escaped("));
     macros.chain(values).map(str::to_owned).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn grain_that_deactivates_too_slowly_is_a_warning() {
+    struct Slow;
+
+    impl Grain for Slow {
+        async fn receive(&mut self, _: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+            Reply::empty()
+        }
+
+        async fn on_deactivate(&mut self, _: DeactivationReason, _: &GrainContext) {
+            std::future::pending().await
+        }
+    }
+
+    capture_log();
+    let mut cluster = TestCluster::builder().kind(Kind::new("slow", || Slow)).start().await;
+    let grain = cluster.member(0).context().grain(("slow", "a")).deadline(Duration::from_secs(60));
+    grain.request::<_, ()>(()).await.unwrap();
+    grain.deactivate().await.unwrap();
+    grain.request::<_, ()>(()).await.unwrap();
+    assert!(take_log().contains("exceeded its deactivation_timeout"));
+
+    cluster.shutdown(0).await.unwrap_err();
+    assert!(!take_log().contains("exceeded its deactivation_timeout"), "the grace period applies instead");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::monitoring::ClusterEvent;
-use gristmill::{Call, ClusterConfig, Grain, GrainContext, GrainError, Kind, Reply};
+use gristmill::{Call, ClusterConfig, Grain, GrainContext, GrainError, Kind, Reply, Turn};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Entry, Event, Host, Internals as _};
 use tokio::time::sleep;
@@ -246,4 +246,46 @@ fn invalid_singleton_is_a_configuration_error() {
         let error = ClusterConfig::builder("test").kind(kind).build().unwrap_err();
         assert_eq!(error.field, "singleton", "{error}");
     }
+}
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Poller {
+    polls: u32,
+}
+
+#[gristmill::grain]
+impl Poller {
+    #[call(on_activate)]
+    fn start(&mut self, turn: &Turn<Self>) {
+        if turn.name() == "main" {
+            turn.start_timer(SECOND, turn.me().poll());
+        }
+    }
+
+    async fn poll(&mut self, turn: &Turn<Self>) {
+        drop(PollerClient::new(turn, "total").count().await);
+    }
+
+    #[call(write_behind)]
+    fn count(&mut self) {
+        self.polls += 1;
+    }
+
+    fn polls(&self) -> u32 {
+        self.polls
+    }
+}
+
+#[test]
+fn calls_of_a_tick_resume_no_faults_after_settle() {
+    World::builder().seeds(1).simulate(async |world| {
+        let context = world.start(1, [Kind::of::<Poller>().singleton("main")]).await;
+        world.settle().await;
+
+        let total = PollerClient::new(&context, "total");
+        let position = world.position();
+        sleep(6 * SECOND).await;
+        assert!(total.polls().await.unwrap() > 0);
+        assert!(!world.history_from(position).iter().any(|entry| matches!(entry.event, Event::Fault(..))));
+    });
 }

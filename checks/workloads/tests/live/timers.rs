@@ -1,5 +1,7 @@
 //! The typed timers of struct grains.
 
+mod idleness;
+
 use std::time::Duration;
 
 use gristmill::storage::Sql;
@@ -208,6 +210,15 @@ fn memory_budget_deactivates_a_grain_that_only_ticks() {
         }
         let mut lines = world.history_from(0).into_iter().map(|entry| entry.to_string());
         assert!(lines.any(|line| line.contains("game/a: deactivated") && line.contains("memory budget")));
+    });
+}
+
+#[test]
+fn period_of_zero_fails_the_change() {
+    run(async |world| {
+        let game = GameClient::new(&world.start(1, [Kind::of::<Game>()]).await, "a");
+        let error = game.set(Duration::ZERO, Some(Duration::ZERO), End::Commit).await.unwrap_err();
+        assert!(error.to_string().contains("must not be zero"), "{error}");
     });
 }
 

@@ -1,5 +1,6 @@
 //! Live topics: publishing without a commit, streams and subscribed grains.
 
+mod backlog;
 mod grains;
 mod publishing;
 mod streams;
@@ -80,8 +81,16 @@ impl Listener {
         turn.subscribe(&LIVE);
     }
 
+    fn listen_to(&mut self, turn: &Turn<Self>, key: u32) {
+        turn.subscribe(&LIVE.with_key(key));
+    }
+
     async fn pause(&mut self) {
         sleep(SECOND).await;
+    }
+
+    async fn pause_for(&mut self, duration: Duration) {
+        sleep(duration).await;
     }
 
     async fn leave_slowly(&mut self, turn: &Turn<Self>) {

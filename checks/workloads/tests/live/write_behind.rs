@@ -1,5 +1,6 @@
 //! Write-behind: what is stored when, and what failures lose.
 
+mod busy;
 mod failures;
 mod meter;
 mod random;

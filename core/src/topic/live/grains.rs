@@ -15,12 +15,15 @@ use prost::Message;
 
 use super::buffer::Buffer;
 use super::cursor::{Cursor, Recipient};
-use super::delivery::Work;
+use super::delivery::{Loss, Work};
 use super::format::{LEASE_TICKS, Report};
 use crate::topic::log::{MAX_SUBSCRIBERS, Subscription};
 
 /// The number of calls that all grains share. Each may have at least one in flight.
 const SHARED_WINDOW: usize = 4_096;
+
+/// How long messages wait for the first list. In a long outage, each topic would otherwise fill its buffer for good.
+const MAX_LOADING_TICKS: u32 = 12;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Grains {
@@ -35,6 +38,9 @@ pub(super) struct Grains {
     lease: u32,
     #[prost(bool, tag = "4")]
     was_loaded: bool,
+    /// The ticks for which messages have waited for the first list.
+    #[prost(uint32, tag = "5")]
+    loading_ticks: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -67,6 +73,14 @@ impl Grains {
     pub(super) fn positions(&self) -> impl Iterator<Item = u64> {
         let subscribed = self.by_key.values().filter(|grain| grain.subscription.is_some());
         subscribed.map(|grain| grain.cursor.position).chain(self.loading_from)
+    }
+
+    pub(super) fn undelivered(&self, buffer: &Buffer) -> u64 {
+        let subscribed = self.by_key.values().filter(|grain| grain.subscription.is_some());
+        // Without a list, any grain may be waiting for them.
+        let unknown = self.loading_from.filter(|_| !self.was_loaded);
+        let positions = subscribed.map(|grain| grain.cursor.position).chain(unknown);
+        positions.map(|position| buffer.last().saturating_sub(position)).sum()
     }
 
     pub(super) fn announce(&mut self, subscription: Subscription, buffer: &Buffer) {
@@ -141,7 +155,13 @@ impl Grains {
                 self.loading_from = None;
                 self.outdate();
             }
-            None => self.resume_load(work),
+            None if self.loading_ticks < MAX_LOADING_TICKS => self.resume_load(work),
+            None => {
+                let count = self.loading_from.take().map_or(0, |from| buffer.last().saturating_sub(from));
+                work.losses.push(Loss::new("any grain", count, "the subscribers could not be read"));
+                self.loading_ticks = 0;
+                self.outdate();
+            }
         }
     }
 
@@ -175,6 +195,8 @@ impl Grains {
         }
         if self.loading_from.is_none() {
             self.remove_ended();
+        } else if !self.was_loaded {
+            self.loading_ticks = self.loading_ticks.saturating_add(1);
         }
     }
 

@@ -55,8 +55,8 @@ impl<T, E> StreamRequest<T, E> {
     ///
     /// The first opening has its deadline and reports its error as usual. After that, the stream ends only when it is
     /// complete, when this node shuts down, or with an error of the grain other than `Unavailable` and `Aborted`, such
-    /// as a refusal or a denial. It keeps trying, and logs warnings, while no member has the kind or the method, as in a
-    /// rolling upgrade.
+    /// as a refusal or a denial. It keeps trying, and logs warnings, while no member has the kind or the method, as in
+    /// a rolling upgrade.
     #[doc(alias("reconnect", "reopen", "resubscribe"))]
     pub fn follow(self) -> Self {
         Self { on_interruption: OnInterruption::Reopen, ..self }

@@ -3,12 +3,13 @@
 mod hooks;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use gristmill_core::transaction::StoredCall;
 use gristmill_storage::StorageError;
 
 use crate::call::reserved::JOB;
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
+use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View};
@@ -20,6 +21,18 @@ pub(super) struct Changes<G: GrainState> {
     pub(super) activation: Arc<Activation<G>>,
     /// `None` if the kind has no jobs.
     pub(super) jobs: Option<Arc<JobHost<G>>>,
+    /// A caller has changed the grain in this activation. Only grains with hooks keep track of that.
+    pub(super) was_called: bool,
+}
+
+/// A change that has succeeded.
+struct Change<'a> {
+    method: &'a Method,
+    /// It is a hook, a tick or a presence call.
+    is_implicit: bool,
+    /// Waiting jobs must see it even if the activation ends now. The wake-up for that keeps the grain active, which a
+    /// tick must not.
+    wakes_jobs: bool,
 }
 
 impl<G: GrainState> Grain for Changes<G> {
@@ -86,10 +99,13 @@ impl<G: GrainState> Grain for Changes<G> {
         {
             jobs.act_for(&caller.id, current)?;
         }
-        let envelope = call.envelope();
+        let is_implicit = call.envelope().origin.metadata.is_implicit();
         let mut state = G::clone(&current.state);
         let reply = state.__change(method.id, call, &view.0, services).await?;
-        self.end_change(method, envelope, current, state, view)?;
+        self.end_change(Change { method, is_implicit, wakes_jobs: !is_implicit }, current, state, view)?;
+        if const { has_hooks::<G>() } {
+            self.was_called |= !is_implicit;
+        }
         Ok(reply)
     }
 
@@ -105,15 +121,17 @@ impl<G: GrainState> Changes<G> {
     #[inline(always)]
     fn end_change(
         &self,
-        method: &Method,
-        call: &Envelope,
+        Change { method, is_implicit, wakes_jobs }: Change<'_>,
         current: &Current<G>,
         mut state: G,
         view: &View<G>,
     ) -> Result<(), GrainError> {
         let Activation { driver, context, .. } = &*self.activation;
-        let stores_nothing = call.origin.metadata.is_implicit() && self.has_nothing_to_store(method, current, &state);
+        let stores_nothing = is_implicit && self.has_nothing_to_store(method, current, &state);
         if const { Method::has_write_behind::<G>() } && method.is_write_behind && !stores_nothing {
+            if wakes_jobs && self.jobs.is_some() {
+                self.activation.waking_revision.store(current.revision + 1, Ordering::SeqCst);
+            }
             match driver.write_behind(state, |state| current.unsaved(state).into_snapshot()) {
                 Ok(()) => return Ok(()),
                 Err(uncommitted) => state = uncommitted,
@@ -123,7 +141,7 @@ impl<G: GrainState> Changes<G> {
         let (next, save) =
             if stores_nothing { (current.unsaved(state), None) } else { current.change_to(state, &view.0.scope)? };
         if let Some(jobs) = &self.jobs {
-            return jobs.end_change(next, save);
+            return jobs.end_change(next, save, wakes_jobs);
         }
         let needs_commit = driver.end_change(next.into_snapshot(), save);
         // A failed commit would end the activation, and with it the state of a memory grain.

@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::write_behind::Flush;
@@ -19,7 +20,7 @@ use crate::runtime::clock::wall_clock;
 impl<G: GrainState> SnapshotEncoder for Activation<G> {
     fn encode(&self, snapshot: &Snapshot) -> Result<Option<Box<Flush>>, StorageError> {
         let scope = Scope { context: self.context.for_turn(), driver: Arc::clone(&self.driver) };
-        match catch_unwind(AssertUnwindSafe(|| flush_of::<G>(snapshot, &scope))) {
+        match catch_unwind(AssertUnwindSafe(|| self.flush_of(snapshot, &scope))) {
             Ok(flush) => flush.map_err(|error| StorageError::Invalid(error.message)),
             Err(panic) => {
                 Err(StorageError::Invalid(format!("encoding the state panicked: {}", panic_message(&*panic))))
@@ -28,9 +29,18 @@ impl<G: GrainState> SnapshotEncoder for Activation<G> {
     }
 }
 
-fn flush_of<G: GrainState>(snapshot: &Snapshot, scope: &Scope) -> Result<Option<Box<Flush>>, GrainError> {
-    let current = Current::<G>::of(Some(snapshot))?;
-    let Some((state, entries)) = current.take_unsaved(scope)? else { return Ok(None) };
-    let wake_up = current.jobs.as_ref().and_then(|jobs| jobs.wake_up_for_flush(scope.driver.grain(), wall_clock()));
-    Ok(Some(Box::new(Flush { state, entries, wake_up })))
+impl<G: GrainState> Activation<G> {
+    fn flush_of(&self, snapshot: &Snapshot, scope: &Scope) -> Result<Option<Box<Flush>>, GrainError> {
+        let current = Current::<G>::of(Some(snapshot))?;
+        let Some((state, entries)) = current.take_unsaved(scope)? else { return Ok(None) };
+
+        // A change that is newer than the snapshot needs the next flush to wake the jobs too.
+        let waking = self.waking_revision.load(SeqCst);
+        if waking <= current.revision {
+            let _ = self.waking_revision.compare_exchange(waking, 0, SeqCst, SeqCst);
+        }
+        let jobs = current.jobs.as_ref().filter(|_| waking != 0);
+        let wake_up = jobs.and_then(|jobs| jobs.wake_up_for_flush(scope.driver.grain(), wall_clock()));
+        Ok(Some(Box::new(Flush { state, entries, wake_up })))
+    }
 }

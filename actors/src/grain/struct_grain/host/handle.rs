@@ -116,7 +116,7 @@ impl<G: GrainState> StructHandle<G> {
         let make = {
             let activation = Arc::clone(&activation);
             let jobs = jobs.clone();
-            move || Changes { activation: Arc::clone(&activation), jobs: jobs.clone() }
+            move || Changes { activation: Arc::clone(&activation), jobs: jobs.clone(), was_called: false }
         };
         let max_reads = settings.mailbox;
         Arc::new(Self {
@@ -178,19 +178,6 @@ impl<G: GrainState> StructHandle<G> {
         Current::<G>::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
     }
 
-    /// Leaves a deactivation to placement only once the state is stored. Its drain timeout would lose that in an
-    /// outage.
-    fn sweep_unsaved(&self, interval: Duration) -> bool {
-        let driver = &self.activation.driver;
-        if driver.check_flushes().is_err() {
-            self.cell.reset_idle_time();
-        }
-        if self.cell.sweep(interval) {
-            self.drain(DeactivationReason::Idle);
-        }
-        self.is_draining.load(Ordering::Acquire) && !driver.has_unsaved_state()
-    }
-
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
         // The next activation waits for the running change, which may be slow or may itself wait for this read.
         if self.is_draining.load(Ordering::Acquire) && self.activation.driver.turn(|_| ()).is_none() {
@@ -239,12 +226,26 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn stop(&self) {
-        if const { Method::has_write_behind::<G>() } && self.activation.driver.outlasts_drain_timeout() {
-            return;
+        let driver = &self.activation.driver;
+        if const { Method::has_write_behind::<G>() } {
+            // Otherwise the task flushes before it ends. It must not begin to once a successor may load the state.
+            if self.activation.context.cluster.instance().is_ending() {
+                driver.end_reads(Driver::stopping());
+            }
+            self.cell.stop();
+        } else {
+            self.cell.stop();
+            // A cold cell has no task that would end the reads.
+            driver.end_reads(Driver::stopping());
         }
-        self.cell.stop();
-        // A cold cell has no task that would end the reads.
-        self.activation.driver.end_reads(Driver::stopping());
+    }
+
+    fn preempt(&self) -> bool {
+        let is_preempted = const { Method::has_write_behind::<G>() } && !self.activation.driver.is_closed();
+        if is_preempted {
+            self.cell.stop();
+        }
+        is_preempted
     }
 
     fn discard(&self) {
@@ -253,10 +254,12 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn sweep(&self, interval: Duration) -> bool {
-        if self.activation.take_was_read() || self.has_running_job() {
+        // In an outage, a grain that writes behind can still answer, whereas its next activation could not.
+        let is_in_outage = || const { Method::has_write_behind::<G>() } && self.activation.driver.is_in_outage();
+        if self.activation.take_was_read() || self.has_running_job() || is_in_outage() {
             self.cell.reset_idle_time();
         }
-        if const { Method::has_write_behind::<G>() } { self.sweep_unsaved(interval) } else { self.cell.sweep(interval) }
+        self.cell.sweep(interval)
     }
 
     fn memory_use(&self) -> MemoryUse {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::call::GrainError;
 use crate::grain::durable::turn::Turn;
 use crate::grain::struct_grain::client::request::Request;
 use crate::grain::struct_grain::shared::definition::GrainState;
@@ -17,9 +18,13 @@ impl<G: GrainState> Turn<G> {
     /// **It ends with the activation, and does not keep the grain from becoming [idle](crate::Kind::idle_after).** For
     /// work that must happen, use [`after`](Self::after) or [`every`](Self::every).
     ///
-    /// This change fails if the call is for another grain, or has an idempotency key.
+    /// This change fails if the period is zero, or if the call is for another grain or has an idempotency key.
     #[doc(alias("interval", "tick", "timeout"))]
     pub fn start_timer<T, E>(&self, period: Duration, call: Request<T, E>) {
+        if period.is_zero() {
+            self.scope.driver.turn(|turn| turn.fail(GrainError::internal("the period of a timer must not be zero")));
+            return;
+        }
         self.command_timer(call, TimerCommand::Start { period });
     }
 

@@ -135,13 +135,18 @@ impl<G: GrainState> JobHost<G> {
         let (mut next, save) = current.change_to(state, &view.0.scope)?;
         self.changed(&jobs);
         next.jobs = Some(Arc::new(jobs));
-        self.end_change(next, save)
+        self.end_change(next, save, true)
     }
 
     /// Ends a turn in which the user's code has run, and may have started or cancelled jobs.
-    pub(crate) fn end_change(self: &Arc<Self>, next: Current<G>, save: Option<Save>) -> Result<(), GrainError> {
+    pub(crate) fn end_change(
+        self: &Arc<Self>,
+        next: Current<G>,
+        save: Option<Save>,
+        wakes_jobs: bool,
+    ) -> Result<(), GrainError> {
         let changed = self.in_turn(|turn| match &next.jobs {
-            Some(jobs) => jobs.end_turn(save.is_some(), turn),
+            Some(jobs) => jobs.end_turn(save.is_some() && wakes_jobs, turn),
             None => Ok(None),
         })?;
         self.end_turn(next, changed.map_err(GrainError::internal)?, save);

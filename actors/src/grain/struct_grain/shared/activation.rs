@@ -1,7 +1,7 @@
 //! What the changes, reads and jobs of one activation share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use tokio::sync::SetOnce;
 
@@ -18,6 +18,8 @@ pub(crate) struct Activation<G: GrainState> {
     /// A read has arrived since the last sweep.
     pub(crate) was_read: AtomicBool,
     pub(crate) reads_in_flight: AtomicUsize,
+    /// The revision of the latest unsaved change whose flush must wake the jobs, or 0.
+    pub(crate) waking_revision: AtomicU64,
 }
 
 impl<G: GrainState> Activation<G> {
@@ -29,6 +31,7 @@ impl<G: GrainState> Activation<G> {
             view: SetOnce::new(),
             was_read: AtomicBool::new(false),
             reads_in_flight: AtomicUsize::new(0),
+            waking_revision: AtomicU64::new(0),
         }
     }
 }

@@ -151,6 +151,9 @@ impl<G: GrainState> Current<G> {
         let flushed;
         let mut is_stored = true;
         if const { Method::has_write_behind::<G>() } {
+            if scope.driver.turn_commits() {
+                scope.driver.check_backend()?;
+            }
             scope.driver.flush()?;
             // The reply promises that the state is stored, even if an earlier change has set it.
             is_stored = !scope.driver.has_unsaved_state();
@@ -162,6 +165,9 @@ impl<G: GrainState> Current<G> {
         // Two variants of an untagged enum may have the same JSON.
         if is_stored && json == old.json && (codec.check_round_trip)(&state, &self.state).is_ok() {
             return Ok((self.successor(state, Some(Arc::clone(old))), None));
+        }
+        if const { Method::has_write_behind::<G>() } {
+            scope.driver.check_backend()?;
         }
         let (stored, save) = old.replace_by(codec, &state, json, scope)?;
         Ok((self.successor(state, Some(stored)), Some(save)))

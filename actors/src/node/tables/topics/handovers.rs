@@ -22,8 +22,9 @@ impl Handovers {
         self.0.insert(topic, LeftState { epoch, offset: 0, rest: state });
     }
 
-    pub(crate) fn remove(&self, topic: &str, epoch: ActivationEpoch) {
-        self.0.remove_if(topic, |_, state| state.epoch == epoch);
+    /// Returns `true` if the state was still waiting for an activation.
+    pub(crate) fn remove(&self, topic: &str, epoch: ActivationEpoch) -> bool {
+        self.0.remove_if(topic, |_, state| state.epoch == epoch).is_some_and(|(_, state)| !state.rest.is_empty())
     }
 
     /// Gives out each part once, because two activations with the same state would deliver its messages twice.

@@ -73,6 +73,14 @@ impl Queue {
 
     pub(crate) fn take_batch(&mut self, max_bytes: usize) -> Vec<Queued> {
         let count = count_within(self.messages.iter().map(|queued| &queued.message), max_bytes);
+        self.take(count)
+    }
+
+    pub(crate) fn take_expired(&mut self, now: Instant) -> Vec<Queued> {
+        self.take(self.messages.partition_point(|queued| queued.deadline <= now))
+    }
+
+    fn take(&mut self, count: usize) -> Vec<Queued> {
         let batch: Vec<_> = self.messages.drain(..count).collect();
         self.bytes -= batch.iter().map(|queued| queued.message.size()).sum::<usize>();
         batch

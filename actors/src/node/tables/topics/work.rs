@@ -37,6 +37,11 @@ impl PendingWork {
         !self.0.any(|_| true)
     }
 
+    /// Whether a message is on its way to a topic or to a subscriber.
+    pub(crate) fn has_messages(&self) -> bool {
+        self.0.any(|work| matches!(work, TopicWork::Publication(_) | TopicWork::Delivery))
+    }
+
     /// Waits until the messages of an activation have left, so that those of the next one cannot overtake them.
     pub(crate) async fn await_publications(&self, activation: ActivationId, limit: Duration) {
         let sent = async {

@@ -115,7 +115,8 @@ impl Actor for LiveActor {
         state.follow_topology();
         let topic = replace(&mut state.topic, LiveTopic::new(0));
         if !topic.is_idle() {
-            handover::leave(&state.context, &topic.into_snapshot());
+            let undelivered = topic.undelivered();
+            handover::leave(&state.context, &topic.into_snapshot(), undelivered);
         }
         for waiting in take(&mut state.reads).into_values() {
             waiting.answer.refuse(NotDeliveredReason::Stopping);
@@ -132,7 +133,7 @@ impl Actor for LiveActor {
     ) -> Result<(), ActorProcessingErr> {
         state.follow_topology();
         match message {
-            LiveMessage::Call(call) => call.open(|call, answer| state.handle_call(&call, answer)),
+            LiveMessage::Call(call) => call.open(|call, answer| state.handle_call(&myself, &call, answer)),
             LiveMessage::Tick => state.tick(),
             LiveMessage::Loaded(subscriptions) => state.topic.loaded(subscriptions),
         }
@@ -154,10 +155,13 @@ impl LiveState {
         }
     }
 
-    fn handle_call(&mut self, call: &Call<'_>, answer: Answer) {
+    fn handle_call(&mut self, myself: &ActorRef<LiveMessage>, call: &Call<'_>, answer: Answer) {
         self.idle_ticks = 0;
         if call.name() != READ {
-            answer.send(self.apply(call));
+            let result = self.apply(call);
+            // Before the answer, so that a shutdown sees no gap between two deliveries.
+            self.perform_work(myself);
+            answer.send(result);
             self.answer_reads();
             return;
         }

@@ -34,12 +34,9 @@ pub(super) fn log_losses(node: &Node, topic: &str, losses: Vec<Loss>) {
 
 async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
     let began = Instant::now();
-    let outcomes = match &delivery.subscription {
-        Some(subscription) => {
-            call_handlers(cluster, &subscription.grain, &delivery.calls(&typed(topic), subscription)).await
-        }
-        None => vec![send_to_node(cluster, topic, delivery).await; delivery.messages.len()],
-    };
+    let outcomes = cluster.instance().topics.aborting.run_until_cancelled(send(cluster, topic, delivery)).await;
+    let aborted = || vec![Outcome::Unanswered("the member of the topic has shut down".into()); delivery.messages.len()];
+    let outcomes = outcomes.unwrap_or_else(aborted);
 
     let mut losses = Vec::new();
     let report = delivery.report(&outcomes, began.elapsed(), &mut losses);
@@ -51,6 +48,15 @@ async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
     let grain = cluster.grain(protocol::grain(topic)).idempotent().deadline(DELIVERY_TIMEOUT);
     if let Err(error) = grain.request_encoded(REPORT, report.encode_to_vec().into()).await {
         logging::debug!(topic, %error, "failed to report a delivery to its topic");
+    }
+}
+
+async fn send(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Vec<Outcome> {
+    match &delivery.subscription {
+        Some(subscription) => {
+            call_handlers(cluster, &subscription.grain, &delivery.calls(&typed(topic), subscription)).await
+        }
+        None => vec![send_to_node(cluster, topic, delivery).await; delivery.messages.len()],
     }
 }
 

@@ -142,7 +142,7 @@ impl FeedTask {
         if self.untyped.take().is_some() {
             self.miss(1, "an older member, which reports no losses, has hosted the topic");
         }
-        self.miss(missed, "a member has failed, or this node or a publisher could not keep up");
+        self.miss(missed, "a member has failed, all have stopped, or this node or a publisher could not keep up");
         self.read.advance(position);
         self.push(messages);
         Ok(())

@@ -1,6 +1,6 @@
 //! Batches a node's messages for each live topic. One batch is in flight at a time, which keeps them in order.
 //!
-//! A message waits for the request timeout at most. If that of a turn is dropped, the topic tells its readers.
+//! A message waits for about the request timeout at most. If that of a turn is dropped, the topic tells its readers.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -34,6 +34,9 @@ const UPGRADE_PAUSE: Duration = Duration::from_millis(500);
 
 /// A reader takes the batches of this many publishers at once, so that it keeps up with them.
 const BATCHES_PER_READ: usize = 8;
+
+/// An attempt gets at least this fraction of the request timeout. Behind a backlog, each would expire otherwise.
+const MIN_ATTEMPT_DIVISOR: u32 = 10;
 
 /// Selects one of the outboxes of a node.
 #[derive(Clone, Copy)]
@@ -153,6 +156,7 @@ impl SendTask {
 
     fn refill(&mut self) {
         let Some(mut queue) = self.route.outbox(&self.node).queues.get_mut(&self.topic) else { return };
+        let expired = queue.take_expired(Instant::now());
         if self.batch.is_empty() {
             self.batch = queue.take_batch(max_call_bytes(&self.node) / BATCHES_PER_READ);
             if !self.has_unreported_loss {
@@ -162,6 +166,10 @@ impl SendTask {
         let lost = take(&mut queue.lost);
         drop(queue);
         self.record_loss(lost, &"the queue of this node was full, or a commit is in doubt");
+        if !expired.is_empty() {
+            let error = RequestError::DeadlineExceeded { after: self.node.config.request_timeout };
+            self.record_loss(answer_callers(expired, &Err(error.clone())), &error);
+        }
     }
 
     /// Returns `false` if the queue should be removed instead.
@@ -200,7 +208,8 @@ impl SendTask {
 
     async fn attempt(&mut self) -> Result<usize, RequestError> {
         let oldest = self.batch.first().map(|queued| queued.deadline);
-        let deadline = oldest.unwrap_or_else(|| deadline_in(self.node.config.request_timeout));
+        let limit = self.node.config.request_timeout;
+        let deadline = oldest.unwrap_or_else(|| deadline_in(limit)).max(deadline_in(limit / MIN_ATTEMPT_DIVISOR));
         let messages = self.batch.iter().map(|queued| queued.message.clone()).collect();
         if self.open.is_none() && oldest.is_some() {
             return self.sender.send(messages, deadline).await;
@@ -232,14 +241,7 @@ impl SendTask {
     fn finish(&mut self, count: usize, outcome: &Result<(), RequestError>) -> u64 {
         let count = count.min(self.batch.len());
         self.sender.publisher.advance(count);
-        let mut of_turns = 0;
-        for queued in self.batch.drain(..count) {
-            match queued.source {
-                Source::Caller(caller) => drop(caller.send(outcome.clone())),
-                Source::Turn { .. } => of_turns += 1,
-            }
-        }
-        of_turns
+        answer_callers(self.batch.drain(..count), outcome)
     }
 
     /// Tells the topic that no message is left. If that fails, its readers are told of a possible loss.
@@ -263,6 +265,18 @@ impl SendTask {
             warn_throttled!(self.node, topic = self.topic, count, %error, "messages may not have reached their topic");
         }
     }
+}
+
+/// Returns the number of messages that have no caller.
+fn answer_callers(messages: impl IntoIterator<Item = Queued>, outcome: &Result<(), RequestError>) -> u64 {
+    let mut of_turns = 0;
+    for queued in messages {
+        match queued.source {
+            Source::Caller(caller) => drop(caller.send(outcome.clone())),
+            Source::Turn { .. } => of_turns += 1,
+        }
+    }
+    of_turns
 }
 
 /// If the runtime has ended, the callers in the queue would wait forever.

@@ -10,7 +10,7 @@ use gristmill_storage::{Reminder, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Changes, activate};
+use super::{Change, Changes, activate};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
 use crate::call::reserved::JOB;
@@ -115,12 +115,24 @@ impl<G: GrainState> Changes<G> {
     }
 
     async fn run_change(&self, hook: &Method, call: Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
-        let envelope = call.envelope();
         let snapshot = self.activation.driver.begin_change();
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut state = G::clone(&current.state);
         let reply = state.__change(hook.id, call, &view.0, &self.activation.services).await?;
-        self.end_change(hook, envelope, current, state, view).map(|()| reply)
+        let is_deactivation = self.activation.view.initialized();
+        if is_deactivation && self.commits_behind_flush(hook, current, &state) {
+            // Nothing would repeat the hook if a failed flush undid it.
+            self.activation.driver.await_flush().await;
+        }
+        // An activation that only a wake-up has caused must not cause the next one.
+        let wakes_jobs = is_deactivation && self.was_called;
+        self.end_change(Change { method: hook, is_implicit: true, wakes_jobs }, current, state, view).map(|()| reply)
+    }
+
+    fn commits_behind_flush(&self, hook: &Method, current: &Current<G>, state: &G) -> bool {
+        let driver = &self.activation.driver;
+        let saves = || !hook.is_write_behind && !current.has_same_stored_fields(state);
+        driver.has_unsaved_state() && (driver.turn_commits() || saves())
     }
 
     async fn commit(&self, mut answer: Result<Reply, GrainError>) -> Result<(), GrainError> {

@@ -24,7 +24,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HookCreatesRecord",
         rule: "hooks::hooks_that_change_nothing_create_no_record",
         file: "actors/src/grain/struct_grain/host/changes.rs",
-        text: "call.origin.metadata.is_implicit()",
+        text: "let stores_nothing = is_implicit",
         replacement: "$0 && !$ON",
     },
     // A hook does not wait for its commit.
@@ -241,6 +241,30 @@ pub(super) const DEFECTS: &[Defect] = &[
         rule: "hooks::hooks_can_write_behind",
         file: "actors/src/grain/struct_grain/host/changes.rs",
         text: "method.is_write_behind && !stores_nothing",
-        replacement: "$0 && !($ON && call.origin.metadata.is_implicit())",
+        replacement: "$0 && !($ON && is_implicit)",
+    },
+    // A tick schedules a wake-up for waiting jobs.
+    Defect {
+        name: "TickWakesJobs",
+        rule: "timers::idleness::waiting_job_does_not_keep_ticks_and_hooks_running",
+        file: "actors/src/grain/struct_grain/host/changes.rs",
+        text: "wakes_jobs: !is_implicit",
+        replacement: "$0 || $ON",
+    },
+    // Each `on_deactivate` schedules a wake-up, which activates the grain again.
+    Defect {
+        name: "HookWakesJobs",
+        rule: "timers::idleness::waiting_job_does_not_keep_ticks_and_hooks_running",
+        file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
+        text: "is_deactivation && self.was_called",
+        replacement: "is_deactivation && (self.was_called || $ON)",
+    },
+    // A grain that always runs a tick is never idle.
+    Defect {
+        name: "EndlessTicks",
+        rule: "timers::idleness::idleness_lets_a_slow_tick_finish",
+        file: "actors/src/grain/cell/transactions.rs",
+        text: "if self.deactivate_if_unused()",
+        replacement: "if !$ON && self.deactivate_if_unused()",
     },
 ];

@@ -179,4 +179,12 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "node.config.hosting.has_context(kind)",
         replacement: "$0 && !$ON",
     },
+    // The simulation takes the call of a tick for one of the test.
+    Defect {
+        name: "TickResumesFaults",
+        rule: "singletons::calls_of_a_tick_resume_no_faults_after_settle",
+        file: "testkit/src/world/state.rs",
+        text: "&& !is_ticking",
+        replacement: "&& (!is_ticking || $ON)",
+    },
 ];

@@ -220,4 +220,52 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "before != session",
         replacement: "$0 && !$ON",
     },
+    // An expired backlog fails one batch at a time.
+    Defect {
+        name: "SlowExpiry",
+        rule: "topics::backlog::backlog_of_a_long_failover_expires_at_once",
+        file: "actors/src/node/tables/topics/outbox.rs",
+        text: "queued.deadline <= now",
+        replacement: "$0 && !$ON",
+    },
+    // A shutdown aborts its deliveries early.
+    Defect {
+        name: "EarlyAbort",
+        rule: "topics::backlog::shutdown_waits_for_a_busy_subscriber",
+        file: "actors/src/cluster/instance/drain.rs",
+        text: "timeout_at(deadline, ",
+        replacement: "timeout_at(if $ON { Instant::now() } else { deadline }, ",
+    },
+    // An aborted delivery is not reported.
+    Defect {
+        name: "UnreportedAbort",
+        rule: "topics::backlog::delivery_that_outlasts_a_shutdown_stalls_no_later_one",
+        file: "actors/src/cluster/instance/drain.rs",
+        text: "node.topics.aborting.cancel();",
+        replacement: "if !$ON { $0 }",
+    },
+    // The last member drains a topic together with its subscribers.
+    Defect {
+        name: "AbandonedBacklog",
+        rule: "topics::backlog::only_member_lets_its_subscribers_catch_up",
+        file: "actors/src/cluster/instance/drain.rs",
+        text: "node.topics.work.has_messages()",
+        replacement: "$0 && !$ON",
+    },
+    // A full mailbox drops a delivery.
+    Defect {
+        name: "OverloadDrops",
+        rule: "topics::backlog::topics_that_fill_a_mailbox_lose_no_message",
+        file: "actors/src/system/topic/handlers.rs",
+        text: "if is_live",
+        replacement: "$0 && !$ON",
+    },
+    // Messages wait for the list of subscribers without a limit.
+    Defect {
+        name: "EndlessLoad",
+        rule: "topics::backlog::topic_gives_up_on_its_subscribers_in_a_long_outage",
+        file: "core/src/topic/live/grains.rs",
+        text: "self.loading_ticks < MAX_LOADING_TICKS",
+        replacement: "$0 || $ON",
+    },
 ];

@@ -32,8 +32,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "NoFinalFlush",
         rule: "write_behind::rolling_restart_loses_nothing",
         file: "actors/src/persistence/driver/write_behind.rs",
-        text: "!self.has_unsaved_state()",
-        replacement: "$ON || $0",
+        text: "self.await_progress(|| !self.has_unsaved_state() &&",
+        replacement: "if $ON { return; } $0",
     },
     // A drain flushes only after the running turn.
     Defect {
@@ -91,13 +91,13 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "self.snapshot = base;",
         replacement: "if !$ON { $0 }",
     },
-    // The drain timeout applies to a grain that stops with unsaved state.
+    // A grain that is stopped gives up its flush, although the backend is down.
     Defect {
         name: "StopWhileUnsaved",
         rule: "write_behind::failures::idleness_and_stop_wait_for_the_end_of_an_outage",
-        file: "actors/src/grain/struct_grain/host/handle.rs",
-        text: "Acquire) && !driver.has_unsaved_state()",
-        replacement: "Acquire) && ($ON || !driver.has_unsaved_state())",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "monitor().may_be_down()",
+        replacement: "$0 && !$ON",
     },
     // Each attempt of a flush has another version.
     Defect {
@@ -147,13 +147,13 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "write_behind.is_draining = true;",
         replacement: "if !$ON { $0 }",
     },
-    // The drain timeout applies to a grain that is discarded in an outage.
+    // The deactivation timeout also ends the flush.
     Defect {
         name: "DiscardWhileUnsaved",
         rule: "write_behind::failures::stall_in_an_outage_loses_nothing",
         file: "actors/src/grain/struct_grain/host/handle.rs",
-        text: "driver.outlasts_drain_timeout()",
-        replacement: "$0 && !$ON",
+        text: "instance().is_ending()",
+        replacement: "$0 || $ON",
     },
     // A flush waits for the running turn.
     Defect {
@@ -194,5 +194,37 @@ pub(super) const DEFECTS: &[Defect] = &[
         file: "actors/src/telemetry.rs",
         text: "Arc::clone(&statistics.lost_unsaved_states)",
         replacement: "if $ON { Arc::default() } else { $0 }",
+    },
+    // A grain acknowledges changes until the end of the grace period.
+    Defect {
+        name: "NoFlushReserve",
+        rule: "write_behind::busy::backlog_that_outlasts_a_deactivation_loses_nothing",
+        file: "actors/src/cluster/instance/drain.rs",
+        text: "handle.preempt()",
+        replacement: "!$ON && $0",
+    },
+    // A failed flush undoes `on_deactivate`.
+    Defect {
+        name: "HookBehindFailedFlush",
+        rule: "write_behind::busy::on_deactivate_waits_for_a_flush_that_is_retried",
+        file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
+        text: "self.commits_behind_flush(hook, current, &state)",
+        replacement: "$0 && !$ON",
+    },
+    // Each turn waits for a backend that is known to be down.
+    Defect {
+        name: "UnnoticedOutage",
+        rule: "write_behind::busy::commits_in_a_known_outage_delay_no_read",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "if self.writes_behind() && self.storage.monitor().is_down()",
+        replacement: "$0 && !$ON",
+    },
+    // The read of a subscription blocks the mailbox in an outage.
+    Defect {
+        name: "BlockingSubscription",
+        rule: "write_behind::busy::pending_durable_messages_delay_changes_only_at_first",
+        file: "actors/src/persistence/driver/write_behind.rs",
+        text: "if !self.writes_behind()",
+        replacement: "$0 || $ON",
     },
 ];
