@@ -88,7 +88,6 @@ pub struct Outlet {
 /// The call that opens a stream.
 pub(crate) struct Opening {
     id: u64,
-    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only a struct grain's stream begins later"))]
     inbox: Arc<Mutex<Inbox>>,
 }
 
