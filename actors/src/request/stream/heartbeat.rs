@@ -17,7 +17,9 @@ use crate::runtime::timer::deadline_in;
 /// Sends heartbeats to a member until the result is dropped. All streams from that member share them.
 pub(super) fn start(node: &Arc<Node>, member: MemberId) -> Arc<SourceNode> {
     node.stream_sources.hold(member, || {
-        node.runtime.spawn(node.end_of_streams.clone().run_until_cancelled_owned(run(Arc::clone(node), member)));
+        let end = node.end_of_streams.clone();
+        let heartbeats = run(Arc::clone(node), member);
+        node.runtime.spawn(async move { end.run_until_cancelled(heartbeats).await });
     })
 }
 
