@@ -141,8 +141,9 @@ fn unsaved_state_survives_an_unnoticed_outage() {
         inject(world, Action::Outage, 0, SECOND * 30).await;
         // These exceed the budget before their commits fail.
         join_all((0..15).map(async |number| page(context, number).write().await.unwrap_err())).await;
+        page(context, "draft").draft().await.expect("it keeps answering");
         world.await_recovery().await;
-        assert_eq!(page(context, "draft").size().await.unwrap(), 1);
+        assert_eq!(page(context, "draft").size().await.unwrap(), 2);
     });
 }
 
@@ -163,8 +164,12 @@ fn nothing_is_deactivated_in_an_outage() {
 fn new_activation_gets_its_first_message() {
     run_with_budget(1, async |world, context| {
         // The client learns late of the activations, so the budget is checked before it calls them.
-        inject(world, Action::SlowNetwork, 0, SECOND).await;
-        join_all((0..30).map(async |number| page(context, number).write().await.unwrap())).await;
+        inject(world, Action::SlowNetwork, 0, SECOND * 4).await;
+        let write = async |number| {
+            sleep(SECOND / 10 * number).await;
+            page(context, number).write().await.unwrap();
+        };
+        join_all((0..30).map(write)).await;
         assert_eq!(context.metrics().unwrap().retries, 0);
         eventually(world, SECOND * 6, "each is deactivated once", async || deactivated(world).len() == 30).await;
     });

@@ -128,7 +128,9 @@ fn forced_end_of_a_hanging_turn_loses_nothing() {
         let (context, meter) = start(world, 1, NEVER).await;
         meter.add().await.unwrap();
         meter.hang().deadline(SECOND).await.unwrap_err();
-        context.grain(meter::identity("main")).deactivate().await.unwrap();
+        let grain = context.grain(meter::identity("main"));
+        let (deactivated, ()) = tokio::join!(grain.deactivate(), await_stored(world, SECOND, 1));
+        deactivated.unwrap();
         assert_eq!(world.retry(|| meter.add().deadline(MINUTE)).await, 2);
     });
 }
@@ -142,7 +144,8 @@ fn change_during_a_deactivation_outlasts_its_timeout() {
             sleep(SECOND / 2).await;
             meter.as_ref().deactivate().await
         };
-        let (added, hung, _) = tokio::join!(biased; meter.add_after(SECOND), meter.hang(), deactivate);
+        let stored = await_stored(world, SECOND * 2, 2);
+        let (added, hung, ..) = tokio::join!(biased; meter.add_after(SECOND), meter.hang(), deactivate, stored);
         assert!(added.is_ok() && hung.is_err());
         assert_eq!(world.retry(|| meter.add().deadline(MINUTE)).await, 3);
     });

@@ -90,15 +90,17 @@ fn topics_that_fill_a_mailbox_lose_no_message() {
         let heard = Arc::<Heard>::default();
         let context = world.start(1, [Kind::with::<Listener>(Arc::clone(&heard)).mailbox(NonZeroUsize::MIN)]).await;
         let listener = ListenerClient::new(&context, "listener");
-        for key in 0..4 {
+        // So many that their deliveries exhaust the retry budget.
+        let keys = 0..40;
+        for key in keys.clone() {
             listener.listen_to(key).await.unwrap();
         }
         listener.pause_for(8 * SECOND).one_way().await.unwrap();
-        for key in 0..4 {
+        for key in keys {
             let topic = LIVE.with_key(key);
             try_join_all((0..5).map(|number| topic.publish(&context, &number))).await.unwrap();
         }
-        eventually(world, 20 * SECOND, "all are heard", async || heard.numbers.lock().unwrap().len() == 20).await;
+        eventually(world, MINUTE, "all are heard", async || heard.numbers.lock().unwrap().len() == 200).await;
     });
 }
 
