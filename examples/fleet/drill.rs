@@ -21,20 +21,24 @@ use crate::city::{CITY, RING_VEHICLES, Traffic};
 use crate::grains::{GeofenceClient, VehicleClient};
 use crate::nodes::{Members, start_client};
 
-pub(crate) const SMALL: Size =
-    Size { vehicles: 200, pause: Duration::ZERO, outage: seconds(2), max_gap: Duration::MAX };
-pub(crate) const FULL: Size = Size { vehicles: 10_000, pause: seconds(6), outage: seconds(30), max_gap: seconds(1) };
+pub(crate) const SMALL: Size = Size { vehicles: 200, pause: Duration::ZERO, outage: seconds(2), max_freeze: None };
+pub(crate) const FULL: Size =
+    Size { vehicles: 10_000, pause: seconds(6), outage: seconds(30), max_freeze: Some(seconds(1)) };
 
 pub(crate) struct Size {
     vehicles: u32,
     /// The time between two steps.
     pause: Duration,
     outage: Duration,
-    max_gap: Duration,
+    /// `None` for the smoke test, which may run unoptimized or on a busy machine.
+    max_freeze: Option<Duration>,
 }
 
 pub(crate) async fn run(size: &Size) -> Result<(), Failure> {
     let Some(mut server) = Server::start_with("fleet", "fsync=on").await else {
+        if size.max_freeze.is_some() {
+            return Err("the drill needs the PostgreSQL server programs: install them".into());
+        }
         println!("ok: nothing was checked");
         return Ok(());
     };
@@ -44,44 +48,47 @@ pub(crate) async fn run(size: &Size) -> Result<(), Failure> {
     let map = Map::watch(&cluster, RING_VEHICLES + size.vehicles).await?;
     let reporters = Reporters::start(&cluster, RING_VEHICLES..RING_VEHICLES + size.vehicles);
 
-    disrupt(size, &map, &mut members, &mut server).await?;
+    let freeze = disrupt(size, &map, &mut members, &mut server).await?;
     let ledger = reporters.stop().await;
-    let longest_gap = map.longest_gap();
     check_reports(&cluster, &ledger).await?;
     check_notifications(&cluster, &ledger).await?;
     map.check_markers(ledger.total()).await;
-    assert!(longest_gap < size.max_gap, "the map froze for {longest_gap:?}");
+    assert!(size.max_freeze.is_none_or(|limit| freeze < limit), "the map froze for {freeze:?}");
 
     members.stop_all().await?;
     println!("ok: no report was forgotten, and each notification arrived once");
     Ok(())
 }
 
-async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Server) -> Result<(), Failure> {
+/// Returns the longest time for which the map, or a part of it, has frozen.
+async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Server) -> Result<Duration, Failure> {
     let settle = async |step: &str| {
         tokio::join!(sleep(size.pause), map.all_vehicles_move());
-        map.print_step(step);
+        map.end_step(step)
     };
-    settle("start").await;
+    let start = settle("start").await;
     members.start(4).await?;
-    settle("scale-out").await;
+    let scale_out = settle("scale-out").await;
     members.stop(4).await?;
-    settle("scale-in").await;
+    let scale_in = settle("scale-in").await;
 
     server.stop();
     sleep(size.outage).await;
     map.all_vehicles_move().await; // also at the end of the outage
-    map.print_step("outage");
+    let outage = map.end_step("outage");
     server.restart_with("fsync=on").await;
-    settle("recovery").await;
+    let recovery = settle("recovery").await;
 
     // After the outage, so that its reports have to come back from the database.
     for number in 1..=3 {
         members.start(number).await?;
         sleep(size.pause).await;
     }
-    settle("restarts").await;
-    Ok(())
+    let restarts = settle("restarts").await;
+
+    // A vehicle whose notification is being committed as the outage begins pauses until that commit fails.
+    let freezes = [start.of_all, scale_out.of_all, scale_in.of_all, outage.of_most, recovery.of_all, restarts.of_all];
+    Ok(freezes.into_iter().max().unwrap_or_default())
 }
 
 async fn check_reports(cluster: &ClusterContext, ledger: &Ledger) -> Result<(), Failure> {

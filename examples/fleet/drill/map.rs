@@ -7,11 +7,18 @@ use gristmill::ClusterContext;
 use gristmill_support::wait::{TIMEOUT, Wait, eventually};
 
 use crate::Failure;
-use crate::city::RING_VEHICLES;
+use crate::city::{REPORT_INTERVAL, RING_VEHICLES};
 use crate::grains::MARKERS;
 
 #[derive(Clone)]
 pub(super) struct Map(Arc<Mutex<Measurements>>);
+
+/// The longest gap of a step, or the longest delay of a marker if that is more.
+pub(super) struct Freeze {
+    pub(super) of_all: Duration,
+    /// Without the slowest 1 % of the markers.
+    pub(super) of_most: Duration,
+}
 
 #[derive(Default)]
 struct Measurements {
@@ -21,8 +28,6 @@ struct Measurements {
     ages: Vec<Duration>,
     all: Feed,
     ingress: Feed,
-    /// The longest gap of either feed in the finished steps.
-    longest_gap: Duration,
     missed: u64,
 }
 
@@ -56,27 +61,24 @@ impl Map {
     }
 
     /// Prints the measurements since the previous step.
-    pub(super) fn print_step(&self, step: &str) {
+    pub(super) fn end_step(&self, step: &str) -> Freeze {
         let mut measurements = self.lock();
         let mut ages = std::mem::take(&mut measurements.ages);
         let gap = std::mem::take(&mut measurements.all.gap);
         let ingress_gap = std::mem::take(&mut measurements.ingress.gap);
-        measurements.longest_gap = measurements.longest_gap.max(gap).max(ingress_gap);
         drop(measurements);
 
         ages.sort_unstable();
-        let percentile =
-            |percent| ages.get(ages.len().saturating_sub(1) * percent / 100).map_or(0, Duration::as_millis);
-        let [median, p99, max] = [50, 99, 100].map(percentile);
+        let percentile = |percent| ages.get(ages.len().saturating_sub(1) * percent / 100).copied().unwrap_or_default();
+        let [median, p99, max] = [50, 99, 100].map(|percent| percentile(percent).as_millis());
         println!(
             "{step:9}  longest gap {:4} ms, of the ingress {:4} ms; staleness p50 {median}, p99 {p99}, max {max} ms",
             gap.as_millis(),
             ingress_gap.as_millis(),
         );
-    }
 
-    pub(super) fn longest_gap(&self) -> Duration {
-        self.lock().longest_gap
+        let freeze = |percent| percentile(percent).saturating_sub(REPORT_INTERVAL).max(gap).max(ingress_gap);
+        Freeze { of_all: freeze(100), of_most: freeze(99) }
     }
 
     /// Checks that one marker has arrived for each report of the drill.
