@@ -26,6 +26,7 @@ use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, Rep
 use crate::node::index;
 use crate::persistence::index_status::scan_entries;
 use crate::runtime::clock::wall_clock;
+use crate::telemetry::warn_throttled;
 
 /// A running transactional turn.
 #[derive(Default)]
@@ -363,7 +364,8 @@ impl Driver {
         match answer {
             Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
             Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
-                logging::warn!(identity = %self.grain, %error, "a turn failed because a storage read failed");
+                let node = self.cluster.instance();
+                warn_throttled!(node, identity = %self.grain, %error, "a turn failed because of the storage backend");
                 Outcome::Interrupted
             }
             Err(error) => outcome_of_error(error),
