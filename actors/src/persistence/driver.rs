@@ -50,6 +50,7 @@ use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
+use crate::telemetry::warn_throttled;
 
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
 type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
@@ -63,6 +64,8 @@ pub(crate) struct Driver {
     inner: Mutex<DriverState>,
     /// Mirrors the machine's state, so that the cell can read it without the lock.
     is_closed: AtomicBool,
+    /// Set if there may be earlier commits or a postponed hook. Otherwise a turn begins without the lock.
+    may_delay_turn: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
     /// `None` if the member has no memory budget.
@@ -181,6 +184,7 @@ impl Driver {
             activation,
             inner: Mutex::new(inner),
             is_closed: AtomicBool::new(false),
+            may_delay_turn: AtomicBool::new(false),
             priority: OnceLock::new(),
             struct_grain: None,
         }
@@ -219,12 +223,20 @@ impl Driver {
     }
 
     /// Returns the commits that must finish before a new turn sends anything.
+    #[inline]
     pub(crate) fn earlier(&self) -> Option<watch::Receiver<EarlierCommits>> {
+        if !self.may_delay_turn.load(Ordering::Acquire) {
+            return None;
+        }
         Some(self.lock().earlier.as_ref()?.subscribe())
     }
 
     /// Whether the next turn need wait neither for too many pending commits nor for a postponed hook.
+    #[inline]
     pub(crate) fn is_ready(&self) -> bool {
+        if !self.may_delay_turn.load(Ordering::Acquire) {
+            return true;
+        }
         let inner = self.lock();
         let is_full = inner.earlier.is_some() && inner.machine.is_full();
         !is_full && inner.startup != Startup::Postponed
@@ -332,6 +344,7 @@ impl Driver {
             flusher.update(machine.unsaved_since(), &self.cluster.instance().telemetry.metrics);
         }
         inner.publish();
+        self.may_delay_turn.store(inner.earlier.is_some() || inner.startup == Startup::Postponed, Ordering::Release);
         drop(inner);
 
         for event in out.drain_events() {
@@ -357,7 +370,7 @@ impl Driver {
                 ) => self.answer_after_publications(*actions, reply, deadline, answer),
                 Effect::Reply(caller, verdict) => caller.answer(verdict),
                 Effect::Deactivate => self.cluster.deactivate(self.activation),
-                Effect::WriteBehind(effect) => self.perform_write_behind(effect),
+                Effect::WriteBehind(effect) => self.perform_write_behind(effect, &mut next),
                 // Handled above, under the lock, so that the cell sees it as soon as the machine has settled.
                 Effect::Reload => {}
             }
@@ -388,7 +401,7 @@ impl Driver {
         let identity = &self.grain;
         match event {
             Event::Call(event) => report(node, event),
-            Event::ScanFailed(error) => logging::warn!(%identity, %error, "failed to read durable calls"),
+            Event::ScanFailed(error) => warn_throttled!(node, %identity, %error, "failed to read durable calls"),
             Event::CommitFailed(error) => self.report_deactivation(&after_activation(error).into()),
             Event::WriteBehind(event) => self.report_write_behind(event),
             Event::FoundStale => self.report_deactivation(&StorageError::StaleWriter.into()),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Scan, StateChange, Write};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller as StorageCaller;
@@ -28,6 +29,7 @@ pub(super) enum Io {
     Prepare,
     Sleep(Duration),
     Commit(Write<Sql>),
+    Flush(Box<Write<Sql>>),
     Scan(Scan, Vec<Range<Bytes>>, usize),
     Load(Load),
     Wake(ClusterIdentity, Due),
@@ -36,20 +38,24 @@ pub(super) enum Io {
 impl Driver {
     /// Performs an effect in a new task, and then those that follow from it.
     pub(super) fn spawn(self: &Arc<Self>, io: Io) {
-        let this = Arc::clone(self);
-        self.cluster.instance().runtime.spawn(async move {
-            let mut next = Some(io);
-            while let Some(io) = next
-                && let Some(input) = this.perform(io).await
+        self.cluster.instance().runtime.spawn(Arc::clone(self).run(io));
+    }
+
+    /// The future is boxed, because the runtime would copy it several times.
+    pub(super) fn run(self: Arc<Self>, io: Io) -> BoxFuture<'static, ()> {
+        let mut next = Some(io);
+        Box::pin(async move {
+            while let Some(io) = next.take()
+                && let Some(input) = self.perform(io).await
             {
-                next = this.handle(this.lock(), input).io;
+                next = self.handle(self.lock(), input).io;
             }
-        });
+        })
     }
 
     /// Returns the machine's next input, if the effect has one. The larger paths are boxed, because each commit
     /// allocates this future.
-    pub(super) async fn perform(&self, io: Io) -> Option<Input> {
+    async fn perform(&self, io: Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
                 Box::pin(wake(self.cluster.clone(), grain, &due)).await;
@@ -60,13 +66,8 @@ impl Driver {
                 sleep(delay).await;
                 Some(Input::Timer)
             }
-            Io::Commit(write) => {
-                let result = match self.commit_until_withdrawn(write).await {
-                    Ok(appended) => self.confirm_membership().await.map(|()| appended).map_err(CommitError::Unknown),
-                    failed => failed,
-                };
-                Some(Input::Committed(result))
-            }
+            Io::Commit(write) => Some(Input::Committed(self.commit_as_member(write).await)),
+            Io::Flush(write) => Some(Input::Committed(Box::pin(self.commit_flush(write)).await)),
             Io::Scan(purpose, ranges, limit) => {
                 let caller = self.caller_of_scan(purpose);
                 let rows = Box::pin(self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit)).await;
@@ -88,13 +89,17 @@ impl Driver {
         Ok(version)
     }
 
-    async fn commit_until_withdrawn(&self, write: Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
-        // Pinned, so that this future holds only one copy of it.
-        let commit = pin!(self.commit(write));
-        match self.cluster.instance().end_of_commits.run_until_cancelled(commit).await {
-            Some(result) => result,
-            None => Err(CommitError::Unknown(StorageError::Failed("this member has withdrawn".into()))),
-        }
+    /// The outcome is unknown if this member withdraws or loses its lease in the meantime.
+    pub(super) async fn commit_as_member(&self, write: Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
+        let committed = {
+            // Pinned, so that this future holds only one copy of it.
+            let commit = pin!(self.commit(write));
+            self.cluster.instance().end_of_commits.run_until_cancelled(commit).await
+        };
+        let withdrawn = || CommitError::Unknown(StorageError::Failed("this member has withdrawn".into()));
+        let appended = committed.ok_or_else(withdrawn)??;
+        self.confirm_membership().await.map_err(CommitError::Unknown)?;
+        Ok(appended)
     }
 
     async fn commit(

@@ -28,6 +28,7 @@ impl Driver {
         let mut inner = self.lock();
         if inner.startup == Startup::Undecided {
             inner.startup = Startup::Postponed;
+            self.may_delay_turn.store(true, std::sync::atomic::Ordering::Release);
         }
         inner.startup == Startup::Postponed
     }

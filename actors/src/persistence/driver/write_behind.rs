@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use gristmill_core::transaction::write_behind::{self, Change, Effect, Event, Flush};
-use gristmill_core::transaction::{CommitError, Snapshot, Write};
+use gristmill_core::transaction::{Appended, CommitError, Snapshot, Write};
 use gristmill_messages::logging;
 use gristmill_storage::{Sql, StorageError};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::io::Io;
-use super::{Driver, Input};
+use super::{Continuation, Driver, Input};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::{after_activation, changed_nothing};
 use crate::runtime::clock::milliseconds;
@@ -152,15 +152,22 @@ impl Driver {
     /// # Errors
     /// An earlier flush is failing.
     pub(crate) fn flush(self: &Arc<Self>) -> Result<(), StorageError> {
-        let Some(shared) = self.shared_flusher() else { return Ok(()) };
+        if let Some(io) = self.encode_flush()? {
+            self.spawn(io);
+        }
+        Ok(())
+    }
+
+    /// Like [`flush`](Self::flush), but leaves the I/O to the caller.
+    fn encode_flush(self: &Arc<Self>) -> Result<Option<Io>, StorageError> {
+        let Some(shared) = self.shared_flusher() else { return Ok(None) };
         let encoder = lock(&shared.encoder);
-        let Some(snapshot) = self.lock().machine.begin_flush().map_err(after_activation)? else { return Ok(()) };
+        let Some(snapshot) = self.lock().machine.begin_flush().map_err(after_activation)? else { return Ok(None) };
         let input = match encoder.upgrade() {
             Some(encoder) => write_behind::Input::Encoded(encoder.encode(&snapshot)),
             None => write_behind::Input::End,
         };
-        self.submit_to_flusher(input);
-        Ok(())
+        Ok(self.handle(self.lock(), Input::WriteBehind(input)).io)
     }
 
     /// Like [`flush`](Self::flush), and waits for the commit.
@@ -251,16 +258,23 @@ impl Driver {
         }
     }
 
-    pub(super) fn perform_write_behind(self: &Arc<Self>, effect: Effect<Sql>) {
-        let runtime = &self.cluster.instance().runtime;
-        let this = Arc::clone(self);
+    pub(super) fn perform_write_behind(self: &Arc<Self>, effect: Effect<Sql>, next: &mut Continuation) {
         match effect {
             Effect::SetTimer(delay) => self.submit_after(delay, || Input::WriteBehind(write_behind::Input::Timer)),
             Effect::Backoff(delay) => self.submit_after(delay, || Input::Prepare),
-            // If an earlier flush is failing, the machine asks again afterwards.
-            Effect::Encode => drop(runtime.spawn(async move { drop(this.flush()) })),
-            Effect::Commit(write) => drop(runtime.spawn(this.commit_flush(*write))),
+            Effect::Encode => self.spawn_flush(),
+            Effect::Commit(write) => self.continue_with(Io::Flush(write), next),
         }
+    }
+
+    fn spawn_flush(self: &Arc<Self>) {
+        let this = Arc::clone(self);
+        self.cluster.instance().runtime.spawn(async move {
+            // If an earlier flush is failing, the machine asks again afterwards.
+            if let Ok(Some(io)) = this.encode_flush() {
+                this.run(io).await;
+            }
+        });
     }
 
     fn submit_after(self: &Arc<Self>, delay: u64, input: fn() -> Input) {
@@ -274,22 +288,22 @@ impl Driver {
     }
 
     /// Without the lease, a newer activation may have loaded the state. It would lose its own changes to this commit.
-    async fn commit_flush(self: Arc<Self>, write: Write<Sql>) {
-        let Some(struct_grain) = &self.struct_grain else { return };
-        let committed = tokio::select! {
+    pub(super) async fn commit_flush(
+        &self,
+        write: Box<Write<Sql>>,
+    ) -> Result<Vec<Appended>, CommitError<StorageError>> {
+        let has_ended = || Err(CommitError::NotStored(StorageError::StaleWriter));
+        let Some(struct_grain) = &self.struct_grain else { return has_ended() };
+        tokio::select! {
             biased;
-            _ = struct_grain.ended.wait() => None,
-            () = self.cluster.lease().held() => self.perform(Io::Commit(write)).await,
-        };
-        let input = match committed {
+            _ = struct_grain.ended.wait() => return has_ended(),
+            () = self.cluster.lease().held() => {}
+        }
+        match self.commit_as_member(*write).await {
             // The turns that fail with this error have stored nothing.
-            Some(Input::Committed(Err(CommitError::Unknown(error)))) => {
-                Input::Committed(Err(CommitError::Unknown(changed_nothing(error))))
-            }
-            Some(input) => input,
-            None => Input::Committed(Err(CommitError::NotStored(StorageError::StaleWriter))),
-        };
-        self.submit(self.lock(), input);
+            Err(CommitError::Unknown(error)) => Err(CommitError::Unknown(changed_nothing(error))),
+            result => result,
+        }
     }
 
     pub(super) fn report_write_behind(&self, event: Event<StorageError>) {
