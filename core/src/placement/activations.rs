@@ -197,6 +197,8 @@ pub struct Activations {
     draining: BTreeSet<(Timestamp, ActivationId)>,
     /// Of the kinds that replace the default.
     drain_timeouts: BTreeMap<KindName, Duration>,
+    /// See [`InternalInput::DrainFirst`].
+    drained_first: Vec<KindName>,
     alarm: Alarm,
 }
 
@@ -217,6 +219,7 @@ impl Activations {
             handover: Handover::new(me, since_1970),
             draining: BTreeSet::new(),
             drain_timeouts: BTreeMap::new(),
+            drained_first: Vec::new(),
             alarm: Alarm::new(),
         }
     }
@@ -247,6 +250,7 @@ impl Activations {
                 self.drain_timeouts.insert(kind, timeout);
             }
             InternalInput::AddLocalKind(kind) => self.local.insert(kind),
+            InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
             InternalInput::DeactivateOnRequest(activation) => {
                 self.limit_to_default_timeout(now, activation);
                 self.input(now, Input::Deactivate(activation, DeactivationReason::Stopped), out);
@@ -422,7 +426,7 @@ impl Activations {
             // All grains are already draining or stopping.
             DirectoryPhase::Halted | DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped => return,
         }
-        for activation in self.table.lost(&before, &self.rendezvous, self.me) {
+        for activation in self.in_drain_order(self.table.lost(&before, &self.rendezvous, self.me)) {
             if !self.local.contains(self.table.kind_of(activation)) {
                 self.drain(now, activation, DeactivationReason::OwnershipMoved, out);
             }
@@ -626,6 +630,16 @@ impl Activations {
         }
     }
 
+    fn in_drain_order(&self, mut activations: Vec<ActivationId>) -> Vec<ActivationId> {
+        let is_first = |activation: &mut ActivationId| {
+            let kind = self.table.kind_of(*activation);
+            self.drained_first.iter().any(|first| first.as_str() == kind)
+        };
+        let mut ordered: Vec<_> = activations.extract_if(.., is_first).collect();
+        ordered.append(&mut activations);
+        ordered
+    }
+
     fn drain_timeout_of(&self, kind: &str) -> Duration {
         self.drain_timeouts.get(kind).copied().unwrap_or(self.config.drain_timeout)
     }
@@ -694,7 +708,7 @@ impl Activations {
     }
 
     fn drain_for_shutdown(&mut self, out: &mut ActivationsOut) {
-        for activation in self.table.activations() {
+        for activation in self.in_drain_order(self.table.activations()) {
             let is_postponed = self.local.is_drain_postponed(self.table.kind_of(activation));
             if !is_postponed && self.retire(activation, DeactivationReason::ShuttingDown, out) {
                 out.effect(Effect::Drain(activation, DeactivationReason::ShuttingDown));

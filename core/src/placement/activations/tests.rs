@@ -422,6 +422,26 @@ fn shutdown_grace_replaces_the_drain_timeout() {
 }
 
 #[test]
+fn selected_kinds_drain_first() {
+    let topic = Arc::new(ClusterIdentity::new("topic", "news"));
+    let only = |id, version| {
+        let member = Member::new(MemberId::new(id), "127.0.0.1:7701", [KIND, "topic"].map(KindName::from));
+        let topology = Topology::new(TopologyVersion::new(version), vec![member], vec![]);
+        Input::TopologyChanged(Arc::new(Rendezvous::new(Arc::new(topology))))
+    };
+    let shutdown = (Input::ShutDown(Duration::from_secs(1)), DeactivationReason::ShuttingDown);
+    for (input, reason) in [(only(2, 2), DeactivationReason::OwnershipMoved), shutdown] {
+        let mut node = DirectoryNode::new();
+        node.activations.handle_internal(node.now, InternalInput::DrainFirst("topic".into()), &mut Outbox::new());
+        node.does(only(1, 1));
+        node.runs(1, &alice());
+        node.runs(2, &identity("bob"));
+        node.runs(3, &topic);
+        assert_eq!(node.does(input), [3, 1, 2].map(|id| Effect::Drain(activation(id), reason)));
+    }
+}
+
+#[test]
 fn halt_stops_everything() {
     let mut node = busy();
     let refused = |id| refused(id, Unresolved::ShuttingDown);

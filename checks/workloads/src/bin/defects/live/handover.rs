@@ -11,4 +11,12 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "self.announce_handover(node, activation, identity);",
         replacement: "if !$ON { $0 }",
     },
+    // Topics and singletons wait behind all older grains.
+    Defect {
+        name: "DrainInOrderOfAge",
+        rule: "handover::topics_and_singletons_move_before_other_grains",
+        file: "actors/src/system/placement/directory.rs",
+        text: "configure(InternalInput::DrainFirst(kind.name().clone()));",
+        replacement: "if !$ON { $0 }",
+    },
 ];
