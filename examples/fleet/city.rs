@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,16 +63,17 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Each vehicle reports at its own moment of each second.
+    /// Each vehicle reports at its own moment of each second. A new reader first gets the latest report of each, like
+    /// the retained messages of MQTT.
     pub(crate) fn reports(&self) -> impl Stream<Item = (u32, Report)> + use<> {
         let vehicles = self.vehicles;
         let ticks = tokio::time::interval(REPORT_INTERVAL / vehicles);
         let first = UNIX_EPOCH.elapsed().unwrap_or_default().subsec_millis() * vehicles / 1_000;
-        stream::unfold((ticks, first), move |(mut ticks, vehicle)| async move {
+        let in_turn = stream::unfold((ticks, first), move |(mut ticks, vehicle)| async move {
             ticks.tick().await;
-            let item = (vehicle, Report::now(vehicle));
-            Some((item, (ticks, (vehicle + 1) % vehicles)))
-        })
+            Some((vehicle, (ticks, (vehicle + 1) % vehicles)))
+        });
+        stream::iter(0..vehicles).chain(in_turn).map(|vehicle| (vehicle, Report::now(vehicle)))
     }
 }
 

@@ -74,7 +74,7 @@ async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Ser
 
     server.stop();
     sleep(size.outage).await;
-    map.all_vehicles_move().await; // also at the end of the outage
+    map.most_vehicles_move().await; // also at the end of the outage
     let outage = map.end_step("outage");
     server.restart_with("fsync=on").await;
     let recovery = settle("recovery").await;
@@ -86,8 +86,8 @@ async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Ser
     }
     let restarts = settle("restarts").await;
 
-    // A vehicle whose notification is being committed as the outage begins pauses until that commit fails.
-    let freezes = [start.of_all, scale_out.of_all, scale_in.of_all, outage.of_most, recovery.of_all, restarts.of_all];
+    // A vehicle whose commit the outage has interrupted may have to wait for the database to learn its own state.
+    let freezes = [start.of_all, scale_out.of_all, scale_in.of_all, outage.of_most, recovery.of_most, restarts.of_all];
     Ok(freezes.into_iter().max().unwrap_or_default())
 }
 

@@ -12,6 +12,10 @@ use crate::child::{ChildProcess, end_of_stdin};
 use crate::city::Traffic;
 use crate::grains::{Audience, Geofence, Ingress, MemberNumber, Vehicle};
 
+/// When thousands of vehicles move, a member opens as many connections as it may. On a database that shares a few cores
+/// with the members, opening more than these takes longer than it saves.
+const CONNECTIONS: usize = 4;
+
 pub(crate) async fn run_member(database: &str, number: MemberNumber, traffic: Traffic) -> Result<(), Failure> {
     let config = configure(database)
         .await?
@@ -38,7 +42,7 @@ pub(crate) async fn start_client(database: &str) -> Result<(Cluster, ClusterCont
 async fn configure(database: &str) -> Result<ClusterConfigBuilder, Failure> {
     let config = ClusterConfig::builder("fleet").witness();
     if database.contains("://") {
-        Ok(config.storage(PostgresStorage::connect(database).await?))
+        Ok(config.storage(PostgresStorage::builder(database).connections(CONNECTIONS).connect().await?))
     } else {
         Ok(config.storage(SqliteStorage::open(database)?))
     }

@@ -60,6 +60,16 @@ impl Map {
         eventually("all vehicles have moved", async || self.lock().moved.iter().all(|moved| *moved > since)).await;
     }
 
+    pub(super) async fn most_vehicles_move(&self) {
+        let since = Some(Instant::now());
+        let have_moved = async || {
+            let measurements = self.lock();
+            let stalled = measurements.moved.iter().filter(|moved| **moved <= since).count();
+            stalled <= measurements.moved.len() / 100
+        };
+        eventually("99 % of the vehicles have moved", have_moved).await;
+    }
+
     /// Prints the measurements since the previous step.
     pub(super) fn end_step(&self, step: &str) -> Freeze {
         let mut measurements = self.lock();

@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use crate::city::{REPORT_INTERVAL, Report, fence_at};
 use crate::grains::VehicleClient;
 
-const MAX_FAILURES_PER_VEHICLE: u64 = 10;
+/// More than a vehicle has if it is unavailable for the whole outage.
+const MAX_FAILURES_PER_VEHICLE: u64 = 40;
 
 pub(super) struct Reporters {
     tasks: JoinSet<Trip>,
