@@ -63,17 +63,16 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Each vehicle reports at its own moment of each second. A new reader first gets the latest report of each, like
-    /// the retained messages of MQTT.
+    /// Each vehicle reports at its own moment of each second. A new reader first gets a current report of each.
     pub(crate) fn reports(&self) -> impl Stream<Item = (u32, Report)> + use<> {
         let vehicles = self.vehicles;
         let ticks = tokio::time::interval(REPORT_INTERVAL / vehicles);
         let first = UNIX_EPOCH.elapsed().unwrap_or_default().subsec_millis() * vehicles / 1_000;
-        let in_turn = stream::unfold((ticks, first), move |(mut ticks, vehicle)| async move {
+        let periodic = stream::unfold((ticks, first), move |(mut ticks, vehicle)| async move {
             ticks.tick().await;
             Some((vehicle, (ticks, (vehicle + 1) % vehicles)))
         });
-        stream::iter(0..vehicles).chain(in_turn).map(|vehicle| (vehicle, Report::now(vehicle)))
+        stream::iter(0..vehicles).chain(periodic).map(|vehicle| (vehicle, Report::now(vehicle)))
     }
 }
 

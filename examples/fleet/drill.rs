@@ -46,7 +46,7 @@ pub(crate) async fn run(size: &Size) -> Result<(), Failure> {
     let mut members = Members::start_three(&database, Traffic { vehicles: RING_VEHICLES }).await?;
     let (_client, cluster) = start_client(&database).await?;
     let map = Map::watch(&cluster, RING_VEHICLES + size.vehicles).await?;
-    let reporters = Reporters::start(&cluster, RING_VEHICLES..RING_VEHICLES + size.vehicles);
+    let reporters = Reporters::start(&cluster, RING_VEHICLES..RING_VEHICLES + size.vehicles, size.outage);
 
     let freeze = disrupt(size, &map, &mut members, &mut server).await?;
     let ledger = reporters.stop().await;
@@ -86,7 +86,7 @@ async fn disrupt(size: &Size, map: &Map, members: &mut Members, server: &mut Ser
     }
     let restarts = settle("restarts").await;
 
-    // A vehicle whose commit the outage has interrupted may have to wait for the database to learn its own state.
+    // A vehicle that commits a notification waits for the database, at worst for the whole outage.
     let freezes = [start.of_all, scale_out.of_all, scale_in.of_all, outage.of_most, recovery.of_most, restarts.of_all];
     Ok(freezes.into_iter().max().unwrap_or_default())
 }

@@ -12,8 +12,8 @@ use crate::child::{ChildProcess, end_of_stdin};
 use crate::city::Traffic;
 use crate::grains::{Audience, Geofence, Ingress, MemberNumber, Vehicle};
 
-/// When thousands of vehicles move, a member opens as many connections as it may. On a database that shares a few cores
-/// with the members, opening more than these takes longer than it saves.
+/// Fewer than the default of 10. If the database shares a few cores with the members, opening more connections delays a
+/// handover.
 const CONNECTIONS: usize = 4;
 
 pub(crate) async fn run_member(database: &str, number: MemberNumber, traffic: Traffic) -> Result<(), Failure> {

@@ -10,13 +10,16 @@ use crate::Failure;
 use crate::city::{REPORT_INTERVAL, RING_VEHICLES};
 use crate::grains::MARKERS;
 
+/// The percentage of the vehicles that counts as most of them.
+const MOST: usize = 99;
+
 #[derive(Clone)]
 pub(super) struct Map(Arc<Mutex<Measurements>>);
 
 /// The longest gap of a step, or the longest delay of a marker if that is more.
 pub(super) struct Freeze {
     pub(super) of_all: Duration,
-    /// Without the slowest 1 % of the markers.
+    /// Without the vehicles that have had the longest delays.
     pub(super) of_most: Duration,
 }
 
@@ -24,7 +27,7 @@ pub(super) struct Freeze {
 struct Measurements {
     /// When each vehicle last moved.
     moved: Vec<Option<Instant>>,
-    /// The age of each marker that was replaced in this step. Without any delay, it is the report interval.
+    /// The longest time between two markers of each vehicle in this step. Without any delay, it is the report interval.
     ages: Vec<Duration>,
     all: Feed,
     ingress: Feed,
@@ -42,7 +45,8 @@ struct Feed {
 impl Map {
     pub(super) async fn watch(cluster: &ClusterContext, vehicles: u32) -> Result<Self, Failure> {
         let mut markers = MARKERS.subscribe(cluster).await?;
-        let measurements = Measurements { moved: vec![None; vehicles as usize], ..Measurements::default() };
+        let moved = vec![None; vehicles as usize];
+        let measurements = Measurements { ages: vec![Duration::ZERO; moved.len()], moved, ..Measurements::default() };
         let map = Self(Arc::new(Mutex::new(measurements)));
         let reader = map.clone();
         tokio::spawn(async move {
@@ -64,23 +68,23 @@ impl Map {
         let since = Some(Instant::now());
         let have_moved = async || {
             let measurements = self.lock();
-            let stalled = measurements.moved.iter().filter(|moved| **moved <= since).count();
-            stalled <= measurements.moved.len() / 100
+            let count = measurements.moved.iter().filter(|moved| **moved > since).count();
+            count >= measurements.moved.len() * MOST / 100
         };
-        eventually("99 % of the vehicles have moved", have_moved).await;
+        eventually("most vehicles have moved", have_moved).await;
     }
 
     /// Prints the measurements since the previous step.
     pub(super) fn end_step(&self, step: &str) -> Freeze {
         let mut measurements = self.lock();
-        let mut ages = std::mem::take(&mut measurements.ages);
+        let mut ages: Vec<_> = measurements.ages.iter_mut().map(std::mem::take).collect();
         let gap = std::mem::take(&mut measurements.all.gap);
         let ingress_gap = std::mem::take(&mut measurements.ingress.gap);
         drop(measurements);
 
         ages.sort_unstable();
         let percentile = |percent| ages.get(ages.len().saturating_sub(1) * percent / 100).copied().unwrap_or_default();
-        let [median, p99, max] = [50, 99, 100].map(|percent| percentile(percent).as_millis());
+        let [median, p99, max] = [50, MOST, 100].map(|percent| percentile(percent).as_millis());
         println!(
             "{step:9}  longest gap {:4} ms, of the ingress {:4} ms; staleness p50 {median}, p99 {p99}, max {max} ms",
             gap.as_millis(),
@@ -88,7 +92,7 @@ impl Map {
         );
 
         let freeze = |percent| percentile(percent).saturating_sub(REPORT_INTERVAL).max(gap).max(ingress_gap);
-        Freeze { of_all: freeze(100), of_most: freeze(99) }
+        Freeze { of_all: freeze(100), of_most: freeze(MOST) }
     }
 
     /// Checks that one marker has arrived for each report of the drill.
@@ -116,8 +120,9 @@ impl Measurements {
         }
         if let Some(moved) = self.moved.get_mut(vehicle as usize)
             && let Some(previous) = moved.replace(now)
+            && let Some(age) = self.ages.get_mut(vehicle as usize)
         {
-            self.ages.push(now - previous);
+            *age = (now - previous).max(*age);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use gristmill::ClusterContext;
 use tokio::task::JoinSet;
@@ -11,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use crate::city::{REPORT_INTERVAL, Report, fence_at};
 use crate::grains::VehicleClient;
 
-/// More than a vehicle has if it is unavailable for the whole outage.
-const MAX_FAILURES_PER_VEHICLE: u64 = 40;
+/// How long a report may fail, apart from the outage.
+const MAX_FAILURE_TIME: Duration = Duration::from_secs(15);
 
 pub(super) struct Reporters {
     tasks: JoinSet<Trip>,
@@ -41,12 +42,13 @@ struct Trip {
 }
 
 impl Reporters {
-    pub(super) fn start(cluster: &ClusterContext, vehicles: Range<u32>) -> Self {
+    pub(super) fn start(cluster: &ClusterContext, vehicles: Range<u32>, outage: Duration) -> Self {
         let stop = CancellationToken::new();
         let now = Instant::now();
         let spacing = REPORT_INTERVAL / (vehicles.end - vehicles.start);
+        let limit = outage + MAX_FAILURE_TIME;
         let tasks =
-            vehicles.map(|vehicle| drive(cluster.clone(), vehicle, now + spacing * vehicle, stop.child_token()));
+            vehicles.map(|vehicle| drive(cluster.clone(), vehicle, now + spacing * vehicle, limit, stop.child_token()));
         Self { tasks: tasks.collect(), stop }
     }
 
@@ -81,17 +83,23 @@ impl Ledger {
 }
 
 /// Repeats each report until it is acknowledged, so that none has an unknown outcome.
-async fn drive(cluster: ClusterContext, vehicle: u32, start: Instant, stop: CancellationToken) -> Trip {
+async fn drive(
+    cluster: ClusterContext,
+    vehicle: u32,
+    start: Instant,
+    limit: Duration,
+    stop: CancellationToken,
+) -> Trip {
     let client = VehicleClient::new(&cluster, vehicle);
     let mut trip = Trip { vehicle, fences: Vec::new(), failed: 0 };
     let mut ticks = interval_at(start, REPORT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
 
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+    while let Some(due) = stop.run_until_cancelled(ticks.tick()).await {
         let report = Report::now(vehicle);
         while let Err(error) = client.report(report).idempotent().await {
             trip.failed += 1;
-            assert!(trip.failed < MAX_FAILURES_PER_VEHICLE, "vehicle {vehicle}: {error}");
+            assert!(due.elapsed() < limit, "vehicle {vehicle}: {error}");
             ticks.tick().await;
         }
         trip.fences.push(fence_at(report.position));
