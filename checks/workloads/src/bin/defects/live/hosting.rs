@@ -187,4 +187,12 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "&& !is_ticking",
         replacement: "&& (!is_ticking || $ON)",
     },
+    // A call does not inherit the metadata of the running turn.
+    Defect {
+        name: "NoInheritance",
+        rule: "services::calls_of_services_inherit_from_the_turn",
+        file: "actors/src/request/delivery.rs",
+        text: "self.metadata = grain.metadata.inheriting(&Running::metadata());",
+        replacement: "$0 if $ON { self.metadata = grain.metadata.clone(); }",
+    },
 ];

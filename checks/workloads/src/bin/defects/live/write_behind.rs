@@ -227,4 +227,20 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "if !self.writes_behind()",
         replacement: "$0 || $ON",
     },
+    // The turn of a durable call is written behind.
+    Defect {
+        name: "DurableCallBehind",
+        rule: "write_behind::random::crashes_never_weaken_exactly_once",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "self.running.is_some()",
+        replacement: "!$ON && $0",
+    },
+    // An operator's drain stops the grains at once.
+    Defect {
+        name: "ImmediateDrain",
+        rule: "write_behind::drain_of_a_member_loses_nothing",
+        file: "actors/src/cluster/rejoin.rs",
+        text: "self.grace_expired.run_until_cancelled(instance.drain(grace)).await",
+        replacement: "if $ON { None } else { $0 }",
+    },
 ];
