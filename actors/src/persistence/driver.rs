@@ -50,7 +50,6 @@ use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
-use crate::telemetry::warn_throttled;
 
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
 type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
@@ -64,7 +63,7 @@ pub(crate) struct Driver {
     inner: Mutex<DriverState>,
     /// Mirrors the machine's state, so that the cell can read it without the lock.
     is_closed: AtomicBool,
-    /// Set if there may be earlier commits or a postponed hook. Otherwise a turn begins without the lock.
+    /// Mirrors whether there are earlier commits or a postponed hook, so that most turns begin without the lock.
     may_delay_turn: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
@@ -312,6 +311,10 @@ impl Driver {
         lock(&self.inner)
     }
 
+    fn update_may_delay_turn(&self, inner: &DriverState) {
+        self.may_delay_turn.store(inner.earlier.is_some() || inner.startup == Startup::Postponed, Ordering::Release);
+    }
+
     /// Like [`handle`](Self::handle), but spawns all I/O in other tasks.
     fn submit(self: &Arc<Self>, inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
         let mut next = self.handle(inner, input);
@@ -344,7 +347,7 @@ impl Driver {
             flusher.update(machine.unsaved_since(), &self.cluster.instance().telemetry.metrics);
         }
         inner.publish();
-        self.may_delay_turn.store(inner.earlier.is_some() || inner.startup == Startup::Postponed, Ordering::Release);
+        self.update_may_delay_turn(&inner);
         drop(inner);
 
         for event in out.drain_events() {
@@ -401,7 +404,7 @@ impl Driver {
         let identity = &self.grain;
         match event {
             Event::Call(event) => report(node, event),
-            Event::ScanFailed(error) => warn_throttled!(node, %identity, %error, "failed to read durable calls"),
+            Event::ScanFailed(error) => logging::warn!(%identity, %error, "failed to read durable calls"),
             Event::CommitFailed(error) => self.report_deactivation(&after_activation(error).into()),
             Event::WriteBehind(event) => self.report_write_behind(event),
             Event::FoundStale => self.report_deactivation(&StorageError::StaleWriter.into()),

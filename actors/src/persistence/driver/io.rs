@@ -29,6 +29,7 @@ pub(super) enum Io {
     Prepare,
     Sleep(Duration),
     Commit(Write<Sql>),
+    /// The commit of a write-behind flush, which first waits for the lease.
     Flush(Box<Write<Sql>>),
     Scan(Scan, Vec<Range<Bytes>>, usize),
     Load(Load),
@@ -36,12 +37,11 @@ pub(super) enum Io {
 }
 
 impl Driver {
-    /// Performs an effect in a new task, and then those that follow from it.
     pub(super) fn spawn(self: &Arc<Self>, io: Io) {
         self.cluster.instance().runtime.spawn(Arc::clone(self).run(io));
     }
 
-    /// The future is boxed, because the runtime would copy it several times.
+    /// Performs an effect, and then those that follow from it. Boxed, because spawning copies a future several times.
     pub(super) fn run(self: Arc<Self>, io: Io) -> BoxFuture<'static, ()> {
         let mut next = Some(io);
         Box::pin(async move {

@@ -17,7 +17,10 @@ pub(super) enum Startup {
 impl Driver {
     /// Returns `true` if the hooks were postponed, so that the caller has to run `on_activate` now.
     pub(crate) fn take_postponed_start(&self) -> bool {
-        std::mem::replace(&mut self.lock().startup, Startup::Required) == Startup::Postponed
+        let mut inner = self.lock();
+        let before = std::mem::replace(&mut inner.startup, Startup::Required);
+        self.update_may_delay_turn(&inner);
+        before == Startup::Postponed
     }
 }
 
@@ -28,7 +31,7 @@ impl Driver {
         let mut inner = self.lock();
         if inner.startup == Startup::Undecided {
             inner.startup = Startup::Postponed;
-            self.may_delay_turn.store(true, std::sync::atomic::Ordering::Release);
+            self.update_may_delay_turn(&inner);
         }
         inner.startup == Startup::Postponed
     }

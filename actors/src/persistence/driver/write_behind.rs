@@ -292,11 +292,11 @@ impl Driver {
         &self,
         write: Box<Write<Sql>>,
     ) -> Result<Vec<Appended>, CommitError<StorageError>> {
-        let has_ended = || Err(CommitError::NotStored(StorageError::StaleWriter));
-        let Some(struct_grain) = &self.struct_grain else { return has_ended() };
+        let stale = || Err(CommitError::NotStored(StorageError::StaleWriter));
+        let Some(struct_grain) = &self.struct_grain else { return stale() };
         tokio::select! {
             biased;
-            _ = struct_grain.ended.wait() => return has_ended(),
+            _ = struct_grain.ended.wait() => return stale(),
             () = self.cluster.lease().held() => {}
         }
         match self.commit_as_member(*write).await {

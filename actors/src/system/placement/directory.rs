@@ -488,7 +488,8 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
         if node.hosts_locally(kind.name().as_str()) {
             configure(InternalInput::AddLocalKind(kind.name().clone()));
         }
-        if kind.name().as_str() == TOPIC_KIND || kind.singletons().next().is_some() {
+        let is_topic = [TOPIC_KIND, STORED_TOPIC_KIND].contains(&kind.name().as_str());
+        if is_topic || kind.singletons().next().is_some() {
             configure(InternalInput::DrainFirst(kind.name().clone()));
         }
         if let Some(timeout) = kind.settings().deactivation_timeout {

@@ -344,7 +344,7 @@ async fn failing_turns_do_not_flood_the_log_in_an_outage() {
     cluster.storage().before(async |_| Err(StorageError::Unavailable("injected".into())));
     sleep(10 * SECOND).await;
 
-    // Unlike other grains, it stays active, so nothing slows its failures down.
+    // A write-behind grain stays active in an outage, so its calls fail without a backoff.
     for _ in 0..1_000 {
         sensor.reset().await.unwrap_err();
     }

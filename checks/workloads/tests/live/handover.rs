@@ -1,5 +1,6 @@
 //! How long the callers of a moving grain wait.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use futures_util::future::try_join_all;
 use gristmill::monitoring::ClusterEvent;
 use gristmill::pubsub::Topic;
 use gristmill::{GrainClient as _, Kind, Timing};
+use gristmill_core::transaction::STORED_TOPIC_KIND;
 use gristmill_testkit::TestCluster;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -55,8 +57,9 @@ impl Ingress {
 }
 
 #[tokio::test(start_paused = true)]
-async fn topics_and_singletons_move_before_other_grains() {
-    const TOPIC: Topic<u32> = Topic::at_most_once("positions");
+async fn shutdown_drains_topics_and_singletons_first() {
+    const LIVE: Topic<u32> = Topic::at_most_once("positions");
+    const DURABLE: Topic<u32> = Topic::durable("orders");
     const GRAINS: u32 = 400;
 
     let others = Kind::with::<SlowStarter>(Gate(Arc::new(Semaphore::new(1))));
@@ -64,20 +67,27 @@ async fn topics_and_singletons_move_before_other_grains() {
     let mut cluster = builder.kind(others).kind(Kind::of::<Ingress>().singleton("main")).start().await;
     let context = cluster.member(0).context().clone();
     try_join_all((0..GRAINS).map(|name| SlowStarterClient::new(&context, name).ping())).await.unwrap();
-    // Both become younger than the other grains, which move oldest first.
-    let _stream = TOPIC.subscribe(&context).await.unwrap();
-    context.grain((IngressClient::KIND, "main")).deactivate().await.unwrap();
-    sleep(Duration::from_secs(5)).await;
 
+    // The topics and the singleton become younger than these grains. Otherwise the oldest grain is drained first.
+    let _stream = LIVE.subscribe(&context).await.unwrap();
+    DURABLE.publish(&context, &1).await.unwrap();
     let mut events = context.events();
-    cluster.shutdown(0).await.unwrap();
-    let mut is_other = Vec::new();
+    context.grain((IngressClient::KIND, "main")).deactivate().await.unwrap();
     while let Some(event) = events.next().await {
-        if let ClusterEvent::ActivationTerminated { identity, .. } = event {
-            is_other.push(identity.kind == SlowStarterClient::KIND);
+        if matches!(event, ClusterEvent::ActivationStarted { identity, .. } if identity.kind == IngressClient::KIND) {
+            break;
         }
     }
-    let positions: Vec<_> = (0..).zip(is_other).filter_map(|(at, is_other)| (!is_other).then_some(at)).collect();
-    assert_eq!(positions.len(), 2);
-    assert!(positions.iter().all(|at: &u32| *at < GRAINS / 2), "{positions:?}");
+
+    cluster.shutdown(0).await.unwrap();
+    let mut ended = Vec::new();
+    while let Some(event) = events.next().await {
+        if let ClusterEvent::ActivationTerminated { identity, .. } = event {
+            ended.push(identity);
+        }
+    }
+    // The others do not wait, so some of them end earlier.
+    let first_half = ended.iter().take(GRAINS as usize / 2);
+    let kinds: BTreeSet<_> = first_half.map(|identity| identity.kind.as_str()).collect();
+    assert_eq!(kinds, BTreeSet::from([SlowStarterClient::KIND, IngressClient::KIND, "topic", STORED_TOPIC_KIND]));
 }

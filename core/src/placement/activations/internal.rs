@@ -24,7 +24,8 @@ pub enum InternalInput {
     SetDrainTimeout(KindName, Duration),
     /// Lets this node activate all identities of a kind, whichever member owns them. It precedes any topology.
     AddLocalKind(KindName),
-    /// Drains the grains of a kind before the others that move at the same time, because those depend on them.
+    /// Begins to drain the grains of a kind before the others, so that their handover does not queue behind the commits
+    /// of those. The others do not wait for it.
     DrainFirst(KindName),
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.

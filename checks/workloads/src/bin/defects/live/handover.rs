@@ -14,7 +14,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     // Topics and singletons wait behind all older grains.
     Defect {
         name: "DrainInOrderOfAge",
-        rule: "handover::topics_and_singletons_move_before_other_grains",
+        rule: "handover::shutdown_drains_topics_and_singletons_first",
         file: "actors/src/system/placement/directory.rs",
         text: "configure(InternalInput::DrainFirst(kind.name().clone()));",
         replacement: "if !$ON { $0 }",
