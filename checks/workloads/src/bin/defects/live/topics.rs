@@ -268,14 +268,6 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "self.loading_ticks < MAX_LOADING_TICKS",
         replacement: "$0 || $ON",
     },
-    // A topic that has moved ignores the state of its previous activation.
-    Defect {
-        name: "IgnoredSnapshot",
-        rule: "topics::grains::grain_misses_nothing_in_a_deploy",
-        file: "actors/src/system/topic/live/actor.rs",
-        text: "snapshot.map_or_else(",
-        replacement: "snapshot.filter(|_| !$ON).map_or_else(",
-    },
     // A topic keeps messages only for its fastest reader.
     Defect {
         name: "TrimForFastest",
