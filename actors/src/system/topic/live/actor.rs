@@ -24,6 +24,7 @@ use super::{delivery, subscribers};
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall};
 use crate::node::Block;
+use crate::node::topics::work::{TopicWork, WorkGuard};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
 use crate::system::topic::protocol::max_call_bytes;
@@ -41,8 +42,8 @@ pub(crate) struct LiveActor;
 pub(crate) enum LiveMessage {
     Call(HostedCall),
     Tick,
-    /// The stored subscribers, unless they could not be read.
-    Loaded(Option<Vec<Subscription>>),
+    /// The stored subscribers, unless they could not be read. A shutdown waits for them, since messages do.
+    Loaded(Option<Vec<Subscription>>, WorkGuard),
 }
 
 local_message!(LiveMessage);
@@ -135,7 +136,11 @@ impl Actor for LiveActor {
         match message {
             LiveMessage::Call(call) => call.open(|call, answer| state.handle_call(&myself, &call, answer)),
             LiveMessage::Tick => state.tick(),
-            LiveMessage::Loaded(subscriptions) => state.topic.loaded(subscriptions),
+            LiveMessage::Loaded(subscriptions, _work) => {
+                state.topic.loaded(subscriptions);
+                // The deliveries begin before that work ends.
+                state.perform_work(&myself);
+            }
         }
         state.perform_work(&myself);
         state.sleepers.wake_on_news(state.context.cluster().instance(), &state.topic);
@@ -270,7 +275,8 @@ impl LiveState {
         if work.loads_subscribers {
             let loading = subscribers::load(cluster.clone(), topic.into());
             let myself = myself.clone();
-            self.context.spawn(async move { drop(myself.cast(LiveMessage::Loaded(loading.await))) });
+            let work = cluster.instance().topics.work.begin(TopicWork::Delivery);
+            self.context.spawn(async move { drop(myself.cast(LiveMessage::Loaded(loading.await, work))) });
         }
     }
 }

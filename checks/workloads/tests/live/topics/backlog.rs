@@ -69,6 +69,21 @@ fn only_member_lets_its_subscribers_catch_up() {
     });
 }
 
+#[test]
+fn only_member_waits_for_the_list_of_subscribers() {
+    run(async |world| {
+        let (context, heard) = start(world, 1).await;
+        ListenerClient::new(&context, "listener").listen().await.unwrap();
+        world.settle().await;
+        // The topic is deactivated meanwhile, and forgets the list.
+        sleep(90 * SECOND).await;
+        inject(world, Action::SlowDatabase, 0, 3 * SECOND).await;
+        LIVE.publish(&context, &0).await.unwrap();
+        inject(world, Action::Restart, 0, SECOND / 2).await;
+        heard.expect(world, 0..1).await;
+    });
+}
+
 #[tokio::test(start_paused = true)]
 async fn backlog_that_no_member_takes_over_is_counted() {
     let kind = Kind::with::<Listener>(Arc::default());

@@ -276,4 +276,12 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "if self.age >= RECONNECT_TICKS",
         replacement: "if $ON { self.buffer.trim(self.readers.positions().max().unwrap_or(0)); } $0",
     },
+    // The last member does not wait for a topic that reads its subscribers.
+    Defect {
+        name: "UncountedLoad",
+        rule: "topics::backlog::only_member_waits_for_the_list_of_subscribers",
+        file: "actors/src/system/topic/live/actor.rs",
+        text: "begin(TopicWork::Delivery)",
+        replacement: "begin(if $ON { TopicWork::Handover } else { TopicWork::Delivery })",
+    },
 ];
