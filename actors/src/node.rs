@@ -349,12 +349,6 @@ impl Node {
         self.pids.clear();
     }
 
-    /// Whether this instance is ending for any reason, and so stops all its grains.
-    pub(crate) fn is_ending(&self) -> bool {
-        let is_halted = self.fenced.get().is_some() || self.storage_used_by.get().is_some();
-        is_halted || self.is_stopping() || self.is_draining.load(Ordering::SeqCst) || self.is_withdrawn()
-    }
-
     /// The reason why this node was fenced, if it was.
     pub(crate) fn fenced(&self) -> Option<&FenceReason> {
         self.fenced.get()

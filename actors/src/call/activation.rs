@@ -40,6 +40,10 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// Does not run `on_deactivate`. An idle grain may remain until the next [`drain`](Self::drain).
     fn stop(&self);
 
+    /// Gives up the unsaved state, because a successor may load the stored one. Otherwise a grain that is
+    /// [stopped](Self::stop) flushes before it ends.
+    fn abandon(&self) {}
+
     /// Refuses new messages. The running turn may finish, but no other starts, and `on_deactivate` does not run. The
     /// queued messages are returned when the activation ends, for which a [`drain`](Self::drain) must follow.
     fn discard(&self);

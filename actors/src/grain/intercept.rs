@@ -120,6 +120,10 @@ impl ActivationHandle for Intercepted {
         self.inner.stop();
     }
 
+    fn abandon(&self) {
+        self.inner.abandon();
+    }
+
     fn discard(&self) {
         self.inner.discard();
     }

@@ -382,7 +382,14 @@ impl Activations {
     /// stopping.
     #[must_use]
     pub const fn serves(&self) -> bool {
-        self.handover.serves() || !matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving)
+        self.handover.serves() || self.is_ending()
+    }
+
+    /// Whether the node has halted or is shutting down. Until then, [`Effect::Stop`] means that a drain has timed out.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_ending(&self) -> bool {
+        !matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving)
     }
 
     /// How many identities wait for other members.

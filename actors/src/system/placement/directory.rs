@@ -91,6 +91,8 @@ enum DeferredAction {
     Begin(Arc<dyn ActivationHandle>),
     Drain(ActivationId, DeactivationReason),
     Stop(ActivationId),
+    /// Like `Stop`, but the next activation may not wait for this one.
+    Abandon(ActivationId),
     /// The grain could not be created.
     End(Ended),
     /// The grain has deactivated.
@@ -184,8 +186,11 @@ impl Directory {
                     }
                     drains.push((activation, reason));
                 }
-                DeferredAction::Stop(activation) => {
+                DeferredAction::Stop(activation) | DeferredAction::Abandon(activation) => {
                     if let Some(handle) = node.activation_handle(activation) {
+                        if matches!(action, DeferredAction::Abandon(_)) {
+                            handle.abandon();
+                        }
                         handle.stop();
                     }
                     drains.push((activation, DeactivationReason::Unresponsive));
@@ -356,10 +361,11 @@ impl DirectoryState {
                 }
             }
             Effect::Drain(activation, reason) => return Some(DeferredAction::Drain(activation, reason)),
+            Effect::Stop(activation) if self.activations.is_ending() => {
+                return Some(DeferredAction::Abandon(activation));
+            }
             Effect::Stop(activation) => {
-                if !node.is_ending()
-                    && let Some(handle) = node.activation_handle(activation)
-                {
+                if let Some(handle) = node.activation_handle(activation) {
                     let identity = handle.identity();
                     warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
                 }

@@ -226,17 +226,16 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn stop(&self) {
-        let driver = &self.activation.driver;
+        self.cell.stop();
+        // A cold cell has no task that would end the reads. That of a grain which writes behind flushes first.
+        if const { !Method::has_write_behind::<G>() } {
+            self.activation.driver.end_reads(Driver::stopping());
+        }
+    }
+
+    fn abandon(&self) {
         if const { Method::has_write_behind::<G>() } {
-            // Otherwise the task flushes before it ends. It must not begin to once a successor may load the state.
-            if self.activation.context.cluster.instance().is_ending() {
-                driver.end_reads(Driver::stopping());
-            }
-            self.cell.stop();
-        } else {
-            self.cell.stop();
-            // A cold cell has no task that would end the reads.
-            driver.end_reads(Driver::stopping());
+            self.activation.driver.end_reads(Driver::stopping());
         }
     }
 

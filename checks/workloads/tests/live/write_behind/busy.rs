@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::{join_all, try_join_all};
+use gristmill::durable::Job;
 use gristmill::pubsub::Topic;
 use gristmill::{ClusterContext, Kind, Turn};
 use gristmill_testkit::World;
@@ -185,4 +187,37 @@ fn commits_in_a_known_outage_delay_no_read() {
             assert_eq!(stored(world, "main").await.count, 3);
         });
     }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Worker;
+
+#[gristmill::grain]
+impl Worker {
+    fn begin(&mut self, turn: &Turn<Self>, time: Duration) {
+        turn.send(turn.me().work(time));
+    }
+
+    async fn work(job: &Job<Self>, time: Duration) {
+        job.step("work", |_| sleep(time).map(Ok)).await;
+    }
+}
+
+#[test]
+fn timeout_at_the_start_of_a_shutdown_loses_nothing() {
+    run(async |world| {
+        let context = world.start(1, [Kind::of::<Meter>().write_behind_delay(NEVER), Kind::of::<Worker>()]).await;
+        let meter = MeterClient::new(&context, "main");
+        // The shutdown waits for this step before it drains the grains.
+        WorkerClient::new(&context, "worker").begin(14 * SECOND).await.unwrap();
+        sleep(SECOND / 2).await;
+        meter.add().await.unwrap();
+
+        inject(world, Action::Outage, 0, 11 * SECOND).await;
+        meter.as_ref().deactivate().await.unwrap();
+        // One second before the deactivation times out.
+        sleep(9 * SECOND).await;
+        inject(world, Action::Restart, 0, SECOND).await;
+        await_stored(world, MINUTE, 1).await;
+    });
 }

@@ -151,8 +151,8 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "DiscardWhileUnsaved",
         rule: "write_behind::failures::stall_in_an_outage_loses_nothing",
-        file: "actors/src/grain/struct_grain/host/handle.rs",
-        text: "instance().is_ending()",
+        file: "actors/src/system/placement/directory.rs",
+        text: "self.activations.is_ending()",
         replacement: "$0 || $ON",
     },
     // A flush waits for the running turn.
@@ -242,5 +242,13 @@ pub(super) const DEFECTS: &[Defect] = &[
         file: "actors/src/cluster/rejoin.rs",
         text: "self.grace_expired.run_until_cancelled(instance.drain(grace)).await",
         replacement: "if $ON { None } else { $0 }",
+    },
+    // A timeout gives up the flush as soon as a shutdown has begun.
+    Defect {
+        name: "EarlyAbandon",
+        rule: "write_behind::busy::timeout_at_the_start_of_a_shutdown_loses_nothing",
+        file: "actors/src/system/placement/directory.rs",
+        text: "matches!(action, DeferredAction::Abandon(_))",
+        replacement: "$0 || $ON && node.is_stopping()",
     },
 ];
