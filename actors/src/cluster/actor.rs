@@ -10,7 +10,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::call::reserved::is_reserved;
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, check_forced_stops};
+use crate::cluster::instance::{Instance, check_forced_stops, check_lost_states};
 use crate::cluster::rejoin::{Rejoin, RejoinCause, RejoinResult};
 use crate::cluster::resources::ResourceGuard;
 use crate::cluster::{
@@ -429,9 +429,8 @@ async fn stop_instance(
     let stopped = instance.stop().await;
 
     let node = &instance.node;
-    let lost = node.telemetry.metrics.lost_unsaved_states.get() - lost_before;
-    if lost > 0 && how.grace.is_some() {
-        drained = Err(ShutdownError::UnsavedState { grains: lost.try_into().unwrap_or(usize::MAX) });
+    if how.grace.is_some() {
+        drained = check_lost_states(node, lost_before).and(drained);
     }
     let fenced = node.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
     let displaced = node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));

@@ -439,6 +439,12 @@ pub(super) fn check_forced_stops(grains: usize) -> Result<(), ShutdownError> {
     if grains == 0 { Ok(()) } else { Err(ShutdownError::CutOff { grains }) }
 }
 
+/// Fails if the metric of lost unsaved states has grown beyond `before`.
+pub(super) fn check_lost_states(node: &Node, before: u64) -> Result<(), ShutdownError> {
+    let lost = node.telemetry.metrics.lost_unsaved_states.get() - before;
+    if lost > 0 { Err(ShutdownError::UnsavedState { grains: lost.try_into().unwrap_or(usize::MAX) }) } else { Ok(()) }
+}
+
 async fn spawn_part<A: Actor>(
     part: &'static str,
     actor: A,

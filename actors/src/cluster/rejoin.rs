@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, check_forced_stops};
+use crate::cluster::instance::{Instance, check_forced_stops, check_lost_states};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
 use crate::node::{Change, Node, Role};
 use crate::runtime::timer::deadline_in;
@@ -95,11 +95,12 @@ impl Rejoin {
 
     /// Hands over the grains, and stops everything but the outbound connections.
     async fn leave(&self, instance: &mut Instance, grace: Duration) -> Result<(), ShutdownError> {
+        let lost_before = instance.node.telemetry.metrics.lost_unsaved_states.get();
         let drained = self.grace_expired.run_until_cancelled(instance.drain(grace)).await;
         let drained = drained.unwrap_or_else(|| check_forced_stops(instance.node.activations.len()));
         let stopped = instance.stop_actors().await;
         let freed = instance.free_port().await;
-        drained.and(stopped).and(freed)
+        drained.and(check_lost_states(&instance.node, lost_before)).and(stopped).and(freed)
     }
 
     /// Gives the calls in flight the grace period of a shutdown that has cancelled the rejoin.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use gristmill::durable::DurableCallStatus;
 use gristmill::query::Index;
-use gristmill::storage::{MemoryStorage, StorageError};
+use gristmill::storage::MemoryStorage;
 use gristmill::{
     CallError, ClusterActor, ClusterConfig, ErrorCode, GrainClient as _, GrainError, Kind, RequestError, State, Turn,
 };
@@ -315,41 +315,6 @@ async fn state_that_was_never_loaded_logs_an_error() {
     let grain = ForgetfulClient::new(cluster.member(0).context(), "a");
     assert_eq!((grain.get().await, grain.get().await), (Ok(0), Ok(0)));
     assert_eq!(count_logged("a State was read before it was loaded"), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn failing_turns_do_not_flood_the_log_in_an_outage() {
-    #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
-    struct Sensor {
-        readings: u64,
-    }
-
-    #[gristmill::grain]
-    impl Sensor {
-        #[call(write_behind)]
-        fn measure(&mut self) {
-            self.readings += 1;
-        }
-
-        fn reset(&mut self, _turn: &Turn<Self>) {
-            self.readings = 0;
-        }
-    }
-
-    capture_log();
-    let cluster = builder().members(1).kind(Kind::of::<Sensor>()).start().await;
-    let sensor = SensorClient::new(cluster.member(0).context(), "a");
-    sensor.measure().await.unwrap();
-    becomes(async || stored(&cluster, "sensor", "a").await.is_some(), true).await;
-    cluster.storage().before(async |_| Err(StorageError::Unavailable("injected".into())));
-    sleep(10 * SECOND).await;
-
-    // A write-behind grain stays active in an outage, so its calls fail without a backoff.
-    for _ in 0..1_000 {
-        sensor.reset().await.unwrap_err();
-    }
-    let warnings = count_logged("a turn failed because");
-    assert!((1..100).contains(&warnings), "{warnings}");
 }
 
 /// The methods that only the turn of a struct grain has do not hide those of an existing program.

@@ -27,6 +27,7 @@ mod topics;
 mod unknown_fields;
 mod values;
 mod versions;
+mod write_behind;
 
 use std::fmt::Debug;
 use std::time::Duration;

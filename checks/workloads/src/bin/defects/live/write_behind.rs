@@ -183,7 +183,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "SilentShutdownLoss",
         rule: "write_behind::failures::shutdown_reports_lost_changes",
-        file: "actors/src/cluster/actor.rs",
+        file: "actors/src/cluster/instance.rs",
         text: "if lost > 0",
         replacement: "$0 && !$ON",
     },
