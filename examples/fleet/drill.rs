@@ -53,7 +53,7 @@ pub(crate) async fn run(size: &Size) -> Result<(), Failure> {
     check_reports(&cluster, &ledger).await?;
     check_notifications(&cluster, &ledger).await?;
     map.check_markers(ledger.total()).await;
-    assert!(size.max_freeze.is_none_or(|limit| freeze < limit), "the map froze for {freeze:?}");
+    assert!(size.max_freeze.is_none_or(|limit| freeze < limit), "the map, or a vehicle on it, froze for {freeze:?}");
 
     members.stop_all().await?;
     println!("ok: no report was forgotten, and each notification arrived once");

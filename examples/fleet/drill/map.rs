@@ -10,8 +10,8 @@ use crate::Failure;
 use crate::city::{REPORT_INTERVAL, RING_VEHICLES};
 use crate::grains::MARKERS;
 
-/// The percentage of the vehicles that counts as most of them.
-const MOST: usize = 99;
+/// The percentage of the vehicles that an outage must not delay. A few try to commit before their member notices it.
+const MOST: usize = 95;
 
 #[derive(Clone)]
 pub(super) struct Map(Arc<Mutex<Measurements>>);
@@ -84,9 +84,9 @@ impl Map {
 
         ages.sort_unstable();
         let percentile = |percent| ages.get(ages.len().saturating_sub(1) * percent / 100).copied().unwrap_or_default();
-        let [median, p99, max] = [50, MOST, 100].map(|percent| percentile(percent).as_millis());
+        let [median, most, max] = [50, MOST, 100].map(|percent| percentile(percent).as_millis());
         println!(
-            "{step:9}  longest gap {:4} ms, of the ingress {:4} ms; staleness p50 {median}, p99 {p99}, max {max} ms",
+            "{step:9}  longest gap {:4} ms, of the ingress {:4} ms; staleness p50 {median}, p{MOST} {most}, max {max}",
             gap.as_millis(),
             ingress_gap.as_millis(),
         );
