@@ -3,31 +3,37 @@
 //! Each round starts each system on an empty database, in the opposite order of the previous round. A ratio compares
 //! measurements of the same round, and its baseline is the faster of the two pool sizes.
 
-use gristmill_benches::{repetitions, report, wanted};
+use gristmill_benches::{repetitions, report, setting, wanted};
 
 use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
+use crate::member::{Form, Settings};
 use crate::system::{Measurement, Service, System, alternating, report_rounds};
 
 /// With their numbers of callers.
-const WORKLOADS: [(&str, Workload, usize); 6] = [
+const WORKLOADS: [(&str, Workload, usize); 8] = [
     ("keyed increment, one caller", Workload::Increment, 1),
     ("keyed increment, 100 callers", Workload::Increment, 100),
+    ("ten fields, one caller", Workload::Order, 1),
+    ("ten fields, 100 callers", Workload::Order, 100),
     ("one hot account, 100 callers", Workload::Hot, 100),
     ("transfer, 100 callers", Workload::Transfer, 100),
     ("chain of ten durable calls, one caller", Workload::Chain, 1),
     ("increment with an SQL insert, 100 callers", Workload::Entry, 100),
 ];
 
-const SYSTEMS: [(&str, Service); 4] = [
+const SYSTEMS: [(&str, Service); 5] = [
     ("plain SQL, 10 connections", Service::Plain { connections: 10 }),
     ("one member", Service::members(1)),
+    ("trait grains", Service::Gristmill(Settings { members: 1, form: Form::Trait, retention: None })),
     ("three members", Service::members(3)),
     ("plain SQL, 40 connections", Service::Plain { connections: 40 }),
 ];
 /// Indexes into [`SYSTEMS`].
-const BASELINES: [usize; 2] = [0, 3];
-const CLUSTERS: [usize; 2] = [1, 2];
+const BASELINES: [usize; 2] = [0, 4];
+const STRUCTS: usize = 1;
+const TRAITS: usize = 2;
+const CLUSTERS: [usize; 3] = [STRUCTS, 3, TRAITS];
 
 pub(crate) async fn run() {
     let mut results: [[Vec<Measurement>; SYSTEMS.len()]; WORKLOADS.len()] = Default::default();
@@ -46,8 +52,8 @@ pub(crate) async fn run() {
             }
         }
     }
-    let mut table =
-        String::from("| workload | plain SQL, op/s | one member | three members |\n| --- | --- | --- | --- |");
+    let titles = CLUSTERS.map(|index| SYSTEMS[index].0).join(" | ");
+    let mut table = format!("| workload | plain SQL, op/s | {titles} |\n|{}", " --- |".repeat(CLUSTERS.len() + 2));
     for (row, systems) in results.iter().enumerate().filter(|(row, _)| is_selected(*row, BASELINES[0])) {
         for (index, rounds) in systems.iter().enumerate().filter(|(_, rounds)| !rounds.is_empty()) {
             report_rounds(&case(row, index), rounds);
@@ -64,6 +70,11 @@ pub(crate) async fn run() {
                 report(case(row, index), "throughput relative to plain SQL", "times", ratios);
             }
         }
+        let forms = systems[STRUCTS].iter().zip(&systems[TRAITS]);
+        let ratios: Vec<_> = forms.map(|(structs, traits)| structs.per_second / traits.per_second).collect();
+        if !ratios.is_empty() {
+            report(case(row, STRUCTS), "throughput relative to trait grains", "times", ratios);
+        }
     }
     println!("\n{table}");
 }
@@ -74,7 +85,7 @@ fn case(workload: usize, system: usize) -> String {
 
 /// The baselines run each workload that `ONLY` selects for any system.
 fn is_selected(workload: usize, system: usize) -> bool {
-    let is_wanted = |system| wanted(&case(workload, system));
+    let is_wanted = |system| wanted(&case(workload, system)) && (system != TRAITS || setting("TRAITS", 0) > 0);
     if BASELINES.contains(&system) { (0..SYSTEMS.len()).any(is_wanted) } else { is_wanted(system) }
 }
 

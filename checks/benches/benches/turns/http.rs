@@ -1,22 +1,54 @@
 //! The protocol between the load generator and a service.
 //!
-//! A request is `POST /ACCOUNT/METHOD`, with an `idempotency-key` header and a number as its body. The reply is the new
-//! balance. The end of a chain of durable calls is reported in a datagram.
+//! A request is `POST /ACCOUNT/METHOD`, with an `idempotency-key` header and JSON as its body. The reply is a number,
+//! such as the new balance. The end of a chain of durable calls is reported in a datagram.
 
 use std::net::{Ipv4Addr, UdpSocket};
 
 use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode};
 use gristmill_benches::say;
+use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use crate::order::Order;
 
 #[derive(Clone)]
 pub(crate) struct Request {
     pub(crate) account: i64,
     pub(crate) method: String,
     pub(crate) key: String,
-    pub(crate) argument: i64,
+    pub(crate) argument: Argument,
+}
+
+#[derive(Clone, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Argument {
+    Number(i64),
+    Order(Order),
+}
+
+impl Request {
+    /// Creates a request with a new random idempotency key.
+    pub(crate) fn new(account: i64, method: &str, argument: Argument) -> Self {
+        Self { account, method: method.into(), key: format!("{:032x}", rand::random::<u128>()), argument }
+    }
+}
+
+impl Argument {
+    /// Returns the number, or the amount of the order.
+    pub(crate) const fn number(&self) -> i64 {
+        match self {
+            Self::Number(number) => *number,
+            Self::Order(order) => order.cents,
+        }
+    }
+
+    /// Not an untagged `Deserialize`, which would buffer the value and cost more than a handler's own parsing.
+    fn parse(body: &str) -> Self {
+        body.parse().map_or_else(|_| Self::Order(serde_json::from_str(body).unwrap()), Self::Number)
+    }
 }
 
 /// Listens on a free port, and tells it to the parent process.
@@ -36,7 +68,7 @@ where
 {
     let handler = move |Path((account, method)): Path<(i64, String)>, headers: HeaderMap, body: String| {
         let key = headers["idempotency-key"].to_str().unwrap().to_owned();
-        let reply = handle(Request { account, method, key, argument: body.parse().unwrap() });
+        let reply = handle(Request { account, method, key, argument: Argument::parse(&body) });
         async {
             reply.await.map(|balance| balance.to_string()).map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))
         }
@@ -75,7 +107,7 @@ impl Connection {
 
     pub(crate) async fn send(&mut self, request: &Request) -> Result<i64, String> {
         let Request { account, method, key, .. } = request;
-        let body = request.argument.to_string();
+        let body = serde_json::to_string(&request.argument).unwrap();
         let text = format!(
             "POST /{account}/{method} HTTP/1.1\r\nhost: localhost\r\nidempotency-key: {key}\r\n\
              content-length: {}\r\n\r\n{body}",

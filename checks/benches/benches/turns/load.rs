@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill_benches::setting;
-use rand::{random, random_range};
+use rand::random_range;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::ACCOUNTS;
-use crate::http::{Connection, Request};
+use crate::http::{Argument, Connection, Request};
+use crate::order::Order;
 
 /// The time after which an operation counts as lost.
 pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -24,6 +25,8 @@ pub(crate) enum Workload {
     Fill,
     /// Increments a random account.
     Increment,
+    /// Increments a random account by the amount of an order, which has ten fields.
+    Order,
     /// Increments account 0.
     Hot,
     /// Debits a random account, which credits another one exactly once.
@@ -133,6 +136,7 @@ impl Load {
         let (account, method, argument) = match workload {
             Workload::Fill => (i64::from(number) % accounts, "add", 1),
             Workload::Increment => (any, "add", 1),
+            Workload::Order => (any, "place", 1),
             Workload::Hot => (0, "add", 1),
             Workload::Transfer => transfer(),
             Workload::Chain => (any, "relay", HOPS),
@@ -144,7 +148,11 @@ impl Load {
                 _ => (any, "add", 1),
             },
         };
-        let request = Request { account, method: method.into(), key: format!("{:032x}", random::<u128>()), argument };
+        let argument = match workload {
+            Workload::Order => Argument::Order(Order::new(argument)),
+            _ => Argument::Number(argument),
+        };
+        let request = Request::new(account, method, argument);
         let reply = self.send(connection, &request).await;
         self.expected.borrow_mut().apply(request, reply);
         if matches!(workload, Workload::Chain) {
@@ -172,7 +180,8 @@ impl Load {
 
 impl Expected {
     fn apply(&mut self, request: Request, reply: i64) {
-        let Request { account, argument, .. } = request;
+        let account = request.account;
+        let argument = request.argument.number();
         let mut add = |account: i64, cents| self.balances[(account % *ACCOUNTS) as usize] += cents;
         match &*request.method {
             "transfer" => [(account, -1), (argument, 1)].into_iter().for_each(|(to, cents)| add(to, cents)),

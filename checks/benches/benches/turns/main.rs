@@ -4,9 +4,12 @@
 //! is in `TMPDIR`, which must be on a disk. Services run in child processes, and this process generates the load on one
 //! thread. After each measurement, the stored balances and row counts are compared with the replies.
 //!
+//! Gristmill runs as the guide recommends: struct grains, the database as the witness, and a secret. `TRAITS=1` adds a
+//! member with trait grains to the comparison.
+//!
 //! | `ONLY` | measurement | settings and their defaults |
 //! | --- | --- | --- |
-//! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000) |
+//! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000), `TRAITS` (0) |
 //! | `members` | the database cost of 1 to 20 members, and of a pooler | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
 //! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `CALLERS` (100), `REPS` (5), `LOOP_MS` (2000) |
 //! | `backlog` | 100,000 durable calls to one grain | `REPS` (5) |
@@ -21,8 +24,11 @@ mod database;
 mod http;
 mod load;
 mod member;
+mod node;
+mod order;
 mod plain;
 mod process;
+mod role;
 mod scaling;
 mod servers;
 mod soak;
@@ -30,15 +36,17 @@ mod system;
 
 use std::sync::LazyLock;
 
-use gristmill_benches::{argument, run, setting};
+use gristmill_benches::{argument, setting};
 use gristmill_support::postgres;
+
+use crate::role::Role;
 
 /// The number of accounts, which are numbered from 0.
 static ACCOUNTS: LazyLock<i64> = LazyLock::new(|| setting("GRAINS", 10_000).try_into().unwrap());
 
 fn main() {
     if let Some(argument) = argument() {
-        return serve(argument);
+        return Role::serve(&argument);
     }
     if postgres::programs().is_none() {
         return println!("skipped: PostgreSQL is not installed (apt-get install postgresql)");
@@ -51,26 +59,6 @@ fn main() {
             Ok("backlog") => backlog::run().await,
             Ok("soak") => soak::run().await,
             _ => comparison::run().await,
-        }
-    });
-}
-
-/// Runs a service until the parent process kills it or exits.
-fn serve(argument: String) {
-    std::thread::spawn(|| {
-        std::io::stdin().lines().for_each(drop);
-        std::process::exit(0);
-    });
-    run(async move {
-        match argument.split(' ').collect::<Vec<_>>()[..] {
-            ["plain", url, arrivals, connections] => {
-                plain::serve(url, arrivals.parse().unwrap(), connections.parse().unwrap()).await;
-            }
-            ["member", url, arrivals, listen, seed, members, retention] => {
-                let retention = retention.parse().ok().map(std::time::Duration::from_secs);
-                member::serve(url, arrivals.parse().unwrap(), listen, seed, members.parse().unwrap(), retention).await;
-            }
-            _ => panic!("unknown argument {argument:?}: select measurements with ONLY"),
         }
     });
 }

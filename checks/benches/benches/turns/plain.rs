@@ -83,10 +83,10 @@ struct Service {
     arrivals: Arrivals,
 }
 
-pub(crate) async fn serve(url: &str, arrivals: u16, connections: usize) {
+pub(crate) async fn serve(url: String, arrivals: u16, connections: usize) {
     let mut idle = Vec::new();
     for _ in 0..connections {
-        let (client, connection) = connect(url, NoTls).await.unwrap();
+        let (client, connection) = connect(&url, NoTls).await.unwrap();
         tokio::spawn(connection);
         let statements = Statements::prepare(&client).await;
         idle.push((client, statements));
@@ -104,8 +104,9 @@ pub(crate) async fn serve(url: &str, arrivals: u16, connections: usize) {
 impl Service {
     async fn handle(self: Arc<Self>, request: Request) -> Result<i64, Error> {
         let Request { account, method, key, argument } = request;
+        let argument = argument.number();
         let select: Select = match &*method {
-            "add" => |all| &all.add,
+            "add" | "place" => |all| &all.add,
             "transfer" => |all| &all.transfer,
             "book" => |all| &all.book,
             "relay" => |all| &all.relay,

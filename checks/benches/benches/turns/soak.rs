@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::ACCOUNTS;
 use crate::database::Database;
 use crate::load::{Pace, Workload};
-use crate::member::{Balance, HISTORY, KIND};
+use crate::member::{Form, HISTORY, KIND, Settings};
 use crate::system::{Service, System};
 
 /// Their titles, and their decimal places. Sizes and tuples are sums over all tables.
@@ -45,7 +45,8 @@ pub(crate) async fn run() {
     println!("loaded {} rows in {:.0?}", 2 * rows * *ACCOUNTS, began.elapsed());
     let retention_seconds = setting("RETENTION_S", 60);
     let retention = Some(Duration::from_secs(retention_seconds));
-    let system = System::start(database, Service::Gristmill { members: 1, retention }).await;
+    let settings = Settings { members: 1, form: Form::Struct, retention };
+    let system = System::start(database, Service::Gristmill(settings)).await;
 
     let mut connections = system.load.connect(200).await;
     let load = system.load.run(&mut connections, Workload::Mixed { rows }, Pace::Open(rate, time));
@@ -82,14 +83,13 @@ async fn preload(database: &Database, rows: i64) {
             format!("INSERT INTO gristmill_rows SELECT prefix || {suffix}, $2 FROM unnest($1::BYTEA[]) prefix");
         database.server.session.execute(&insert, &[&prefixes, &value]).await.unwrap();
     };
-    let balance = Balance { cents: 1 }.encode_to_vec();
+    let balance = serde_json::to_vec(&1).unwrap();
 
     // Their time is in the future, so they do not expire. Their keys are evenly spaced, so new ones fall between them.
     let next_year = SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(365 * 24 * 60 * 60);
     let reply = StoredAnswer {
         answered: next_year.as_millis().try_into().unwrap(),
         hash: rand::random(),
-        reply: "google.protobuf.Int64Value".into(),
         data: balance.clone().into(),
         ..StoredAnswer::default()
     };

@@ -1,27 +1,20 @@
 //! A system under test: a database, its services, and their load.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use gristmill_benches::{OtherProcess, report};
-use gristmill_support::postgres::free_port;
-use prost::Message as _;
 use tokio::net::UdpSocket;
 
 use crate::database::Database;
 use crate::load::{Load, OPERATION_TIMEOUT, Pace, Workload};
-use crate::member::{Balance, KIND};
+use crate::member::{Form, KIND, Settings};
+use crate::role::{self, Role};
 use crate::{ACCOUNTS, plain, process};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Service {
-    Plain {
-        connections: usize,
-    },
-    /// `retention` is that of stored replies, if it is not the default.
-    Gristmill {
-        members: usize,
-        retention: Option<Duration>,
-    },
+    Plain { connections: usize },
+    Gristmill(Settings),
 }
 
 pub(crate) struct System {
@@ -57,7 +50,7 @@ pub(crate) struct Measurement {
 
 impl Service {
     pub(crate) const fn members(members: usize) -> Self {
-        Self::Gristmill { members, retention: None }
+        Self::Gristmill(Settings { members, form: Form::Struct, retention: None })
     }
 }
 
@@ -65,22 +58,20 @@ impl System {
     /// Starts the services, and increments each account once, so that it is stored and its grain is active.
     pub(crate) async fn start(database: Database, service: Service) -> Self {
         let arrivals = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let common = format!("{} {}", database.url, arrivals.local_addr().unwrap().port());
-        let arguments = match service {
+        let url = database.url.clone();
+        let port = arrivals.local_addr().unwrap().port();
+        let processes = match service {
             Service::Plain { connections } => {
                 let schema = format!("SET ROLE service; {}; RESET ROLE", plain::schema());
                 database.server.session.batch_execute(&schema).await.unwrap();
-                vec![format!("plain {common} {connections}")]
+                vec![Role::Plain { url, arrivals: port, connections }.start()]
             }
-            Service::Gristmill { members, retention } => {
-                let addresses: Vec<_> = (0..members).map(|_| format!("127.0.0.1:{}", free_port())).collect();
-                let retention = retention.map_or_else(|| "default".into(), |time| time.as_secs().to_string());
-                let argument = |own| format!("member {common} {own} {} {members} {retention}", addresses[0]);
-                addresses.iter().map(argument).collect()
+            Service::Gristmill(settings) => {
+                let role = Role::Member { url, arrivals: port, settings };
+                (0..settings.members).map(|_| role.start()).collect()
             }
         };
-        let processes: Vec<_> = arguments.iter().map(|argument| OtherProcess::start(argument)).collect();
-        let ports = processes.iter().map(|process| process.said.parse().expect("a service has not started")).collect();
+        let ports = processes.iter().map(role::port).collect();
         let system = Self { load: Load::new(ports, arrivals), service, processes, database };
         let fill = Pace::Count((*ACCOUNTS).try_into().unwrap());
         system.load.run(&mut system.load.connect(100).await, Workload::Fill, fill).await;
@@ -146,7 +137,7 @@ impl System {
         let pending = match self.service {
             Service::Plain { .. } => "SELECT count(*) FROM outbox".into(),
             // The inboxes, and the schedules with their retries.
-            Service::Gristmill { .. } => format!("num_nonnulls({}, {})", first('Q', 'R'), first('S', 'T')),
+            Service::Gristmill(_) => format!("num_nonnulls({}, {})", first('Q', 'R'), first('S', 'T')),
         };
         let began = Instant::now();
         while self.database.server.number(&pending).await > 0 {
@@ -164,10 +155,10 @@ impl System {
                 let rows = session.query("SELECT cents FROM accounts ORDER BY id", &[]).await.unwrap();
                 rows.iter().map(|row| row.get(0)).collect()
             }
-            Service::Gristmill { .. } => {
+            Service::Gristmill(settings) => {
                 let states = "SELECT data FROM gristmill_state WHERE kind = $1 ORDER BY identity::BIGINT";
                 let rows = session.query(states, &[&KIND]).await.unwrap();
-                rows.iter().map(|row| Balance::decode(row.get::<_, &[u8]>(0)).unwrap().cents).collect()
+                rows.iter().map(|row| settings.form.balance(row.get(0))).collect()
             }
         };
         let entries = self.database.server.number("SELECT count(*) FROM entries").await;
@@ -182,7 +173,7 @@ impl System {
     pub(crate) async fn stored_replies(&self) -> i64 {
         let count = match self.service {
             Service::Plain { .. } => "SELECT count(*) FROM replies",
-            Service::Gristmill { .. } => "SELECT count(*) FROM gristmill_rows WHERE key >= 'A' AND key < 'B'",
+            Service::Gristmill(_) => "SELECT count(*) FROM gristmill_rows WHERE key >= 'A' AND key < 'B'",
         };
         self.database.server.number(count).await
     }

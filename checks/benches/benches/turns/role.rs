@@ -1,0 +1,38 @@
+//! The child processes of this program.
+
+use gristmill_benches::{OtherProcess, run};
+use serde::{Deserialize, Serialize};
+
+use crate::{member, plain};
+
+/// What a child process does. Its JSON is the argument of that process.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Role {
+    Plain { url: String, arrivals: u16, connections: usize },
+    Member { url: String, arrivals: u16, settings: member::Settings },
+}
+
+impl Role {
+    /// Starts the process, and waits until it listens.
+    pub(crate) fn start(&self) -> OtherProcess {
+        OtherProcess::start(&serde_json::to_string(self).unwrap())
+    }
+
+    /// Runs in the child process, until the parent kills it or exits.
+    pub(crate) fn serve(argument: &str) {
+        let role = serde_json::from_str(argument).expect("the argument is a role: select measurements with ONLY");
+        std::thread::spawn(|| {
+            std::io::stdin().lines().for_each(drop);
+            std::process::exit(0);
+        });
+        match role {
+            Self::Plain { url, arrivals, connections } => run(plain::serve(url, arrivals, connections)),
+            Self::Member { url, arrivals, settings } => run(member::serve(url, arrivals, settings)),
+        }
+    }
+}
+
+/// Returns the port on which a child process listens.
+pub(crate) fn port(process: &OtherProcess) -> u16 {
+    process.said.parse().expect("a service has not started")
+}
