@@ -60,6 +60,11 @@ impl Database {
         Self { server: Observer::new(target.session().await).await, url: target.url.clone(), _pooler: None, own: None }
     }
 
+    /// Creates tables that belong to the services.
+    pub(crate) async fn create(&self, schema: &str) {
+        self.server.session.batch_execute(&format!("SET ROLE service; {schema}; RESET ROLE")).await.unwrap();
+    }
+
     /// Puts pgbouncer in transaction mode in front of a new server.
     pub(crate) async fn behind_pooler(self, connections: usize) -> Self {
         let pooler = Pooler::start(&self.own.as_ref().unwrap().0, "bench", connections).await.unwrap();

@@ -10,6 +10,7 @@
 //! | `ONLY` | measurement | settings and their defaults |
 //! | --- | --- | --- |
 //! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000), `TRAITS` (0) |
+//! | `topic` | a durable topic, compared with an outbox table | `REPS` (5), `SUBSCRIBERS` (1,100,10000), `DELIVERIES` (50000), `POOLS` (4,12,40) |
 //! | `members` | the database cost of 1 to 20 members, and of a pooler | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
 //! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `CALLERS` (100), `REPS` (5), `LOOP_MS` (2000) |
 //! | `backlog` | 100,000 durable calls to one grain | `REPS` (5) |
@@ -27,12 +28,15 @@ mod member;
 mod node;
 mod order;
 mod plain;
+mod pool;
 mod process;
 mod role;
 mod scaling;
 mod servers;
 mod soak;
 mod system;
+mod topic;
+mod usage;
 
 use std::sync::LazyLock;
 
@@ -58,7 +62,14 @@ fn main() {
             Ok("servers") => servers::run().await,
             Ok("backlog") => backlog::run().await,
             Ok("soak") => soak::run().await,
+            Ok("topic") => topic::run().await,
             _ => comparison::run().await,
         }
     });
+}
+
+/// Reads numbers that are separated by commas from an environment variable.
+fn list(name: &str, default: &[usize]) -> Vec<usize> {
+    let parse = |text: String| text.split(',').map(|number| number.trim().parse().expect(name)).collect();
+    std::env::var(name).map_or_else(|_| default.to_vec(), parse)
 }

@@ -4,15 +4,14 @@
 //! which rolls the statement back, and only then is the reply read. In the baseline's favour, replies never expire, and
 //! nothing polls the outbox for calls that a crashed process has left.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use deadpool_postgres::tokio_postgres::error::SqlState;
-use deadpool_postgres::tokio_postgres::types::ToSql;
-use deadpool_postgres::tokio_postgres::{Client, Error, NoTls, Row, Statement, connect};
-use tokio::sync::Semaphore;
+use deadpool_postgres::tokio_postgres::{Client, Error, Statement};
 
 use crate::ACCOUNTS;
 use crate::http::{self, Arrivals, Request};
+use crate::pool::{Pool, Prepare, Select};
 
 pub(crate) fn schema() -> String {
     format!(
@@ -36,7 +35,7 @@ struct Statements {
     reply: Statement,
 }
 
-impl Statements {
+impl Prepare for Statements {
     async fn prepare(client: &Client) -> Self {
         let prepare = async |text: &str| client.prepare(text).await.unwrap();
         let update =
@@ -73,27 +72,14 @@ impl Statements {
     }
 }
 
-/// Selects one of the statements.
-type Select = fn(&Statements) -> &Statement;
-
 struct Service {
-    /// A stack, so that a single caller always gets the server process whose caches are warm.
-    idle: Mutex<Vec<(Client, Statements)>>,
-    permits: Semaphore,
+    pool: Pool<Statements>,
     arrivals: Arrivals,
 }
 
 pub(crate) async fn serve(url: String, arrivals: u16, connections: usize) {
-    let mut idle = Vec::new();
-    for _ in 0..connections {
-        let (client, connection) = connect(&url, NoTls).await.unwrap();
-        tokio::spawn(connection);
-        let statements = Statements::prepare(&client).await;
-        idle.push((client, statements));
-    }
-    let permits = Semaphore::new(connections);
-    let arrivals = Arrivals::connect(arrivals);
-    let service = Arc::new(Service { idle: Mutex::new(idle), permits, arrivals });
+    let pool = Pool::open(&url, connections).await;
+    let service = Arc::new(Service { pool, arrivals: Arrivals::connect(arrivals) });
     let handle = move |request| {
         let service = Arc::clone(&service);
         async { service.handle(request).await.map_err(|error| format!("{error:?}")) }
@@ -105,16 +91,16 @@ impl Service {
     async fn handle(self: Arc<Self>, request: Request) -> Result<i64, Error> {
         let Request { account, method, key, argument } = request;
         let argument = argument.number();
-        let select: Select = match &*method {
+        let select: Select<Statements> = match &*method {
             "add" | "place" => |all| &all.add,
             "transfer" => |all| &all.transfer,
             "book" => |all| &all.book,
             "relay" => |all| &all.relay,
             _ => panic!("unknown method {method}"),
         };
-        let rows = match self.query(select, &[&key, &account, &argument]).await {
+        let rows = match self.pool.query(select, &[&key, &account, &argument]).await {
             Err(error) if error.code() == Some(&SqlState::UNIQUE_VIOLATION) => {
-                return Ok(self.query(|all| &all.reply, &[&key]).await?[0].get(0));
+                return Ok(self.pool.query(|all| &all.reply, &[&key]).await?[0].get(0));
             }
             other => other?,
         };
@@ -127,18 +113,9 @@ impl Service {
     /// Like a grain, the last call reports its arrival before it commits.
     async fn follow_chain(self: Arc<Self>, mut call: i64, hops: i64, last: i64) {
         for _ in 1..hops {
-            call = self.query(|all| &all.hop, &[&call]).await.unwrap()[0].get(0);
+            call = self.pool.query(|all| &all.hop, &[&call]).await.unwrap()[0].get(0);
         }
         self.arrivals.report(last);
-        self.query(|all| &all.hop, &[&call]).await.unwrap();
-    }
-
-    /// Not cancellation safe, but the load generator waits for every reply.
-    async fn query(&self, select: Select, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
-        let _permit = self.permits.acquire().await.unwrap();
-        let (client, statements) = self.idle.lock().unwrap().pop().unwrap();
-        let rows = client.query(select(&statements), values).await;
-        self.idle.lock().unwrap().push((client, statements));
-        rows
+        self.pool.query(|all| &all.hop, &[&call]).await.unwrap();
     }
 }

@@ -3,13 +3,15 @@
 use gristmill_benches::{OtherProcess, run};
 use serde::{Deserialize, Serialize};
 
-use crate::{member, plain};
+use crate::{member, plain, topic};
 
 /// What a child process does. Its JSON is the argument of that process.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Role {
     Plain { url: String, arrivals: u16, connections: usize },
     Member { url: String, arrivals: u16, settings: member::Settings },
+    Topic { url: String },
+    Outbox { url: String, connections: usize },
 }
 
 impl Role {
@@ -28,6 +30,8 @@ impl Role {
         match role {
             Self::Plain { url, arrivals, connections } => run(plain::serve(url, arrivals, connections)),
             Self::Member { url, arrivals, settings } => run(member::serve(url, arrivals, settings)),
+            Self::Topic { url } => run(topic::member::serve(url)),
+            Self::Outbox { url, connections } => run(topic::outbox::serve(url, connections)),
         }
     }
 }

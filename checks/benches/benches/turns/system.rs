@@ -9,6 +9,7 @@ use crate::database::Database;
 use crate::load::{Load, OPERATION_TIMEOUT, Pace, Workload};
 use crate::member::{Form, KIND, Settings};
 use crate::role::{self, Role};
+use crate::usage::Usage;
 use crate::{ACCOUNTS, plain, process};
 
 #[derive(Clone, Copy)]
@@ -23,15 +24,6 @@ pub(crate) struct System {
     /// Declared before the database, so that they are killed before it stops.
     processes: Vec<OtherProcess>,
     pub(crate) database: Database,
-}
-
-/// Cumulative resource usage at one time.
-pub(crate) struct Usage {
-    time: Instant,
-    database_cpu: f64,
-    service_cpu: f64,
-    wal_bytes: i64,
-    transactions: i64,
 }
 
 /// The results of one period. CPU times are in microseconds and, like the WAL, per operation. Latencies are in
@@ -62,8 +54,7 @@ impl System {
         let port = arrivals.local_addr().unwrap().port();
         let processes = match service {
             Service::Plain { connections } => {
-                let schema = format!("SET ROLE service; {}; RESET ROLE", plain::schema());
-                database.server.session.batch_execute(&schema).await.unwrap();
+                database.create(&plain::schema()).await;
                 vec![Role::Plain { url, arrivals: port, connections }.start()]
             }
             Service::Gristmill(settings) => {
@@ -184,13 +175,7 @@ impl System {
     }
 
     async fn usage(&self) -> Usage {
-        Usage {
-            time: Instant::now(),
-            database_cpu: self.database.server.cpu(),
-            service_cpu: self.processes.iter().map(|service| process::cpu(service.id())).sum(),
-            wal_bytes: self.database.server.wal_bytes().await,
-            transactions: self.database.server.transactions().await,
-        }
+        Usage::of(&self.database, &self.processes).await
     }
 }
 
