@@ -2,13 +2,16 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
-use deadpool_postgres::tokio_postgres::Client;
+use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
+use gristmill_benches::OtherProcess;
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
 use gristmill_support::target::Target;
 
 use crate::process;
+use crate::role::{self, Role};
 
 pub(crate) struct Database {
     /// The server that the services connect to.
@@ -16,6 +19,7 @@ pub(crate) struct Database {
     /// For the services. On a new server, their role is not a superuser unless there is a pooler.
     pub(crate) url: String,
     _pooler: Option<Pooler>,
+    proxy: Option<OtherProcess>,
     /// `None` for a given server.
     own: Option<(Server, Watchdog)>,
 }
@@ -51,13 +55,19 @@ impl Database {
 
         let session = server.session("bench").await;
         session.batch_execute(&format!("SET ROLE service; {ENTRIES}; RESET ROLE")).await.unwrap();
-        let url = format!("postgres://service@127.0.0.1:{}/bench?sslmode=disable", server.port);
-        Self { server: Observer::new(session).await, url, _pooler: None, own: Some((server, watchdog)) }
+        let url = service_url(server.port);
+        Self { server: Observer::new(session).await, url, _pooler: None, proxy: None, own: Some((server, watchdog)) }
     }
 
     pub(crate) async fn given(target: &Target) -> Self {
         target.connect().await.execute_batch(ENTRIES).await.unwrap();
-        Self { server: Observer::new(target.session().await).await, url: target.url.clone(), _pooler: None, own: None }
+        Self {
+            server: Observer::new(target.session().await).await,
+            url: target.url.clone(),
+            _pooler: None,
+            proxy: None,
+            own: None,
+        }
     }
 
     /// Creates tables that belong to the services.
@@ -69,6 +79,31 @@ impl Database {
     pub(crate) async fn behind_pooler(self, connections: usize) -> Self {
         let pooler = Pooler::start(&self.own.as_ref().unwrap().0, "bench", connections).await.unwrap();
         Self { url: pooler.url("bench"), _pooler: Some(pooler), ..self }
+    }
+
+    /// Puts a proxy in front of a new server, which adds this delay to each round trip. It replaces an earlier one.
+    pub(crate) fn behind_proxy(self, delay: Duration) -> Self {
+        let proxy = Role::Proxy { port: self.own.as_ref().unwrap().0.port, delay }.start();
+        Self { url: service_url(role::port(&proxy)), proxy: Some(proxy), ..self }
+    }
+
+    /// Returns the median time of an empty statement, on the way that the services take.
+    pub(crate) async fn round_trip(&self) -> Duration {
+        let (client, connection) = connect(&self.url, NoTls).await.unwrap();
+        tokio::spawn(connection);
+        let mut times = Vec::new();
+        for _ in 0..101 {
+            let began = Instant::now();
+            client.batch_execute("").await.unwrap();
+            times.push(began.elapsed());
+        }
+        times.sort_unstable();
+        times[times.len() / 2]
+    }
+
+    /// Returns the CPU time of the proxy in microseconds, or zero without one.
+    pub(crate) fn proxy_cpu(&self) -> f64 {
+        self.proxy.as_ref().map_or(0.0, |proxy| process::cpu(proxy.id()))
     }
 }
 
@@ -120,4 +155,8 @@ impl Drop for Watchdog {
         drop(self.0.kill());
         drop(self.0.wait());
     }
+}
+
+fn service_url(port: u16) -> String {
+    format!("postgres://service@127.0.0.1:{port}/bench?sslmode=disable")
 }

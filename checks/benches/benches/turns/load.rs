@@ -49,7 +49,7 @@ pub(crate) enum Pace {
     /// A closed loop for this time.
     Closed(Duration),
     /// An open loop with this many operations per second. Latency counts from the intended start, so it includes the
-    /// wait for a free caller, and about a millisecond of timer resolution.
+    /// wait for a free caller.
     Open(u32, Duration),
 }
 
@@ -82,6 +82,18 @@ pub(crate) fn loop_time() -> Duration {
     Duration::from_millis(setting("LOOP_MS", 2_000))
 }
 
+/// Waits for the intended start of an operation in an open loop, and returns the time from which its latency counts.
+///
+/// Tokio's timer is up to 2 ms late even on an idle machine, which would hide a distance of 1 ms. Any further delay
+/// counts, because the system under test may have caused it.
+pub(crate) async fn wait_for_start(intended: Instant) -> Instant {
+    if Instant::now() >= intended {
+        return intended;
+    }
+    sleep_until(intended).await;
+    Instant::now().min(intended + Duration::from_millis(2))
+}
+
 impl Load {
     pub(crate) fn new(ports: Vec<u16>, arrivals: UdpSocket) -> Self {
         let expected = Expected { balances: vec![0; *ACCOUNTS as usize], entries: 0, replies: 0, last: None };
@@ -109,8 +121,7 @@ impl Load {
                         if intended.max(now) >= began + time {
                             return;
                         }
-                        sleep_until(intended).await;
-                        intended
+                        wait_for_start(intended).await
                     }
                     _ => return,
                 };

@@ -1,9 +1,11 @@
 //! The child processes of this program.
 
+use std::time::Duration;
+
 use gristmill_benches::{OtherProcess, run};
 use serde::{Deserialize, Serialize};
 
-use crate::{member, plain, topic};
+use crate::{member, plain, proxy, topic};
 
 /// What a child process does. Its JSON is the argument of that process.
 #[derive(Serialize, Deserialize)]
@@ -12,6 +14,7 @@ pub(crate) enum Role {
     Member { url: String, arrivals: u16, settings: member::Settings },
     Topic { url: String },
     Outbox { url: String, connections: usize },
+    Proxy { port: u16, delay: Duration },
 }
 
 impl Role {
@@ -32,6 +35,7 @@ impl Role {
             Self::Member { url, arrivals, settings } => run(member::serve(url, arrivals, settings)),
             Self::Topic { url } => run(topic::member::serve(url)),
             Self::Outbox { url, connections } => run(topic::outbox::serve(url, connections)),
+            Self::Proxy { port, delay } => proxy::serve(port, delay),
         }
     }
 }

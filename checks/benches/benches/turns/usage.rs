@@ -12,6 +12,7 @@ pub(crate) struct Usage {
     pub(crate) time: Instant,
     pub(crate) database_cpu: f64,
     pub(crate) service_cpu: f64,
+    pub(crate) proxy_cpu: f64,
     pub(crate) wal_bytes: i64,
     /// Those that write.
     pub(crate) transactions: i64,
@@ -23,6 +24,7 @@ impl Usage {
             time: Instant::now(),
             database_cpu: database.server.cpu(),
             service_cpu: services.iter().map(|service| process::cpu(service.id())).sum(),
+            proxy_cpu: database.proxy_cpu(),
             wal_bytes: database.server.wal_bytes().await,
             transactions: database.server.transactions().await,
         }
