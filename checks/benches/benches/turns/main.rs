@@ -12,12 +12,13 @@
 //! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000), `TRAITS` (0) |
 //! | `topic` | a durable topic, compared with an outbox table | `REPS` (5), `SUBSCRIBERS` (1,100,10000), `DELIVERIES` (50000), `POOLS` (4,12,40) |
 //! | `distance` | the comparison with plain SQL, with a delay before the database | `REPS` (5), `LOOP_MS` (2000), `DISTANCES_MS` (1,5), `RATE` (1000) |
+//! | `restart` | a rolling restart with a million active grains | `REPS` (1), `LOOP_MS` (2000), `GRAINS` (1000000), `MEMBERS` (3), `RATE` (2000), `GRACE_S` (8) |
 //! | `members` | the database cost of 1 to 20 members, and of a pooler | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
 //! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `CALLERS` (100), `REPS` (5), `LOOP_MS` (2000) |
 //! | `backlog` | 100,000 durable calls to one grain | `REPS` (5) |
 //! | `soak` | a steady load on a large table | `SOAK_S` (1800), `RATE` (1000), `ROWS` (10000000), `RETENTION_S` (60) |
 //!
-//! `GRAINS` (10000) is the number of accounts.
+//! Elsewhere, `GRAINS` (10000) is the number of accounts.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // reports by failing
 
 mod backlog;
@@ -33,6 +34,7 @@ mod plain;
 mod pool;
 mod process;
 mod proxy;
+mod restart;
 mod role;
 mod scaling;
 mod servers;
@@ -67,6 +69,7 @@ fn main() {
             Ok("soak") => soak::run().await,
             Ok("topic") => topic::run().await,
             Ok("distance") => distance::run().await,
+            Ok("restart") => restart::run().await,
             _ => comparison::run().await,
         }
     });
