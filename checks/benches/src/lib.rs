@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a benchmark reports by failing
 
 pub mod bare;
+mod order;
 
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -20,6 +21,8 @@ use std::time::{Duration, Instant};
 use gristmill::{
     Call, Cluster, ClusterActor, ClusterConfig, ClusterContext, Grain, GrainContext, GrainError, Kind, Reply,
 };
+
+pub use self::order::Order;
 
 /// The size of every payload in bytes.
 pub const PAYLOAD: usize = 64;

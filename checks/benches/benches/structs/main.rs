@@ -2,7 +2,8 @@
 //!
 //! | `ONLY` | measurement |
 //! | --- | --- |
-//! | `in memory`, `read` | remote calls with a small message |
+//! | `in memory`, `read` | remote calls with one integer |
+//! | `ten fields` | the same, with a struct as the argument of the change and as the result of the read |
 //! | `durable` | changes that are committed |
 //! | `waiting` | reads that each wait for 10 ms, from 100 callers of one grain |
 //! | `size` | a change of a state of 100 bytes to 1 MB, and of a collection with the same entries |
@@ -16,7 +17,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use gristmill::storage::{MemoryStorage, PostgresStorage};
 use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Collection, GrainContext, GrainError, Kind, State, Turn};
-use gristmill_benches::{IN_FLIGHT, Number, OtherProcess, argument, calls, compare_calls, run, say, wanted};
+use gristmill_benches::{IN_FLIGHT, Number, Order, OtherProcess, argument, calls, compare_calls, run, say, wanted};
 use gristmill_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -27,6 +28,8 @@ const GRAINS: usize = 1_000;
 trait TraitCounter {
     async fn add(&mut self, amount: u64) -> Result<u64, GrainError>;
     async fn get(&self) -> Result<u64, GrainError>;
+    async fn place(&mut self, order: Order) -> Result<u64, GrainError>;
+    async fn order(&self) -> Result<Order, GrainError>;
     async fn store(&mut self, amount: u64, turn: &Turn) -> Result<u64, GrainError>;
 }
 
@@ -51,6 +54,14 @@ impl TraitCounter for Sum {
         Ok(self.0)
     }
 
+    async fn place(&mut self, order: Order) -> Result<u64, GrainError> {
+        self.add(order.cents.unsigned_abs()).await
+    }
+
+    async fn order(&self) -> Result<Order, GrainError> {
+        Ok(Order::new(self.0.cast_signed()))
+    }
+
     async fn store(&mut self, amount: u64, _: &Turn) -> Result<u64, GrainError> {
         self.1.save(|sum| sum.value += amount).await?;
         Ok(self.1.value)
@@ -65,6 +76,10 @@ impl Tally {
     fn add(&mut self, amount: u64) -> u64 {
         self.0 += amount;
         self.0
+    }
+
+    fn place(&mut self, order: Order) -> u64 {
+        self.add(order.cents.unsigned_abs())
     }
 }
 
@@ -99,6 +114,10 @@ impl Counter {
 
     fn get(&self) -> u64 {
         self.sum
+    }
+
+    fn order(&self) -> Order {
+        Order::new(self.sum.cast_signed())
     }
 
     async fn wait(&self, milliseconds: u64) -> u64 {
@@ -153,13 +172,22 @@ async fn compare_forms(context: &ClusterContext) {
     let name = |index: usize| index.to_string();
     let old = |index| TraitCounterClient::new(context, name(index));
     let counter = |index| CounterClient::new(context, name(index));
-    let new = callers(GRAINS, |index| TallyClient::new(context, name(index)), async |it| it.add(1).await.unwrap());
+    let tally = |index| TallyClient::new(context, name(index));
+    let new = callers(GRAINS, tally, async |it| it.add(1).await.unwrap());
     let baseline = callers(GRAINS, old, async |it| it.add(1).await.unwrap());
     compare_calls(&IN_FLIGHT, ("struct in memory", new), ("trait in memory", baseline)).await;
 
     let new = callers(GRAINS, counter, async |it| it.get().await.unwrap());
     let baseline = callers(GRAINS, old, async |it| it.get().await.unwrap());
     compare_calls(&IN_FLIGHT, ("struct read", new), ("trait read", baseline)).await;
+
+    let new = callers(GRAINS, tally, async |it| it.place(Order::new(1)).await.unwrap());
+    let baseline = callers(GRAINS, old, async |it| it.place(Order::new(1)).await.unwrap());
+    compare_calls(&IN_FLIGHT, ("struct takes ten fields", new), ("trait takes ten fields", baseline)).await;
+
+    let new = callers(GRAINS, counter, async |it| it.order().await.unwrap());
+    let baseline = callers(GRAINS, old, async |it| it.order().await.unwrap());
+    compare_calls(&IN_FLIGHT, ("struct returns ten fields", new), ("trait returns ten fields", baseline)).await;
 
     for (grains, in_flight) in [(GRAINS, &[1, 100][..]), (1, &[100])] {
         let old = |index| TraitCounterClient::new(context, format!("durable {index}"));

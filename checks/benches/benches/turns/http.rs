@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::order::Order;
+use gristmill_benches::Order;
 
 #[derive(Clone)]
 pub(crate) struct Request {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::ACCOUNTS;
 use crate::http::{Argument, Connection, Request};
-use crate::order::Order;
+use gristmill_benches::Order;
 
 /// The time after which an operation counts as lost.
 pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);

@@ -29,7 +29,6 @@ mod http;
 mod load;
 mod member;
 mod node;
-mod order;
 mod plain;
 mod pool;
 mod process;

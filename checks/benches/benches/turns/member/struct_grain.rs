@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{DEADLINE, HISTORY};
 use crate::ACCOUNTS;
 use crate::http::{Argument, Arrivals, Request};
-use crate::order::Order;
+use gristmill_benches::Order;
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Account {

@@ -8,7 +8,7 @@ use prost::Message as _;
 use super::{DEADLINE, HISTORY};
 use crate::ACCOUNTS;
 use crate::http::{Argument, Arrivals, Request};
-use crate::order::Order;
+use gristmill_benches::Order;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Balance {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::tally::{self, Tally};
 use crate::http::{self, Argument, Request};
 use crate::node;
-use crate::order::Order;
+use gristmill_benches::Order;
 
 pub(super) const KIND: &str = "subscriber";
 

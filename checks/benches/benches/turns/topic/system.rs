@@ -14,9 +14,9 @@ use super::{member, outbox};
 use crate::database::Database;
 use crate::http::{Argument, Connection, Request};
 use crate::load::OPERATION_TIMEOUT;
-use crate::order::Order;
 use crate::role::{self, Role};
 use crate::usage::Usage;
+use gristmill_benches::Order;
 
 const CALLERS: usize = 100;
 

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Its JSON has about 200 bytes. Only a trait grain uses the protobuf encoding.
+/// A message of ten fields. Its JSON has about 200 bytes. Only a trait grain uses the protobuf encoding.
 #[derive(Clone, PartialEq, Serialize, Deserialize, prost::Message)]
-pub(crate) struct Order {
+pub struct Order {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(string, tag = "2")]
@@ -13,8 +13,9 @@ pub(crate) struct Order {
     product: String,
     #[prost(uint32, tag = "4")]
     quantity: u32,
+    /// The only field that a grain uses.
     #[prost(int64, tag = "5")]
-    pub(crate) cents: i64,
+    pub cents: i64,
     #[prost(string, tag = "6")]
     currency: String,
     #[prost(string, tag = "7")]
@@ -33,9 +34,11 @@ impl prost::Name for Order {
 }
 
 impl Order {
-    pub(crate) fn new(cents: i64) -> Self {
+    /// Creates an order with this total.
+    #[must_use]
+    pub fn new(cents: i64) -> Self {
         Self {
-            id: rand::random::<u32>().into(),
+            id: 2_718_281_828,
             customer: "alice@example.com".into(),
             product: "green tea, 250 g".into(),
             quantity: 3,
