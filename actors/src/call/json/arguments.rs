@@ -176,7 +176,8 @@ pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, Strin
     if json == NO_ARGUMENTS {
         return A::finish(A::Slots::default(), names);
     }
-    let mut deserializer = serde_json::Deserializer::from_slice(json);
+    // Validating the UTF-8 at once is faster than `from_slice`, which validates each string and key.
+    let mut deserializer = serde_json::Deserializer::from_str(str::from_utf8(json).map_err(|error| error.to_string())?);
     let mut current = None;
     let slots = deserializer.deserialize_map(Object::<A> { names, current: &mut current, arguments: PhantomData });
     match (slots.and_then(|slots| deserializer.end().map(|()| slots)), current) {
