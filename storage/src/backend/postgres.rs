@@ -35,6 +35,7 @@ mod failure;
 mod index;
 mod pool;
 mod recovery;
+mod round_trip;
 mod schema;
 mod sequence;
 mod sharing;
@@ -194,7 +195,8 @@ impl PostgresStorage {
     }
 
     async fn with(connections: ConnectionPool, distributes: bool) -> Result<Self, StorageError> {
-        let database = Arc::new(Database { connections, check_requested: Arc::default() });
+        let database =
+            Arc::new(Database { connections, check_requested: Arc::default(), round_trip: Default::default() });
         let engine = Engine::of(&database).await.map_err(as_failed)?;
         Self::set_up(database, engine.clone(), distributes).await.map_err(|error| engine.explain(as_failed(error)))
     }

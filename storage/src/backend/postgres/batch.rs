@@ -239,8 +239,10 @@ impl<B: Batching> CompartmentBatcher<B> {
         }
 
         let batch = Batch { batching: Arc::clone(&self.batching), requests };
+        let sent = Instant::now();
         let error = match self.database.send(lease, &batch).await {
             Ok(responses) => {
+                self.record_response(sent);
                 for (caller, response) in callers.into_iter().zip(responses) {
                     let _ = caller.item.send(BatchOutcome::Done(Ok(response)));
                 }
@@ -255,6 +257,15 @@ impl<B: Batching> CompartmentBatcher<B> {
         };
         for caller in callers {
             let _ = caller.item.send(BatchOutcome::Done(Err(error.clone())));
+        }
+    }
+
+    fn record_response(&self, sent: Instant) {
+        let now = Instant::now();
+        let round_trip = lock(&self.database.round_trip).record(now - sent, now);
+        // Reads could otherwise take the connections that commits need.
+        if B::ACCESS == Access::Write {
+            self.lock().set_round_trip(round_trip);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Runs work on pooled connections, retries it where that is safe, and monitors abandoned transactions.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use gristmill_messages::logging;
@@ -13,6 +13,7 @@ use super::failure::{Failure, Fault, Suspicion};
 use super::pool::abandoned::CHECK_INTERVAL;
 use super::pool::bulkhead::Demand;
 use super::pool::{ConnectionPool, Lease};
+use super::round_trip::RoundTrip;
 use super::statement::{Access, Statement, Values, Work};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -29,6 +30,7 @@ pub(super) struct Database {
     pub(super) connections: ConnectionPool,
     /// Wakes the task of [`recovery`](super::recovery).
     pub(super) check_requested: Arc<Notify>,
+    pub(super) round_trip: Mutex<RoundTrip>,
 }
 
 impl Database {

@@ -1,7 +1,7 @@
 //! Decides which requests form the next batch, and how many batches are in flight. It performs no I/O.
 //!
 //! Normally one batch is in flight, and the requests that arrive meanwhile form the next. Another sender starts only if
-//! a full batch is waiting, or if all senders are stalled.
+//! a full batch is waiting, if all senders are stalled, or if the database is far away.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,6 +17,11 @@ pub(super) const BATCH_WEIGHT: usize = 1 << 12;
 
 /// The time after which a sender that waits for a connection or a response no longer holds up the queue.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// Each part of the round-trip time that is this long allows one more batch in flight. A distant database then gets no
+/// more transactions per second than a near one, and a request need not wait for the round trip of another.
+const ROUND_TRIP_PER_BATCH: Duration = Duration::from_micros(500);
+const MAX_OVERLAPPING: usize = 6;
 
 /// The linger time is the queueing delay of the database, times the number of members divided by this, up to a limit.
 const MEMBERS_PER_LINGER: usize = 6;
@@ -38,6 +43,8 @@ pub(super) struct BatchQueue<T> {
     weight: usize,
     senders: Vec<SenderState>,
     next_sender: u64,
+    /// The number of batches that may be in flight even if they are not full.
+    overlapping: usize,
     latency: Latency,
     /// The last batch had several requests, or others arrived while it was in flight.
     is_busy: bool,
@@ -77,6 +84,7 @@ impl<T> Default for BatchQueue<T> {
             weight: 0,
             senders: Vec::new(),
             next_sender: 0,
+            overlapping: 1,
             latency: Latency { average: Duration::ZERO, lowest: STALL_TIMEOUT },
             is_busy: false,
             is_watched: false,
@@ -190,6 +198,11 @@ impl<T> BatchQueue<T> {
         if is_useful && linger >= Duration::from_millis(1) { linger } else { Duration::ZERO }
     }
 
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        let parts = round_trip.as_micros() / ROUND_TRIP_PER_BATCH.as_micros();
+        self.overlapping = usize::try_from(parts).unwrap_or(usize::MAX).clamp(1, MAX_OVERLAPPING);
+    }
+
     pub(super) fn remove_sender(&mut self, id: u64) {
         self.senders.retain(|sender| sender.id != id);
     }
@@ -205,7 +218,9 @@ impl<T> BatchQueue<T> {
     fn needs_sender(&self, now: Instant) -> bool {
         let active = || self.senders.iter().filter(|sender| now - sender.since < STALL_TIMEOUT);
         let full_batches = self.weight / BATCH_WEIGHT + self.retries.len() / 2;
-        !self.is_empty() && (active().next().is_none() || full_batches > active().filter(|it| !it.has_batch).count())
+        let available = active().filter(|sender| !sender.has_batch).count();
+        let may_overlap = available == 0 && active().count() < self.overlapping;
+        !self.is_empty() && (may_overlap || full_batches > available)
     }
 }
 
@@ -257,6 +272,24 @@ mod tests {
             [queue.add_sender(now + STALL_TIMEOUT, 1), queue.add_sender(now + STALL_TIMEOUT, 3)],
             [None, Some(3)]
         );
+    }
+
+    #[test]
+    fn batches_overlap_as_far_as_the_database_is_away() {
+        let in_flight = |round_trip| {
+            let mut queue = BatchQueue::default();
+            let now = Instant::now();
+            queue.set_round_trip(round_trip);
+            let mut batches = 0;
+            for request in 0..10 {
+                push(&mut queue, request..request + 1, None);
+                let Some(sender) = queue.add_sender(now, 10) else { continue };
+                assert_eq!(queue.add_sender(now, 10), None, "one sender takes all that waits");
+                batches += usize::from(!take(&mut queue, sender, now).is_empty());
+            }
+            batches
+        };
+        assert_eq!([MILLISECOND * 9 / 10, MILLISECOND, MILLISECOND * 100].map(in_flight), [1, 2, MAX_OVERLAPPING]);
     }
 
     #[test]
