@@ -34,7 +34,7 @@ impl Driver {
         Arc::clone(self.lock().subscriptions.get_or_insert_default())
     }
 
-    /// Makes the next message of a live topic read the subscription again.
+    /// Makes the next message of a topic read the subscription again.
     #[cfg(feature = "serde")]
     pub(crate) fn forget_subscription(&self, topic: &ClusterIdentity) {
         if let Some(cache) = &self.lock().subscriptions {
@@ -72,7 +72,11 @@ impl Driver {
             return Ok(SubscriberState::default());
         }
         let deferred = if published.attempt() == Attempt::Probe { self.deferred_number(topic).await? } else { None };
-        let position = self.position_in(topic).await?;
+        let highest = self.subscriptions().highest(&topic.identity);
+        let position = match highest.filter(|highest| published.is_new_after(*highest, wall_clock())) {
+            Some(upper_bound) => Some(upper_bound),
+            None => self.position_in(topic).await?,
+        };
         let activated = self.lock().machine.activated().unwrap_or_else(wall_clock);
         Ok(SubscriberState { position, deferred, activated })
     }
@@ -103,12 +107,15 @@ impl Driver {
         published: Published,
         state: SubscriberState,
     ) -> Result<Envelope, Result<Reply, GrainError>> {
-        let cache = published.live.map(|_| self.subscriptions());
+        let cache = self.subscriptions();
+        if let Some(position) = state.position {
+            cache.raise_highest(&published.topic.identity, position.max(published.entry.number));
+        }
         let mut inner = self.lock();
         let trace = published.entry.trace.as_str().into();
         let turn = inner.turn.get_or_insert_default();
-        let admission = match cache {
-            Some(cache) => Ok(cache.admit(published, &self.grain)),
+        let admission = match published.live {
+            Some(_) => Ok(cache.admit(published, &self.grain)),
             None => published.admit(&self.grain, state, wall_clock(), &mut turn.transaction),
         };
         let call = match admission.map_err(|limit| Err(GrainError::internal(limit)))? {
@@ -127,6 +134,8 @@ impl Driver {
         message: &DeferredMessage,
         position: Result<Option<u64>, GrainError>,
     ) -> Result<Option<Envelope>, GrainError> {
+        // Its turn moves the position, even if the handler refuses.
+        self.subscriptions().forget_highest(&message.topic.identity);
         let mut inner = self.lock();
         let call = inner.machine.running_call().cloned().unwrap_or_default();
         let turn = inner.turn.get_or_insert_default();

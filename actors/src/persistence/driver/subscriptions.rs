@@ -1,4 +1,4 @@
-//! What an activation remembers of its subscriptions to at-most-once topics, so that a message needs no storage.
+//! What an activation remembers of its subscriptions, so that most messages need no read.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,8 +13,10 @@ pub(crate) struct SubscriptionCache(Mutex<CacheState>);
 
 #[derive(Default)]
 struct CacheState {
-    /// By the name of the topic's grain.
+    /// The at-most-once topics, by the name of the topic's grain.
     topics: BTreeMap<String, Status>,
+    /// The highest number that was seen of each stored topic: see [`Published::is_new_after`].
+    highest: BTreeMap<String, u64>,
     last_update: u64,
 }
 
@@ -65,6 +67,24 @@ impl SubscriptionCache {
     #[cfg(feature = "serde")]
     pub(super) fn forget(&self, topic: &str) {
         lock(&self.0).topics.remove(topic);
+        self.forget_highest(topic);
+    }
+
+    pub(super) fn highest(&self, topic: &str) -> Option<u64> {
+        lock(&self.0).highest.get(topic).copied()
+    }
+
+    pub(super) fn raise_highest(&self, topic: &str, number: u64) {
+        let all = &mut lock(&self.0).highest;
+        if let Some(highest) = all.get_mut(topic) {
+            *highest = number.max(*highest);
+        } else {
+            all.insert(topic.into(), number);
+        }
+    }
+
+    pub(super) fn forget_highest(&self, topic: &str) {
+        lock(&self.0).highest.remove(topic);
     }
 
     pub(super) fn admit(&self, published: Published, grain: &ClusterIdentity) -> Admission {

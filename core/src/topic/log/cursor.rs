@@ -28,7 +28,7 @@ const MAX_DELAY: u64 = 5_000;
 const UNANSWERED_DELAY: u64 = 1_000;
 
 /// The time without an answer after which a message is deferred.
-const SILENCE_TIMEOUT: u64 = 10_000;
+pub(super) const SILENCE_TIMEOUT: u64 = 10_000;
 
 /// The length to which the reason of a dead letter is truncated.
 const MAX_REASON_BYTES: usize = 4_096;

@@ -3,6 +3,7 @@
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
+use super::cursor::SILENCE_TIMEOUT;
 use super::format::{Attempt, LiveNumber, Published};
 use crate::transaction::keys::Table;
 use crate::transaction::subscription::{DeferredMessage, SubscriberKeys, deferred_id, set_number};
@@ -101,6 +102,19 @@ impl Published {
         }
         *last = next;
         Admission::Run(self.into_handler_call(grain))
+    }
+
+    /// Whether the grain can [admit](Self::admit) the message without reading its position. `highest` is the highest
+    /// position or number that this activation has seen since it has last found the grain subscribed.
+    ///
+    /// The first message of a delivery needs only an upper bound of the position. Others than the grain move the
+    /// position only past a deferred message, and a first attempt that has not failed here is deferred only when it is
+    /// old.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_new_after(&self, highest: u64, now: u64) -> bool {
+        let is_recent = now.abs_diff(self.entry.published) < SILENCE_TIMEOUT / 2;
+        self.attempt() == Attempt::First && self.after == 0 && self.entry.number > highest && is_recent
     }
 
     /// False for a probe and for a rejection.

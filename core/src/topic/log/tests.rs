@@ -568,6 +568,19 @@ fn pending_unsubscription_hides_a_pending_position() {
 }
 
 #[test]
+fn only_a_recent_first_attempt_needs_no_position() {
+    let entry = Entry { number: 8, published: 1_000, ..entry(0, true) };
+    let first = Published::new(&topic(), &Subscription::default(), entry);
+    assert!(first.is_new_after(7, 1_000));
+    assert!(!first.is_new_after(8, 1_000), "it may be a duplicate");
+    assert!(!first.is_new_after(7, 6_000), "an operator may have discarded it");
+    assert!(!Published { after: 7, ..first.clone() }.is_new_after(7, 1_000), "its predecessor may have failed");
+    for attempt in [Attempt::Repeated, Attempt::Probe] {
+        assert!(!Published { attempt: attempt.into(), ..first.clone() }.is_new_after(7, 1_000));
+    }
+}
+
+#[test]
 fn stored_bytes_never_change() {
     let mut world = World::new(0, None);
     world.subscribe(0);
