@@ -28,6 +28,7 @@ mod deletion;
 mod divergence;
 mod failures;
 mod journal;
+mod map;
 mod message;
 mod order;
 mod pending;
@@ -45,6 +46,8 @@ pub use self::journal::{DroppedResult, Journal, MAX_JOURNAL_BYTES, Replay};
 pub use self::message::{Divergence, Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step, StepKind};
 pub use self::order::StepOrder;
 pub use self::pending::PendingJob;
+#[doc(hidden)]
+pub use self::plan::Planner;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Runners};
 pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;

@@ -43,7 +43,7 @@ impl Jobs {
     /// Ends the jobs that a deleting turn has cancelled, and returns those to replay before their fallbacks are sent.
     pub fn begin_deletion<S>(&self, grain: &ClusterIdentity, transaction: &mut Transaction<S>) -> Vec<JobId> {
         let mut falling_back = Vec::new();
-        for (id, job) in &self.jobs {
+        for (id, job) in self.jobs.iter() {
             let has_fallback = job.call.or.as_ref().is_some_and(|fallback| !fallback.is_for(grain));
             let has_ended = transaction.rows.get(&keys::jobs(grain, &[b"C", id])) == Some(&RowChange::Clear);
             if is_cancelled(job, transaction) {

@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::mem::take;
 
 use gristmill_messages::MemberId;
 
@@ -36,6 +37,23 @@ pub struct Plan {
     pub next: Option<u64>,
 }
 
+/// Makes the plans of one activation. Each looks only at the jobs that have changed, unless a time has come.
+#[derive(Debug, Default)]
+pub struct Planner {
+    running: BTreeSet<JobId>,
+    /// The attempts that have ended since the last plan.
+    ended: BTreeSet<JobId>,
+    last: Option<LastPlan>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LastPlan {
+    /// The number of changes that its jobs had.
+    changes: u64,
+    made: u64,
+    next: Option<u64>,
+}
+
 enum Loss {
     Crashed,
     Silent,
@@ -56,9 +74,29 @@ impl Runners {
     /// `jobs` must be stored, and include the end of every attempt that is not `running` any longer.
     #[must_use]
     pub fn plan(&self, jobs: &Jobs, running: &BTreeSet<JobId>, now: u64, is_alive: &dyn Fn(MemberId) -> bool) -> Plan {
-        let abort = running.iter().filter(|job| !jobs.jobs.contains_key(*job)).cloned().collect();
-        let mut plan = Plan { abort, ..Plan::default() };
-        for (id, job) in jobs.jobs.iter().filter(|(id, _)| !running.contains(*id)) {
+        let removed = running.iter().filter(|job| !jobs.jobs.contains_key(*job));
+        self.plan_for(jobs.jobs.keys().chain(removed), jobs, running, now, is_alive)
+    }
+
+    /// Like [`plan`](Self::plan), for some of the jobs.
+    fn plan_for<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a JobId>,
+        jobs: &Jobs,
+        running: &BTreeSet<JobId>,
+        now: u64,
+        is_alive: &dyn Fn(MemberId) -> bool,
+    ) -> Plan {
+        let mut plan = Plan::default();
+        for id in ids {
+            let job = match (jobs.jobs.get(id), running.contains(id)) {
+                (Some(job), false) => job,
+                (None, true) => {
+                    plan.abort.push(id.clone());
+                    continue;
+                }
+                (Some(_), true) | (None, false) => continue,
+            };
             let next = match job.progress.runner.filter(|runner| *runner != self.me) {
                 Some(other) => {
                     plan.needs_wake_up |= self.loss(other, now, is_alive).is_some();
@@ -112,5 +150,38 @@ impl Runners {
         }
         let last_heard = self.heard.get(&runner).copied().unwrap_or(self.activated);
         (now.abs_diff(last_heard) > HEARTBEAT_TIMEOUT).then_some(Loss::Silent)
+    }
+}
+
+impl Planner {
+    /// Records the end of an attempt that a plan has started.
+    pub fn attempt_ended(&mut self, job: JobId) {
+        self.running.remove(&job);
+        self.ended.insert(job);
+    }
+
+    /// Whether the last plan has seen all changes of these jobs that matter to a plan.
+    #[must_use]
+    pub fn has_seen(&self, jobs: &Jobs) -> bool {
+        self.last.is_some_and(|last| last.changes == jobs.jobs.changes())
+    }
+
+    /// Like [`Runners::plan`], but it names each attempt to abort, and each lost runner, only when that is new or a
+    /// time has come. `jobs` must descend from those of the last plan.
+    #[must_use]
+    pub fn plan(&mut self, runners: &Runners, jobs: &Jobs, now: u64, is_alive: &dyn Fn(MemberId) -> bool) -> Plan {
+        let mut candidates = take(&mut self.ended);
+        let last = self.last.filter(|last| last.made <= now && last.next.is_none_or(|next| now < next));
+        let plan = match last.and_then(|last| jobs.jobs.changed_since(last.changes)) {
+            Some(changed) => {
+                candidates.extend(changed.cloned());
+                let plan = runners.plan_for(candidates.iter(), jobs, &self.running, now, is_alive);
+                Plan { next: plan.next.into_iter().chain(last.and_then(|last| last.next)).min(), ..plan }
+            }
+            None => runners.plan(jobs, &self.running, now, is_alive),
+        };
+        self.running.extend(plan.start.iter().cloned());
+        self.last = Some(LastPlan { changes: jobs.jobs.changes(), made: now, next: plan.next });
+        plan
     }
 }

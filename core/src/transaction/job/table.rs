@@ -1,7 +1,7 @@
 //! The jobs of a grain, and how turns change them.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -14,6 +14,7 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
 use super::failures::{CRASHED, FailingJob, Failures};
+use super::map::JobMap;
 use super::message::{Divergence, JobId, Message, Position, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::outcome::CallEvent;
@@ -31,10 +32,10 @@ pub const WAKE_INTERVAL: u64 = 10_000;
 /// The backoff of a held job stops growing at this many failures, so that it resumes within a minute of a deploy.
 const MAX_HELD_FAILURES: u32 = 6;
 
-/// The jobs of a grain that have not ended. A turn changes a clone.
+/// The jobs of a grain that have not ended. A turn changes a clone, whose cost does not depend on their number.
 #[derive(Debug, Clone, Default)]
 pub struct Jobs {
-    pub(super) jobs: BTreeMap<JobId, StartedJob>,
+    pub(super) jobs: JobMap<StartedJob>,
     /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`], and it has not run yet.
     is_watched: bool,
 }
@@ -119,7 +120,7 @@ impl Jobs {
     pub fn load(grain: &ClusterIdentity, rows: Rows) -> Result<Self, JobError> {
         let rows = BTreeMap::from_iter(rows);
         let calls = keys::prefixed(keys::jobs(grain, &[b"C"]));
-        let mut jobs = BTreeMap::new();
+        let mut jobs = JobMap::default();
         for (key, row) in rows.range(calls) {
             let job = StartedJob::decode(grain, row, &rows)
                 .ok_or_else(|| JobError::Malformed(format!("{}", key.escape_ascii())))?;
@@ -261,7 +262,8 @@ impl Jobs {
             Some(Request::Failed(error)) => self.fail(&job, error, &failed_steps, divergence, turn),
             Some(Request::Recovered(())) => self.reset_failures(&job, turn),
             Some(Request::Heartbeat(heartbeat)) => {
-                let ended = self.claimed_by(runner).filter(|job| !heartbeat.running.contains(job));
+                let running = BTreeSet::from_iter(heartbeat.running);
+                let ended = self.claimed_by(runner).filter(|job| !running.contains(*job));
                 for job in ended.cloned().collect::<Vec<_>>() {
                     self.change(&job, turn, |progress| progress.runner = None);
                 }
@@ -365,8 +367,13 @@ impl Jobs {
 
     pub(super) fn change<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>, change: impl FnOnce(&mut Progress)) {
         let Some(StartedJob { progress, .. }) = self.jobs.get_mut(id) else { return };
+        let before = *progress;
         change(progress);
         turn.put(keys::jobs(turn.grain, &[b"P", id]), RowChange::Set(encoded(progress)));
+        // A plan depends on nothing else, so a step needs no new one.
+        if progress.runner != before.runner || progress.retry_at != before.retry_at {
+            self.jobs.list_change(id.clone());
+        }
         self.watch(turn);
     }
 
@@ -458,9 +465,10 @@ impl Jobs {
     }
 
     fn remove<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
-        if self.jobs.remove(id).is_some_and(|job| job.failures.is_some()) {
+        if self.failures(id).is_some() {
             turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Clear);
         }
+        self.jobs.remove(id);
         for row in [b"C", b"P"] {
             turn.put(keys::jobs(turn.grain, &[row, id]), RowChange::Clear);
         }

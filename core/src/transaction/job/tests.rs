@@ -365,6 +365,74 @@ fn failed_attempt_is_retried_after_a_backoff() {
 }
 
 #[test]
+fn step_needs_no_plan_but_a_failure_does() {
+    let mut grain = Grain::with(call());
+    let runners = Runners::new(OLD, NOW);
+    let mut planner = Planner::default();
+    assert_eq!(planner.plan(&runners, &grain.jobs, NOW, &|_| true), starts());
+    grain.request(OLD, 0, record());
+    assert!(planner.has_seen(&grain.jobs));
+    grain.request(OLD, 1, Request::Failed("timeout".into()));
+    assert!(!planner.has_seen(&grain.jobs));
+}
+
+#[test]
+fn planner_polls_a_runner_after_the_clock_has_gone_back() {
+    let grain = Grain::with(call()).moved();
+    let runners = Runners::new(NEXT, NOW);
+    let mut planner = Planner::default();
+    for now in [NOW, NOW - 5_000] {
+        assert_eq!(planner.plan(&runners, &grain.jobs, now, &|_| true).next, Some(now + HEARTBEAT_INTERVAL));
+    }
+}
+
+proptest::proptest! {
+    /// Several changes may fall between two plans, and more than the map lists.
+    #[test]
+    fn planner_agrees_with_a_plan_of_all_jobs(inputs in proptest::collection::vec((0..8_u8, 0..12_u8), 0..200)) {
+        let mut grain = Grain { me: OLD, now: NOW, ..Grain::default() };
+        let runners = Runners::new(OLD, NOW);
+        let mut planner = Planner::default();
+        let mut running = BTreeSet::new();
+        let mut aborted = BTreeSet::new();
+        for (input, number) in inputs {
+            let job = JobId::from(vec![number; 16]);
+            let position = grain.jobs.get(&job).map(|(_, position)| position);
+            let request = match (input, position) {
+                (0 | 1, None) => {
+                    grain.turn(|jobs, turn| jobs.start(StoredCall { id: job, ..call() }, turn).unwrap());
+                    continue;
+                }
+                (0, Some(_)) => record(),
+                (1, Some(_)) => Request::Failed("timeout".into()),
+                (2, Some(_)) => Request::Discard(()),
+                (3 | 4, _) if running.remove(&job) => {
+                    aborted.remove(&job);
+                    planner.attempt_ended(job);
+                    continue;
+                }
+                _ => {
+                    grain.now += u64::from(number) * 50;
+                    let expected = runners.plan(&grain.jobs, &running, grain.now, &|_| true);
+                    let plan = planner.plan(&runners, &grain.jobs, grain.now, &|_| true);
+                    aborted.extend(plan.abort.iter().cloned());
+                    assert_eq!(plan.start, expected.start);
+                    assert!(plan.abort.iter().all(|job| expected.abort.contains(job)));
+                    assert!(expected.abort.iter().all(|job| aborted.contains(job)));
+                    assert!(plan.next.unwrap_or(u64::MAX) <= expected.next.unwrap_or(u64::MAX));
+                    assert!(plan.next.is_none_or(|next| next > grain.now));
+                    running.extend(plan.start);
+                    continue;
+                }
+            };
+            let position = position.unwrap_or_default();
+            let message = Message { runner: OLD, job, position, request: Some(request), ..Message::default() };
+            grain.turn(|jobs, turn| jobs.apply(message, turn));
+        }
+    }
+}
+
+#[test]
 fn waiting_job_is_woken_at_its_deadline_or_by_a_save() {
     let mut grain = Grain::with(call());
     let deadline = NOW + 60_000;
