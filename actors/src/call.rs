@@ -12,6 +12,8 @@ pub(crate) mod json;
 pub(crate) mod metadata;
 pub(crate) mod other_codes;
 pub(crate) mod outcome;
+#[cfg(feature = "serde")]
+pub(crate) mod queued_read;
 pub(crate) mod request_error;
 pub(crate) mod reserved;
 mod running;

@@ -124,7 +124,7 @@ pub(crate) struct Node {
     pub(crate) permits: Permits,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
-    pub(crate) reads: crate::runtime::work_queue::WorkQueue,
+    pub(crate) reads: crate::runtime::work_queue::WorkQueue<crate::call::queued_read::QueuedRead>,
     /// The runtime on which the node was started and its grains run.
     pub(crate) runtime: Handle,
     /// The blocks of the members in the view's block list. Written only by the member list, before the view.

@@ -12,6 +12,8 @@ pub(crate) mod inspect;
 pub(crate) mod query;
 
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
+#[cfg(feature = "serde")]
+pub(crate) use self::driver::Watched;
 pub(crate) use self::driver::deletion::DeletingTurn;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::deletion::DeletionHooks;

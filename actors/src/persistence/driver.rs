@@ -38,6 +38,8 @@ use self::deletion::DeletionHooks;
 use self::footprint::Footprint;
 use self::io::Io;
 use self::permit::{MessageQueue, TurnPermit};
+#[cfg(feature = "serde")]
+pub(crate) use self::snapshots::Watched;
 use self::startup::Startup;
 use self::subscriptions::SubscriptionCache;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
@@ -65,6 +67,12 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Mirrors whether there are earlier commits or a postponed hook, so that most turns begin without the lock.
     may_delay_turn: AtomicBool,
+    /// The activation may be stale, so no read and no step of a job may begin. Like the next flag, it is not a part of
+    /// [`StructGrain`], which most calls then need not load into the cache.
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
+    is_discarded: AtomicBool,
+    /// A stream or a job has waited for the end of a turn.
+    is_watched: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
     /// `None` if the member has no memory budget.
@@ -78,12 +86,10 @@ struct StructGrain {
     canonical: fn(&[u8]) -> Vec<u8>,
     /// The failure of the reads that are in flight when the activation ends.
     ended: SetOnce<Failure>,
-    /// The activation may be stale, so no read and no step of a job may begin.
-    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
-    is_discarded: AtomicBool,
-    /// Notified after each turn, once a stream or a job has waited for it.
+    /// Notified after each turn, once the driver [is watched](Driver::is_watched).
     changed: Notify,
-    is_watched: AtomicBool,
+    /// The same, except after a turn that [keeps the state](OpenTurn::keeps_state).
+    state_changed: Notify,
     deletion_hooks: OnceLock<Weak<dyn DeletionHooks>>,
 }
 
@@ -96,6 +102,8 @@ struct DriverState {
     /// The verdict for the reads that have arrived since the last turn ended. They share one waiter, so that they
     /// cannot fill the pipeline.
     read: Weak<ReadVerdict>,
+    #[cfg(feature = "serde")]
+    clock: crate::runtime::clock::CoarseClock,
     /// The grain has loaded its [`State`](crate::State).
     has_state: bool,
     /// The grain has opened [`Rows`](crate::Rows).
@@ -166,6 +174,8 @@ impl Driver {
             earlier: None,
             turn: None,
             read: Weak::new(),
+            #[cfg(feature = "serde")]
+            clock: Default::default(),
             has_state: false,
             has_collections: false,
             must_reload: false,
@@ -184,6 +194,8 @@ impl Driver {
             inner: Mutex::new(inner),
             is_closed: AtomicBool::new(false),
             may_delay_turn: AtomicBool::new(false),
+            is_discarded: AtomicBool::new(false),
+            is_watched: AtomicBool::new(false),
             priority: OnceLock::new(),
             struct_grain: None,
         }
@@ -286,6 +298,7 @@ impl Driver {
         let state = self.lock().machine.take_snapshot();
         drop(state);
         struct_grain.changed.notify_waiters();
+        struct_grain.state_changed.notify_waiters();
     }
 
     /// The failure of a read whose activation is ending. The read may have begun, but can safely be repeated.

@@ -1,3 +1,4 @@
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use gristmill_transport::watch;
@@ -5,7 +6,13 @@ use tokio::time::Instant;
 
 /// The time until which other members cannot have evicted this node, and no other cluster can have taken over its
 /// storage backend. Grains start no work after that: the process may have stalled, and they may be active elsewhere.
-pub(crate) struct Lease(watch::Sender<Expiries>);
+pub(crate) struct Lease {
+    expiries: watch::Sender<Expiries>,
+    created: Instant,
+    /// The first of the expiries, in nanoseconds since `created`. Each read of a grain needs it, and taking the lock of
+    /// the channel would write to memory that all threads share.
+    end: AtomicU64,
+}
 
 #[derive(Clone, Copy)]
 struct Expiries {
@@ -24,8 +31,10 @@ impl Lease {
 
     /// Creates a lease that does not expire until it is [set](Self::set).
     pub(crate) fn new() -> Self {
-        let never = Instant::now() + Self::FOREVER;
-        Self(watch::Sender::new(Expiries { membership: never, storage: never }))
+        let created = Instant::now();
+        let never = created + Self::FOREVER;
+        let expiries = watch::Sender::new(Expiries { membership: never, storage: never });
+        Self { expiries, created, end: AtomicU64::new(nanoseconds(Self::FOREVER)) }
     }
 
     /// Whether the lease is valid. Call this with the current time, immediately before starting work. `known` caches
@@ -35,31 +44,44 @@ impl Lease {
         if known.is_some_and(|end| now < end) {
             return true;
         }
-        let end = self.0.borrow().first();
+        let end = self.created + Duration::from_nanos(self.end.load(Ordering::SeqCst));
         *known = Some(end);
         now < end
     }
 
     /// Whether other members may have evicted this node.
     pub(crate) fn may_be_evicted(&self, now: Instant) -> bool {
-        now >= self.0.borrow().membership
+        now >= self.expiries.borrow().membership
     }
 
     /// Waits until the lease is valid. Never returns if the node was evicted.
     pub(crate) async fn held(&self) {
         if !self.holds(Instant::now(), &mut None) {
             // Cannot fail, because `self` owns the sender.
-            drop(self.0.subscribe().wait_for(|ends| Instant::now() < ends.first()).await);
+            drop(self.expiries.subscribe().wait_for(|ends| Instant::now() < ends.first()).await);
         }
     }
 
     /// Sets the expiry that the membership protocol grants.
     pub(crate) fn set(&self, end: Instant) {
-        self.0.send_if_modified(|ends| std::mem::replace(&mut ends.membership, end) != end);
+        self.update(|ends| std::mem::replace(&mut ends.membership, end) != end);
     }
 
     /// Sets the expiry that the ownership of the storage backend grants.
     pub(crate) fn set_for_storage(&self, end: Instant) {
-        self.0.send_if_modified(|ends| std::mem::replace(&mut ends.storage, end) != end);
+        self.update(|ends| std::mem::replace(&mut ends.storage, end) != end);
     }
+
+    /// `change` returns whether it has changed anything.
+    fn update(&self, change: impl FnOnce(&mut Expiries) -> bool) {
+        self.expiries.send_if_modified(|ends| {
+            let has_changed = change(ends);
+            self.end.store(nanoseconds(ends.first().saturating_duration_since(self.created)), Ordering::SeqCst);
+            has_changed
+        });
+    }
+}
+
+fn nanoseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,6 +1,6 @@
 //! The methods that only struct grains use. Their state is a [`Snapshot`] that the machine holds.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
@@ -10,12 +10,19 @@ use gristmill_core::transaction::{NewData, Snapshot, StoredCall};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, RowChange, Sql, SqlRow, StorageError, StorageFuture};
 use tokio::sync::{Notify, SetOnce};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{CommitWaiter, Driver, DriverState, Input, ReadVerdict, StructGrain, WaiterKind};
 use crate::call::json;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
+
+/// The turns that may leave the snapshot for which a task waits.
+#[derive(Clone, Copy)]
+pub(crate) enum Watched {
+    Jobs,
+    State,
+}
 
 /// The backend of a memory grain on a member that has none. Every operation fails.
 #[derive(Debug)]
@@ -32,9 +39,8 @@ impl Driver {
         let struct_grain = StructGrain {
             canonical: json::canonical,
             ended: SetOnce::new(),
-            is_discarded: AtomicBool::new(false),
             changed: Notify::new(),
-            is_watched: AtomicBool::new(false),
+            state_changed: Notify::new(),
             deletion_hooks: OnceLock::new(),
         };
         if self.cluster.instance().config.hosting.is_local(&self.grain.kind) {
@@ -45,14 +51,13 @@ impl Driver {
 
     /// Lets no further read begin.
     pub(crate) fn discard(&self) {
-        if let Some(struct_grain) = &self.struct_grain {
-            struct_grain.is_discarded.store(true, Ordering::SeqCst);
-        }
+        self.is_discarded.store(true, Ordering::SeqCst);
     }
 
     /// Call it after checking the lease: an activation that may be stale is discarded before the lease is renewed.
+    #[inline]
     pub(crate) fn is_discarded(&self) -> bool {
-        self.struct_grain.as_ref().is_some_and(|struct_grain| struct_grain.is_discarded.load(Ordering::SeqCst))
+        self.is_discarded.load(Ordering::SeqCst)
     }
 
     /// Whether a commit has failed, or the activation is stale or has deleted its grain.
@@ -77,21 +82,28 @@ impl Driver {
         (!self.is_discarded()).then_some(snapshot)
     }
 
-    /// Waits for a [readable](Self::readable_snapshot) snapshot other than `last`.
-    pub(crate) async fn snapshot_after(self: &Arc<Self>, last: &Snapshot) -> Option<Snapshot> {
+    /// Waits for a [readable](Self::readable_snapshot) snapshot that is not known. `is_known` runs under the lock.
+    pub(crate) async fn next_snapshot(
+        self: &Arc<Self>,
+        watched: Watched,
+        is_known: impl Fn(&Snapshot) -> bool,
+    ) -> Option<Snapshot> {
         let struct_grain = self.struct_grain.as_ref()?;
         // The lock orders this before the end of any turn that the check below misses.
-        struct_grain.is_watched.store(true, Ordering::Relaxed);
+        self.is_watched.store(true, Ordering::Relaxed);
         loop {
-            let changed = struct_grain.changed.notified();
-            if self.lock().machine.snapshot() == Some(last) {
+            let changed = match watched {
+                Watched::Jobs => struct_grain.changed.notified(),
+                Watched::State => struct_grain.state_changed.notified(),
+            };
+            if self.lock().machine.snapshot().is_some_and(&is_known) {
                 changed.await;
                 continue;
             }
             // Boxed, so that an idle stream stays small.
             match Box::pin(self.readable_snapshot()).await {
                 // The read has passed the later turn, which needs more commits.
-                Some(snapshot) if snapshot == *last => Box::pin(sleep(Duration::from_millis(1))).await,
+                Some(snapshot) if is_known(&snapshot) => Box::pin(sleep(Duration::from_millis(1))).await,
                 other => return other,
             }
         }
@@ -126,6 +138,13 @@ impl Driver {
         inner.machine.snapshot().cloned()
     }
 
+    /// Like [`begin_change`](Self::begin_change), for a turn that [keeps the state](super::OpenTurn::keeps_state).
+    pub(crate) fn begin_job_turn(&self) -> Option<Snapshot> {
+        let mut inner = self.lock();
+        inner.turn.get_or_insert_default().keeps_state = true;
+        inner.machine.snapshot().cloned()
+    }
+
     /// Records the state of a change that has succeeded, and its new record with the changes of its index entries.
     /// Returns `true` if the turn needs a commit.
     pub(crate) fn end_change(&self, next: Snapshot, save: Option<(NewData, Vec<(Bytes, RowChange)>)>) -> bool {
@@ -144,8 +163,9 @@ impl Driver {
     }
 
     /// Returns the state for a read, if it does not have to wait.
-    pub(crate) fn stored_snapshot(&self) -> Option<Snapshot> {
-        self.lock().machine.stored_snapshot(wall_clock).cloned()
+    pub(crate) fn stored_snapshot(&self, now: Instant) -> Option<Snapshot> {
+        let DriverState { machine, clock, .. } = &mut *self.lock();
+        machine.stored_snapshot(|| clock.read(now)).cloned()
     }
 
     /// Returns the state that the last finished turn has left, once it is stored. `None` if the activation is ending.

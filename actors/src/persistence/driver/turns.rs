@@ -38,6 +38,8 @@ pub(crate) struct OpenTurn {
     pub(crate) trace_link: Option<Box<str>>,
     /// The number of consecutive durable calls in the trace, including this one.
     pub(crate) trace_depth: u32,
+    /// It changes only the jobs of a struct grain, so those who wait for a new state are not woken.
+    pub(crate) keeps_state: bool,
     pub(super) id: Option<u128>,
     key: Option<IdempotencyKey>,
     /// An error that prevents the turn from committing.
@@ -316,6 +318,7 @@ impl Driver {
     ) -> TurnEnd {
         let mut inner = self.lock();
         let mut turn = inner.turn.take();
+        let keeps_state = turn.as_ref().is_some_and(|turn| turn.keeps_state);
         let is_done = match &mut turn {
             None => inner.machine.end_plain_turn(wall_clock),
             Some(turn) if answer.is_ok() && turn.problem.is_none() => {
@@ -327,12 +330,12 @@ impl Driver {
             if let Some(actions) = turn.as_mut().and_then(|turn| turn.actions.take()) {
                 actions.run(CommitStatus::Confirmed);
                 drop(inner);
-                self.turn_ended();
+                self.turn_ended(keeps_state);
                 self.answer_after_publications(*actions, reply, deadline, answer);
                 return TurnEnd::default();
             }
             drop(inner);
-            self.turn_ended();
+            self.turn_ended(keeps_state);
             reply.answer(answer);
             return TurnEnd::default();
         }
@@ -356,7 +359,7 @@ impl Driver {
         inner.read = Weak::new();
         let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer), actions, _permit: permit };
         self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
-        self.turn_ended();
+        self.turn_ended(keeps_state);
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
     }
 
@@ -373,11 +376,14 @@ impl Driver {
     }
 
     #[inline]
-    fn turn_ended(&self) {
-        if let Some(struct_grain) = &self.struct_grain
-            && struct_grain.is_watched.load(Ordering::Relaxed)
+    fn turn_ended(&self, keeps_state: bool) {
+        if self.is_watched.load(Ordering::Relaxed)
+            && let Some(struct_grain) = &self.struct_grain
         {
             struct_grain.changed.notify_waiters();
+            if !keeps_state {
+                struct_grain.state_changed.notify_waiters();
+            }
         }
     }
 

@@ -21,12 +21,13 @@ use tokio::time::Instant;
 
 use super::presence;
 use crate::call::outcome::Outcome;
+use crate::call::queued_read::{QueuedRead, Reads};
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Reply, Running};
 use crate::grain::stream::Outlet;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
-use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View};
+use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View, no_method};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
@@ -34,7 +35,7 @@ use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 use crate::telemetry::warn_throttled;
 
-/// Counts a read while it is in flight.
+/// Ends the count of a read that is in flight.
 struct InFlight<G: GrainState>(Arc<Activation<G>>);
 
 impl<G: GrainState> Activation<G> {
@@ -49,23 +50,20 @@ impl<G: GrainState> Activation<G> {
         if self.driver.is_closed() || self.driver.is_discarded() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
-        let others = self.reads_in_flight.fetch_add(1, Ordering::Relaxed);
-        let read = InFlight(Arc::clone(self));
-        if others >= limit {
+        if self.reads_in_flight.fetch_add(1, Ordering::Relaxed) >= limit {
+            self.reads_in_flight.fetch_sub(1, Ordering::Relaxed);
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.was_read.store(true, Ordering::Relaxed);
         self.driver.record_use();
 
+        let activation = Arc::clone(self);
         if method.is_async || method.shape == Shape::Stream {
-            read.spawn(method, envelope);
+            InFlight(activation).spawn(method, envelope);
             return Ok(());
         }
         let node = self.context.cluster.instance();
-        node.reads.push(&node.runtime, move || match read.0.run_at_once(method, &envelope) {
-            Some(answer) => read.end(envelope, Ok(answer)),
-            None => read.spawn(method, envelope),
-        });
+        node.reads.push(&node.runtime, QueuedRead { activation, method: method.id, envelope });
         Ok(())
     }
 
@@ -76,10 +74,9 @@ impl<G: GrainState> Activation<G> {
 
     /// Returns the reason why a read must not run any further.
     fn failure(&self, envelope: &Envelope, now: Instant) -> Option<Failure> {
-        let is_abandoned = || envelope.reply.is_cancelled() || envelope.origin.deadline.is_none_or(|it| it.end <= now);
         match self.driver.end_of_reads() {
             Some(failure) => Some(failure.clone()),
-            None if !is_abandoned() => None,
+            None if !is_abandoned(envelope, now) => None,
             None if envelope.reply.is_local() => Some(Failure::DeadlinePassed { sent: true }),
             // A remote caller has its own timer.
             None => Some(Failure::UnknownOutcome("the read has timed out".into())),
@@ -91,8 +88,9 @@ impl<G: GrainState> Activation<G> {
         let view = self.view.get()?;
         let now = Instant::now();
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
-        let snapshot = self.driver.stored_snapshot()?;
-        if !may_begin || self.failure(envelope, now).is_some() {
+        // There is none once the reads have ended.
+        let snapshot = self.driver.stored_snapshot(now)?;
+        if !may_begin || is_abandoned(envelope, now) {
             return None;
         }
         self.run(method, envelope, now, self.read(view, &snapshot, method, envelope)).now_or_never()
@@ -214,7 +212,25 @@ impl<G: GrainState> Activation<G> {
     }
 }
 
+impl<G: GrainState> Reads for Activation<G> {
+    fn run_queued(self: Arc<Self>, method: usize, envelope: Envelope) {
+        let read = InFlight(self);
+        let Some(method) = G::__METHODS.iter().find(|known| known.id == method) else {
+            return read.end(envelope, Ok(Err(no_method(method))));
+        };
+        match read.0.run_at_once(method, &envelope) {
+            Some(answer) => read.end(envelope, Ok(answer)),
+            None => read.spawn(method, envelope),
+        }
+    }
+}
+
 type Answer = Result<Reply, GrainError>;
+
+#[inline]
+fn is_abandoned(envelope: &Envelope, now: Instant) -> bool {
+    envelope.reply.is_cancelled() || envelope.origin.deadline.is_none_or(|deadline| deadline.end <= now)
+}
 
 impl<G: GrainState> InFlight<G> {
     fn spawn(self, method: &'static Method, envelope: Envelope) {

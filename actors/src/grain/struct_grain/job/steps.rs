@@ -169,23 +169,12 @@ impl<G: GrainState> Job<G> {
         timeout: Duration,
         condition: impl Fn(&G) -> Option<T>,
     ) -> Option<T> {
-        let (step, _named) = self.next(name, StepKind::Wait).await;
-        // A list, because JSON cannot tell `Some(())` from `None`.
-        let mut found: Vec<T> = match self.recorded(&step).await {
-            Some(found) => found,
-            None => {
-                let found = self.await_state(&step, timeout, condition).await;
-                let found = self.record(self.enter().await, step, Vec::from_iter(found)).await;
-                self.run.ready_to_return(name).await;
-                found
-            }
-        };
-        found.pop()
+        self.wait(name, timeout, Some(condition)).await
     }
 
     /// Waits for a duration, counted from the first attempt that has reached this step.
     pub async fn sleep(&self, name: &str, duration: Duration) {
-        self.until(name, duration, |_| None::<()>).await;
+        self.wait(name, duration, None::<fn(&G) -> Option<()>>).await;
     }
 
     /// Declares that the steps, updates and waits whose names match were removed on purpose, as in
@@ -228,7 +217,33 @@ impl<G: GrainState> Job<G> {
         (self.due != 0).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(self.due))
     }
 
-    async fn await_state<T>(&self, step: &Step, limit: Duration, condition: impl Fn(&G) -> Option<T>) -> Option<T> {
+    /// Without a condition, changes of the state do not wake the job.
+    async fn wait<T: Value>(
+        &self,
+        name: &str,
+        limit: Duration,
+        condition: Option<impl Fn(&G) -> Option<T>>,
+    ) -> Option<T> {
+        let (step, _named) = self.next(name, StepKind::Wait).await;
+        // A list, because JSON cannot tell `Some(())` from `None`.
+        let mut found: Vec<T> = match self.recorded(&step).await {
+            Some(found) => found,
+            None => {
+                let found = self.await_state(&step, limit, condition).await;
+                let found = self.record(self.enter().await, step, Vec::from_iter(found)).await;
+                self.run.ready_to_return(name).await;
+                found
+            }
+        };
+        found.pop()
+    }
+
+    async fn await_state<T>(
+        &self,
+        step: &Step,
+        limit: Duration,
+        condition: Option<impl Fn(&G) -> Option<T>>,
+    ) -> Option<T> {
         let driver = &self.view.0.scope.driver;
         let deadline = Step { is_deadline: true, ..step.clone() };
         let mut end: Option<u64> = self.recorded(&deadline).await;
@@ -237,19 +252,25 @@ impl<G: GrainState> Job<G> {
             let checking = self.run.wait(Wait { end: 0, revision: 0 });
             let snapshot = driver.readable_snapshot().await;
             drop(checking);
-            let Some((snapshot, Ok(current))) = snapshot.as_ref().map(|it| (it, Current::<G>::of(Some(it)))) else {
-                return self.halt(None, None).await;
-            };
-            if let Some(found) = condition(&current.state) {
+            let Ok(current) = Current::<G>::of(snapshot.as_ref()) else { return self.halt(None, None).await };
+            if let Some(found) = condition.as_ref().and_then(|condition| condition(&current.state)) {
                 return Some(found);
             }
+            let revision = condition.as_ref().map(|_| current.revision);
+            // A long wait must not keep an old state in memory.
+            drop(snapshot);
 
             let now = wall_clock();
             match end {
                 Some(end) if end <= now => return None,
                 Some(end) => {
-                    let _waiting = self.run.wait(Wait { end, revision: current.revision });
-                    drop(timeout(Duration::from_millis(end - now), driver.snapshot_after(snapshot)).await);
+                    let _waiting = self.run.wait(Wait { end, revision: revision.unwrap_or(u64::MAX) });
+                    tokio::select! {
+                        biased;
+                        _ = Current::<G>::after(driver, revision.unwrap_or_default()), if revision.is_some() => {}
+                        () = self.run.woken.notified() => {}
+                        () = sleep(Duration::from_millis(end - now)) => {}
+                    }
                 }
                 None => {
                     // Rounded up so that the wait is never too short.

@@ -1,4 +1,4 @@
-//! The task that starts and aborts the attempts of an activation's jobs, as [`Runners::plan`] decides.
+//! The task that starts and aborts the attempts of an activation's jobs, as a [`Planner`] decides.
 //!
 //! When the activation ends or the node shuts down, it hands the jobs over: it lets their running steps finish, and
 //! meanwhile sends heartbeats to the grain, wherever that is.
@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::job::{
-    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners, Suspicion,
+    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Planner, Request, Runner, Runners,
+    Suspicion,
 };
 use gristmill_messages::logging;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
@@ -25,8 +27,10 @@ use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::run::Run;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::JobPhase;
+use crate::persistence::Watched;
 use crate::request::GrainRef;
 use crate::runtime::clock::wall_clock;
+use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
 
 /// How long running steps continue while their grain cannot be reached. This outlasts a failover of the database.
@@ -44,15 +48,17 @@ pub(crate) struct JobHost<G: GrainState> {
     pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run<G>>>>,
     /// The job that awaits the deletion of the grain.
     pub(super) deleting_job: Mutex<Option<JobId>>,
-    /// The last turn has left a job claimed by this activation.
-    has_claims: AtomicBool,
+    /// The jobs that the last turn has left.
+    latest: Mutex<Jobs>,
     is_supervised: AtomicBool,
 }
 
 struct Supervisor<G: GrainState> {
     host: Arc<JobHost<G>>,
+    planner: Planner,
     tasks: JoinSet<()>,
     handles: BTreeMap<JobId, AbortHandle>,
+    job_of_task: HashMap<tokio::task::Id, JobId>,
 }
 
 impl<G: GrainState> JobHost<G> {
@@ -66,14 +72,14 @@ impl<G: GrainState> JobHost<G> {
             runners,
             runs: Mutex::default(),
             deleting_job: Mutex::default(),
-            has_claims: AtomicBool::new(false),
+            latest: Mutex::default(),
             is_supervised: AtomicBool::new(false),
         })
     }
 
     /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
     pub(crate) fn changed(self: &Arc<Self>, jobs: &Jobs) {
-        self.has_claims.store(jobs.claimed_by(self.me).next().is_some(), Ordering::SeqCst);
+        lock(&self.latest).clone_from(jobs);
         if jobs.is_empty() || self.is_supervised.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -82,8 +88,7 @@ impl<G: GrainState> JobHost<G> {
         let counted = context.cluster.instance().jobs.running.enter(context.identity.kind.clone(), usize::MAX);
         let host = Arc::clone(self);
         context.cluster.instance().runtime.spawn(async move {
-            let mut supervisor =
-                Supervisor { host: Arc::clone(&host), tasks: JoinSet::new(), handles: BTreeMap::new() };
+            let mut supervisor = Supervisor::new(Arc::clone(&host));
             tokio::select! {
                 biased;
                 () = host.phase(JobPhase::Stopped) => {}
@@ -101,13 +106,15 @@ impl<G: GrainState> JobHost<G> {
 
     /// Keeps a grain that has no other host active while steps finish on its previous member.
     async fn await_other_runners(&self) {
-        let has_other = |jobs: &Arc<Jobs>| jobs.has_other_runner(self.me);
-        let mut snapshot = self.activation.driver.readable_snapshot().await;
-        while let Some(last) = &snapshot
-            && Current::<G>::of(Some(last)).is_ok_and(|current| current.jobs.as_ref().is_some_and(has_other))
-        {
-            snapshot = self.activation.driver.snapshot_after(last).await;
+        let driver = &self.activation.driver;
+        let has_other = |snapshot: &Snapshot| Self::jobs_of(snapshot).is_some_and(|it| it.has_other_runner(self.me));
+        if driver.readable_snapshot().await.as_ref().is_some_and(has_other) {
+            driver.next_snapshot(Watched::Jobs, has_other).await;
         }
+    }
+
+    fn jobs_of(snapshot: &Snapshot) -> Option<&Jobs> {
+        Current::<G>::of(Some(snapshot)).ok()?.jobs.as_deref()
     }
 
     async fn phase(&self, reached: JobPhase) {
@@ -118,6 +125,16 @@ impl<G: GrainState> JobHost<G> {
 }
 
 impl<G: GrainState> Supervisor<G> {
+    fn new(host: Arc<JobHost<G>>) -> Self {
+        Self {
+            host,
+            planner: Planner::default(),
+            tasks: JoinSet::new(),
+            handles: BTreeMap::new(),
+            job_of_task: HashMap::default(),
+        }
+    }
+
     /// Supervises the jobs until the activation or the node ends, and then hands them over.
     async fn run(&mut self) {
         let host = Arc::clone(&self.host);
@@ -149,10 +166,9 @@ impl<G: GrainState> Supervisor<G> {
         let mut is_overdue = is_wake_up_overdue(&host.activation).await;
         // An attempt is forgotten only before this wait, so the snapshot has its end.
         while let Some(snapshot) = driver.readable_snapshot().await {
-            let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(Some(&snapshot)) else { return };
-            let running = self.handles.keys().cloned().collect();
+            let Some(jobs) = JobHost::<G>::jobs_of(&snapshot) else { return };
             let now = wall_clock();
-            let plan = lock(&host.runners).plan(jobs, &running, now, &|member| context.cluster.is_alive(member));
+            let plan = self.planner.plan(&lock(&host.runners), jobs, now, &|member| context.cluster.is_alive(member));
 
             self.abort(&plan.abort);
             for job in plan.start {
@@ -163,11 +179,20 @@ impl<G: GrainState> Supervisor<G> {
             if plan.needs_wake_up && send(&grain, &Message::default()).await.is_ok() {
                 continue;
             }
+
+            // Only a plan with a time keeps its snapshot, and with it an old state.
+            let timed = plan.next.map(|_| snapshot);
+            let planner = &self.planner;
+            let is_known = |latest: &Snapshot| match &timed {
+                // Each turn is an occasion to notice that the wall clock has jumped.
+                Some(planned) => latest == planned,
+                None => JobHost::<G>::jobs_of(latest).is_some_and(|jobs| planner.has_seen(jobs)),
+            };
             tokio::select! {
                 biased;
                 // First, because a busy grain may always have a newer snapshot.
                 Some(ended) = self.tasks.join_next_with_id() => self.forget(ended),
-                _ = driver.snapshot_after(&snapshot) => {}
+                _ = driver.next_snapshot(Watched::Jobs, is_known) => {}
                 () = sleep(Duration::from_millis(plan.next.map_or(0, |next| next - now))), if plan.next.is_some() => {}
             }
         }
@@ -182,8 +207,8 @@ impl<G: GrainState> Supervisor<G> {
             return self.abort_after_deletion().await;
         }
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
-        let needs_heartbeats =
-            host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
+        let has_claims = lock(&host.latest).claimed_by(host.me).next().is_some();
+        let needs_heartbeats = has_claims || lock(&host.runs).values().any(|run| run.is_busy());
         if host.activation.driver.is_broken() {
             // The heartbeat activates the grain again, whose next commit may fail too.
             sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
@@ -248,6 +273,7 @@ impl<G: GrainState> Supervisor<G> {
         logging::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
         self.tasks.shutdown().await;
         self.handles.clear();
+        self.job_of_task.clear();
     }
 
     /// How long heartbeats are sent to a grain that does not answer.
@@ -265,6 +291,7 @@ impl<G: GrainState> Supervisor<G> {
 
         let task =
             self.tasks.spawn(attempt(Arc::clone(&self.host.activation), Arc::clone(call), suspicion, run, queue));
+        self.job_of_task.insert(task.id(), job.clone());
         self.handles.insert(job, task);
     }
 
@@ -277,11 +304,13 @@ impl<G: GrainState> Supervisor<G> {
     /// Forgets an attempt that has ended, and any others that have.
     fn forget(&mut self, ended: Result<(tokio::task::Id, ()), JoinError>) {
         let ended = [ended].into_iter().chain(std::iter::from_fn(|| self.tasks.try_join_next_with_id()));
-        let ended: Vec<_> = ended.map(|task| task.map_or_else(|error| error.id(), |(id, ())| id)).collect();
-        for (job, _) in self.handles.extract_if(.., |_, task| ended.contains(&task.id())) {
+        for task in ended.map(|task| task.map_or_else(|error| error.id(), |(id, ())| id)) {
+            let Some(job) = self.job_of_task.remove(&task) else { continue };
+            self.handles.remove(&job);
             // The destructor of an update's closure is the user's code, so it runs after the lock is released.
             let run = lock(&self.host.runs).remove(&job);
             drop(run);
+            self.planner.attempt_ended(job);
         }
     }
 }

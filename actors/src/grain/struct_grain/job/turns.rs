@@ -25,7 +25,7 @@ impl<G: GrainState> JobHost<G> {
             let problem = format!("`{name}` is a job, which cannot be called directly: a turn has to send it");
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
-        let snapshot = self.activation.driver.begin_change();
+        let snapshot = self.activation.driver.begin_job_turn();
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         self.in_turn(|turn| jobs.start(call, turn))?.map_err(GrainError::internal)?;
@@ -44,7 +44,7 @@ impl<G: GrainState> JobHost<G> {
     pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
         let mut message: Message = call.decode_unnamed()?;
 
-        let snapshot = self.activation.driver.begin_change();
+        let snapshot = self.activation.driver.begin_job_turn();
         let current = Current::<G>::of(snapshot.as_ref())?;
 
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
@@ -99,7 +99,11 @@ impl<G: GrainState> JobHost<G> {
                 jobs.woken(call, turn);
             }
             runners.wake_up(jobs, waits_until, &|member| cluster.is_alive(member), turn);
-        })
+        })?;
+        for run in runs.values() {
+            run.woken.notify_waiters();
+        }
+        Ok(())
     }
 
     /// Runs the closure of an update on a clone of the state, and returns that clone. `step` receives the result.
@@ -132,6 +136,7 @@ impl<G: GrainState> JobHost<G> {
         jobs: Jobs,
         view: &View<G>,
     ) -> Result<(), GrainError> {
+        self.activation.driver.turn(|turn| turn.keeps_state = false);
         let (mut next, save) = current.change_to(state, &view.0.scope)?;
         self.changed(&jobs);
         next.jobs = Some(Arc::new(jobs));

@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::Stream;
 use futures_util::stream::unfold;
-use gristmill_core::transaction::Snapshot;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Sql, SqlRow};
 use tokio::time::{Instant, sleep_until};
@@ -66,22 +65,14 @@ impl<G: GrainState> View<G> {
     /// `#[serde(skip)]` need no commit of their own, and are lost with the activation.
     #[doc(alias("watch", "subscribe"))]
     pub fn changes(&self) -> impl Stream<Item = Arc<G>> + Send + Unpin + use<G> {
-        let next = |(driver, mut last): (Arc<Driver>, Option<Snapshot>)| async move {
-            loop {
-                let snapshot = match &last {
-                    None => Box::pin(driver.readable_snapshot()).await,
-                    Some(last) => driver.snapshot_after(last).await,
-                };
-                // Ending would tell the reader that the stream is complete.
-                let Ok(Current { state, .. }) = Current::<G>::of(snapshot.as_ref()) else { return pending().await };
-                // The turns of jobs may leave the state untouched.
-                let is_new = Current::<G>::of(last.as_ref()).map_or(true, |last| !Arc::ptr_eq(&last.state, state));
-                let state = Arc::clone(state);
-                if is_new {
-                    return Some((state, (driver, snapshot)));
-                }
-                last = snapshot;
-            }
+        let next = |(driver, last): (Arc<Driver>, Option<u64>)| async move {
+            let snapshot = match last {
+                None => Box::pin(driver.readable_snapshot()).await,
+                Some(revision) => Current::<G>::after(&driver, revision).await,
+            };
+            // Ending would tell the reader that the stream is complete.
+            let Ok(current) = Current::<G>::of(snapshot.as_ref()) else { return pending().await };
+            Some((Arc::clone(&current.state), (driver, Some(current.revision))))
         };
         Box::pin(unfold((Arc::clone(&self.0.scope.driver), None), next))
     }

@@ -48,6 +48,8 @@ pub(crate) struct Run<G> {
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).
     probe: Notify,
     pub(crate) permit_requested: Notify,
+    /// Notified by each wake-up of the grain, so that a wait notices if the wall clock has jumped.
+    pub(crate) woken: Notify,
     halted: SetOnce<()>,
 }
 
@@ -88,7 +90,7 @@ pub(crate) struct RunState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wait {
     pub(crate) end: u64,
-    /// The revision of the state that it has seen.
+    /// The revision of the state that it has seen; `u64::MAX` if it does not depend on the state.
     pub(crate) revision: u64,
 }
 
@@ -151,6 +153,7 @@ impl<G> Run<G> {
             updated: Mutex::default(),
             probe: Notify::new(),
             permit_requested: Notify::new(),
+            woken: Notify::new(),
             halted: SetOnce::new(),
         };
         (run, queue)
@@ -317,7 +320,7 @@ impl<G> Run<G> {
 
     /// The first deadline, if the function only waits and has seen this revision of the state.
     pub(crate) fn waits_until(&self, revision: u64) -> Option<u64> {
-        self.lock().idle.filter(|wait| wait.revision == revision).map(|wait| wait.end)
+        self.lock().idle.filter(|wait| wait.revision >= revision).map(|wait| wait.end)
     }
 }
 

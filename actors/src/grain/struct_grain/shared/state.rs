@@ -24,6 +24,7 @@ use crate::call::storage_error::changed_nothing;
 use crate::grain::durable::turn::Scope;
 use crate::node::index::{self, AnyIndex};
 use crate::persistence::index_status::outdate_unknown;
+use crate::persistence::{Driver, Watched};
 use crate::runtime::sync::lock;
 
 /// The contents of a [`Snapshot`]. The machine drops snapshots while it handles an input, which a panic in the user's
@@ -73,6 +74,12 @@ impl<G: GrainState> Current<G> {
     pub(crate) fn of(snapshot: Option<&Snapshot>) -> Result<&Self, GrainError> {
         let current = snapshot.and_then(Snapshot::get).and_then(|contained: &Contained<G>| contained.0.as_ref());
         current.ok_or_else(|| StorageError::StaleWriter.into())
+    }
+
+    /// Waits for a readable snapshot whose state is later than this revision. `None` if the activation is ending.
+    pub(crate) fn after(driver: &Arc<Driver>, revision: u64) -> impl Future<Output = Option<Snapshot>> {
+        let is_known = move |snapshot: &Snapshot| Self::of(Some(snapshot)).is_ok_and(|it| it.revision == revision);
+        driver.next_snapshot(Watched::State, is_known)
     }
 
     pub(crate) fn into_snapshot(self) -> Snapshot {

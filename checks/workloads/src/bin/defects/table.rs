@@ -207,8 +207,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "EarlyRead",
         rule: "read_sees_only_stored_state",
         file: "actors/src/persistence/driver/snapshots.rs",
-        text: "self.lock().machine.stored_snapshot(wall_clock).cloned()",
-        replacement: "if $ON { return self.latest_snapshot(); } $0",
+        text: "machine.stored_snapshot(|| clock.read(now)).cloned()",
+        replacement: "if $ON { return machine.snapshot().cloned(); } $0",
     },
     // A turn does not see the rows of pending commits.
     Defect {
