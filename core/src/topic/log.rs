@@ -33,6 +33,7 @@
 //! Each method runs in a turn of the topic's grain, and adds to its transaction. The work of a [`Step`] may begin only
 //! once that turn and all earlier ones are stored. Times are milliseconds since 1970.
 
+mod agenda;
 mod backlog;
 mod call;
 mod cursor;
@@ -52,6 +53,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::{DecodeError, Message as _};
 
+use self::agenda::{Agenda, Candidates};
 pub use self::backlog::messages_after;
 pub use self::cursor::Event;
 use self::cursor::{Context, Cursor, Decision};
@@ -104,6 +106,7 @@ pub struct Log {
     stored: Range<u64>,
     /// By the key of their row.
     subscribers: BTreeMap<Bytes, Cursor>,
+    agenda: Agenda,
     /// Consecutive messages up to `last`.
     tail: VecDeque<Arc<Entry>>,
     tail_bytes: usize,
@@ -159,6 +162,7 @@ impl Log {
             last,
             stored,
             subscribers: subscribers.into_iter().map(cursor).collect::<Result<_, DecodeError>>()?,
+            agenda: Agenda::default(),
             tail: VecDeque::new(),
             tail_bytes: 0,
             deliveries: 0,
@@ -207,6 +211,7 @@ impl Log {
         if let Some(cursor) = self.subscribers.get_mut(&key) {
             if cursor.renew(new) {
                 cancel_deferred(cursor, turn)?;
+                self.agenda.changed(key.clone());
             }
             store(key, cursor, turn)?;
         } else if self.subscribers.len() >= MAX_SUBSCRIBERS {
@@ -289,6 +294,7 @@ impl Log {
         {
             cursor.end_deferral(ended.failures);
             self.has_changed = true;
+            self.agenda.changed(key.clone());
             store(key, cursor, turn)?;
         }
         self.schedule_resume(now, turn)
@@ -312,7 +318,7 @@ impl Log {
             self.begin_broadcast(&mut step);
         }
 
-        let passed = self.subscribers.values().map(|cursor| cursor.position).fold(self.last, u64::min);
+        let passed = self.agenda.passed(&self.subscribers, self.last);
         while self.tail.front().is_some_and(|oldest| oldest.number <= passed.min(self.broadcast)) {
             self.forget_oldest();
         }
@@ -356,6 +362,7 @@ impl Log {
     ) -> Result<(), Limit> {
         let key = report.key.clone();
         let Some(cursor) = self.subscribers.get_mut(&key) else { return Ok(()) };
+        self.agenda.changed(key.clone());
         match cursor.apply(report, context) {
             None => Ok(()),
             Some(Decision::Unsubscribe) => self.remove(key, turn),
@@ -392,16 +399,14 @@ impl Log {
     fn deliver(&mut self, now: u64, step: &mut Step) {
         let window = (SHARED_WINDOW / self.subscribers.len().max(1)).max(1);
         let first_cached = self.tail.front().map_or(self.last + 1, |oldest| oldest.number);
-        for (key, cursor) in &mut self.subscribers {
+        let candidates = self.agenda.take_candidates(self.last, now);
+        let mut begin = |key: &Bytes, cursor: &mut Cursor| {
             if cursor.in_flight.is_some() || cursor.position >= self.last {
-                continue;
+                return;
             }
             if cursor.retry_at > now {
-                // A later probe needs no timer, because a step follows each `RESUME`.
-                if cursor.retry_at - now < WAITING_INTERVAL {
-                    step.next = Some(step.next.map_or(cursor.retry_at, |next| next.min(cursor.retry_at)));
-                }
-                continue;
+                self.agenda.retries_at(cursor.retry_at);
+                return;
             }
             let stored = self.stored.start.max(cursor.position + 1)..self.stored.end.min(first_cached);
             let source = if stored.is_empty() {
@@ -415,7 +420,23 @@ impl Log {
                 self.deliveries += 1;
                 step.deliveries.push(cursor.begin(self.deliveries, key.clone(), source, now));
             }
+        };
+        match candidates {
+            Candidates::All => {
+                for (key, cursor) in &mut self.subscribers {
+                    begin(key, cursor);
+                }
+            }
+            Candidates::Only(keys) => {
+                for key in keys {
+                    if let Some(cursor) = self.subscribers.get_mut(&key) {
+                        begin(&key, cursor);
+                    }
+                }
+            }
         }
+        // A later probe needs no timer, because a step follows each `RESUME`.
+        step.next = self.agenda.first_retry.filter(|retry| retry - now < WAITING_INTERVAL);
     }
 
     fn trim<S>(&mut self, passed: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {

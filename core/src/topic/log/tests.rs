@@ -186,9 +186,22 @@ impl World {
             self.log.deferral_ended(&ended, self.now, &mut turn).unwrap();
         }
         let step = self.log.step(&mut self.reports, self.now, &mut turn).unwrap();
+        self.check_agenda(&step);
         self.commit(turn);
         self.send(step.deliveries);
         step.is_idle
+    }
+
+    /// A step that looked at all subscribers would have done nothing more.
+    fn check_agenda(&mut self, step: &Step) {
+        let Log { subscribers, agenda, last, .. } = &mut self.log;
+        let lowest = subscribers.values().map(|cursor| cursor.position).fold(*last, u64::min);
+        assert_eq!(agenda.passed(subscribers, *last), lowest);
+        for cursor in subscribers.values().filter(|cursor| cursor.in_flight.is_none() && cursor.position < *last) {
+            assert!(cursor.retry_at > self.now, "a delivery has not begun");
+            let has_timer = step.next.is_some_and(|next| next <= cursor.retry_at);
+            assert!(has_timer || cursor.retry_at - self.now >= WAITING_INTERVAL);
+        }
     }
 
     fn send(&mut self, deliveries: Vec<Delivery>) {
