@@ -26,7 +26,7 @@
 //! | --- | --- | --- |
 //! | [`Machine`] | activation with persistent data | commits, replies, idempotency keys, retries, deletion |
 //! | [`job::Jobs`] | activation with jobs | which activation runs a job, its steps and retries; it writes to turns |
-//! | [`Sweeper`] | slot | which grains to wake, because a wake was lost or a scheduled call is due |
+//! | [`Sweeper`] | slot and [`Sweep`] | which grains to wake, because a wake was lost or a scheduled call is due |
 //! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, counts for operators |
 //!
 //! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs them all in its simulator.
@@ -58,7 +58,7 @@ pub use self::interface::{CommitError, Effect, Environment, Event, Input, Load, 
 pub use self::machine::{Machine, Out};
 pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
 pub(crate) use self::retry::truncated;
-pub use self::slot::sweeper::{Request, Response, Sweeper};
+pub use self::slot::sweeper::{Request, Response, Sweep, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::snapshot::Snapshot;
 pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};

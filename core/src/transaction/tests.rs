@@ -330,8 +330,9 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
     let inboxes = rows_of(&|position, number| inbox(&grains[position], number));
     let schedule = rows_of(&|position, number| due(&grains[position], number));
 
-    for (rows, max_read, ticks) in [(inboxes, 512, 8), (schedule, 128 + 16 * 512, 3)] {
-        let mut sweeper = Sweeper::new(0);
+    let sweeps = [(Sweep::Inboxes, inboxes, 512, 8), (Sweep::Schedule, schedule, 128 + 16 * 512, 3)];
+    for (sweep, rows, max_read, ticks) in sweeps {
+        let mut sweeper = Sweeper::new(sweep, 0);
         let mut all = alloc::collections::BTreeSet::new();
         for _ in 0..ticks {
             let (read, woken) = tick(&mut sweeper, &rows);

@@ -10,7 +10,7 @@ use gristmill_core::transaction::inspection::Item;
 use gristmill_core::transaction::job::{JOB, MAX_STEPS};
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{
-    CallEvent, Entry, Job, Record, Request, Response, RowChange, StoredAnswer, StoredCall, Sweeper, Upkeep,
+    CallEvent, Entry, Job, Record, Request, Response, RowChange, StoredAnswer, StoredCall, Sweep, Sweeper, Upkeep,
 };
 use prost::Message as _;
 use prost::encoding::{bytes as bytes_field, uint64};
@@ -32,9 +32,11 @@ pub fn run(fields: &[Bytes]) {
 
     let slot = keys::slot(&grain());
     let storage = Storage { checkpoint: checkpoint.clone(), rows };
-    let mut sweeper = Sweeper::new(slot);
-    for horizon in [None, Some(1)] {
-        storage.tick(horizon, |response, out| sweeper.handle(NOW, response, out));
+    for sweep in Sweep::ALL {
+        let mut sweeper = Sweeper::new(sweep, slot);
+        for horizon in [None, Some(1)] {
+            storage.tick(horizon, |response, out| sweeper.handle(NOW, response, out));
+        }
     }
     for job in Job::CALLS.into_iter().chain([Job::Answers { retention: 1_000 }]) {
         let mut upkeep = Upkeep::new(job, slot, 1);

@@ -111,11 +111,11 @@ impl Measured {
         self.usage("gristmill_rows").await.1 / calls as f64
     }
 
-    /// The pages that an idle member reads for each scan.
+    /// The pages that an idle member reads for each poll of all slots.
     async fn pages_per_poll(&self) -> f64 {
         self.reset().await;
-        eventually("each slot is polled", async || self.usage("gristmill_scan").await.0 >= 64.0).await;
-        self.usage("gristmill_rows").await.1 / self.usage("gristmill_scan").await.0
+        eventually("each slot is polled", async || self.usage("gristmill_scan_1").await.0 >= 3.0).await;
+        self.usage("gristmill_rows").await.1 / self.usage("gristmill_scan_1").await.0
     }
 }
 

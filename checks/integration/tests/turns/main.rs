@@ -16,6 +16,7 @@ mod inbox;
 mod journal;
 mod key_ranges;
 mod late_commits;
+mod lateness;
 mod listing;
 mod named;
 mod order;

@@ -75,9 +75,19 @@ pub enum Response {
 
 pub(crate) type SlotOut = Outbox<Request, CallEvent>;
 
+/// What a [`Sweeper`] reads. A slot has one for each, so that a backlog in the inboxes delays no scheduled call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sweep {
+    /// The first call of each inbox.
+    Inboxes,
+    /// The scheduled calls that are due.
+    Schedule,
+}
+
 /// Finds the grains of one slot that have to be woken.
 #[derive(Debug)]
 pub struct Sweeper {
+    sweep: Sweep,
     slot: u8,
     step: SweepStep,
     /// Where the next tick continues among the inboxes.
@@ -103,11 +113,17 @@ enum SweepStep {
     New { end: Bytes, pages: usize },
 }
 
+impl Sweep {
+    /// The sweeps that each slot needs.
+    pub const ALL: [Self; 2] = [Self::Schedule, Self::Inboxes];
+}
+
 impl Sweeper {
     /// Creates a sweeper that starts at the beginning of the slot.
     #[must_use]
-    pub fn new(slot: u8) -> Self {
+    pub fn new(sweep: Sweep, slot: u8) -> Self {
         Self {
+            sweep,
             slot,
             step: SweepStep::Idle,
             inboxes: None,
@@ -133,7 +149,7 @@ impl Sweeper {
                 self.inboxes_scanned(rows, limit, visited, now, out);
             }
             (Response::NoIndex, _) => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
-            (Response::Scanned(rows), SweepStep::Appended) => self.appended_scanned(&rows, now, out),
+            (Response::Scanned(rows), SweepStep::Appended) => self.appended_scanned(&rows, out),
             (Response::Scanned(rows), SweepStep::KnownInboxes) => self.known_inboxes_scanned(rows, now, out),
             (Response::Scanned(rows), SweepStep::Overdue { until, is_first_page }) => {
                 self.overdue_scanned(rows, until, is_first_page, out);
@@ -158,7 +174,9 @@ impl Sweeper {
             None
         };
 
-        if let Some(after) = known_until {
+        if self.sweep == Sweep::Schedule {
+            self.scan_overdue(now, out);
+        } else if let Some(after) = known_until {
             out.effect(Request::ScanIndex(IndexScan::Inbox { slot: self.slot, after, limit: MAX_INBOXES }));
             self.step = SweepStep::Appended;
         } else {
@@ -179,13 +197,12 @@ impl Sweeper {
                 tracker.end_pass();
             }
         }
-        self.scan_overdue(now, out);
     }
 
-    fn appended_scanned(&mut self, rows: &Rows, now: u64, out: &mut SlotOut) {
+    fn appended_scanned(&mut self, rows: &Rows, out: &mut SlotOut) {
         match self.tracker.as_mut().and_then(|tracker| tracker.appended(rows)) {
             None => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
-            Some(inboxes) if inboxes.is_empty() => self.scan_overdue(now, out),
+            Some(inboxes) if inboxes.is_empty() => {}
             Some(inboxes) => {
                 out.effect(Request::Scan(inboxes, 1));
                 self.step = SweepStep::KnownInboxes;
@@ -202,7 +219,6 @@ impl Sweeper {
                 self.wake_inbox(grain, &key, &value, now, out);
             }
         }
-        self.scan_overdue(now, out);
     }
 
     fn overdue_scanned(&mut self, rows: Rows, until: u64, is_first_page: bool, out: &mut SlotOut) {

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 use gristmill_core::transaction::keys::Table;
 use gristmill_core::transaction::{
-    Due, DurableCallStatus, Entry, Job, Request as SweepRequest, Response, Sweeper, Upkeep, Write, keys,
+    Due, DurableCallStatus, Entry, Job, Request as SweepRequest, Response, Sweep as SweptRows, Sweeper, Upkeep, Write,
+    keys,
 };
 use gristmill_core::{Outbox, Timestamp};
 use gristmill_messages::{ClusterIdentity, MemberId};
@@ -108,11 +109,17 @@ struct ProcessSlot {
 /// A sweeper or an upkeep job, running on a process.
 struct Sweep {
     slot: u8,
-    job: Option<Job>,
+    duty: Duty,
     process: usize,
     /// `None` from the time its process stops until its next tick.
     machine: Option<SweepMachine>,
     is_waiting: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Duty {
+    Sweeper(SweptRows),
+    Upkeep(Job),
 }
 
 enum SweepMachine {
@@ -214,10 +221,10 @@ impl World {
         // While members disagree, a slot has two owners.
         let owners = if self.faults.overlap > 0.0 { 2 } else { 1 };
         for slot in slots.repeat(owners) {
-            let sweep = |job| Sweep { slot, job, process: 0, machine: None, is_waiting: false };
-            self.sweeps.push(sweep(None));
-            self.sweeps.push(sweep(Some(Job::Answers { retention: DAY })));
-            self.sweeps.extend(Job::CALLS.map(Some).map(sweep));
+            let sweep = |duty| Sweep { slot, duty, process: 0, machine: None, is_waiting: false };
+            self.sweeps.extend(SweptRows::ALL.map(Duty::Sweeper).map(sweep));
+            self.sweeps.push(sweep(Duty::Upkeep(Job::Answers { retention: DAY })));
+            self.sweeps.extend(Job::CALLS.map(Duty::Upkeep).map(sweep));
         }
     }
 
@@ -522,14 +529,14 @@ impl World {
     }
 
     fn tick_sweep(&mut self, number: usize) {
-        let Sweep { slot, job, is_waiting, .. } = self.sweeps[number];
-        if is_waiting || self.has(if job.is_some() { Defect::NoUpkeep } else { Defect::NoSweeper }) {
+        let Sweep { slot, duty, is_waiting, .. } = self.sweeps[number];
+        if is_waiting || self.has(if matches!(duty, Duty::Upkeep(_)) { Defect::NoUpkeep } else { Defect::NoSweeper }) {
             return;
         }
         if self.sweeps[number].machine.is_none() {
-            let machine = match job {
-                Some(job) => SweepMachine::Upkeep(Box::new(Upkeep::new(job, slot, self.random.random()))),
-                None => SweepMachine::Sweeper(Sweeper::new(slot)),
+            let machine = match duty {
+                Duty::Upkeep(job) => SweepMachine::Upkeep(Box::new(Upkeep::new(job, slot, self.random.random()))),
+                Duty::Sweeper(rows) => SweepMachine::Sweeper(Sweeper::new(rows, slot)),
             };
             self.sweeps[number].machine = Some(machine);
             self.sweeps[number].process = self.random.random_range(0..self.processes.len());

@@ -89,7 +89,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoWakeUp",
         rule: "job_ends_without_a_caller",
-        file: "actors/src/system/storage/sweeper.rs",
+        file: "actors/src/system/storage/sweeper/wakes.rs",
         text: "let target = WakeTarget {",
         replacement: "let wake_up = gristmill_core::transaction::job::wake_up_id(); \
                       if $ON && matches!(&*due.calls, [call] if call.id.ends_with(&wake_up)) { return; } $0",
@@ -238,7 +238,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoSweeper",
         rule: "work_finishes_unless_it_always_fails",
-        file: "actors/src/system/storage/sweeper.rs",
+        file: "actors/src/system/storage/sweeper/wakes.rs",
         text: "if !self.woken.insert(target.clone())",
         replacement: "$0 || $ON && target.is_inbox",
     },

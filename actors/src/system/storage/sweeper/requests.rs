@@ -1,0 +1,106 @@
+//! Performs the requests of the machines of all slots, concurrently.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use gristmill_core::transaction::{Request, Response, Rows, Write};
+use gristmill_messages::logging;
+use gristmill_storage::{Commit, StorageError};
+use tokio::sync::{Mutex, Semaphore};
+
+use super::wakes::Wakes;
+use crate::node::context::ClusterContext;
+use crate::node::store::Store;
+
+/// The number of large scans and commits in flight. More would take the connections and the memory of the grains.
+const MAX_LARGE_OPERATIONS: usize = 2;
+
+/// A scan of the upkeep first asks for this number of rows, together with all others. Usually there are no more.
+const PROBE_ROWS: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// Calls wait for it.
+    Sweep,
+    Upkeep,
+}
+
+/// The storage backend does not support transactions.
+pub(super) struct NoTransactions;
+
+pub(super) struct Performer<'a> {
+    storage: &'a Store,
+    wakes: Mutex<Wakes<'a>>,
+    large_operations: Semaphore,
+    is_failing: AtomicBool,
+}
+
+impl<'a> Performer<'a> {
+    pub(super) fn new(cluster: &'a ClusterContext, storage: &'a Store) -> Self {
+        Self {
+            storage,
+            wakes: Mutex::new(Wakes::new(cluster)),
+            large_operations: Semaphore::new(MAX_LARGE_OPERATIONS),
+            is_failing: AtomicBool::new(false),
+        }
+    }
+
+    /// Performs the requests that follow from one input. At most one of them has a response.
+    pub(super) async fn perform(
+        &self,
+        requests: Vec<Request>,
+        urgency: Urgency,
+    ) -> Result<Option<Response>, NoTransactions> {
+        let mut response = None;
+        for request in requests {
+            let result = match request {
+                Request::Wake(grain, due) => {
+                    self.wakes.lock().await.send(grain, due).await;
+                    continue;
+                }
+                Request::Scan(ranges, limit) => self.scan(ranges, limit, urgency).await.map(Response::Scanned),
+                Request::ScanIndex(scan) => {
+                    let rows = self.storage.scan_index(&scan).await;
+                    rows.map(|rows| rows.map_or(Response::NoIndex, Response::Scanned))
+                }
+                Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
+                Request::Commit(Write { state, rows, .. }) => {
+                    let _permit = self.large_operations.acquire().await;
+                    self.storage.commit(&Commit::new(state, rows)).await.map(|()| Response::Committed)
+                }
+            };
+            response = Some(self.response_to(result)?);
+        }
+        Ok(response)
+    }
+
+    async fn scan(&self, ranges: Vec<Range<Bytes>>, limit: usize, urgency: Urgency) -> Result<Rows, StorageError> {
+        if urgency == Urgency::Sweep {
+            return self.storage.first_rows_of_each(ranges, limit).await;
+        }
+        if let [range] = &*ranges {
+            let rows = self.storage.first_rows(range.clone(), limit.min(PROBE_ROWS)).await?;
+            if rows.len() < PROBE_ROWS {
+                return Ok(rows);
+            }
+        }
+        let _permit = self.large_operations.acquire().await;
+        self.storage.first_rows_of_each(ranges, limit).await
+    }
+
+    fn response_to(&self, result: Result<Response, StorageError>) -> Result<Response, NoTransactions> {
+        match &result {
+            Err(StorageError::NoTurns) => return Err(NoTransactions),
+            // It may not have reached the database.
+            Ok(Response::NoIndex) => {}
+            // A stale write means that a grain or another member wrote first.
+            Ok(_) | Err(StorageError::StaleWriter) => self.is_failing.store(false, Ordering::Relaxed),
+            Err(error) if !self.is_failing.swap(true, Ordering::Relaxed) => {
+                logging::warn!(%error, "durable calls are not swept until the storage backend responds");
+            }
+            Err(_) => {}
+        }
+        Ok(result.unwrap_or(Response::Failed))
+    }
+}
