@@ -26,7 +26,7 @@ use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersio
 use gristmill_transport::watch;
 use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -152,6 +152,8 @@ pub(crate) struct Node {
     pub(crate) storage_access: Mutex<StorageAccess>,
     /// Why the last read of the roster failed, if it did. Written only by the member list.
     pub(crate) roster_read_error: ArcSwapOption<String>,
+    /// Notified when a read of the roster begins on the reserved connection, so that another can share its statement.
+    pub(crate) roster_read_begun: Notify,
     pub(crate) withdrawal: ArcSwapOption<Withdrawal>,
     /// Cancels the commits of a member that has withdrawn.
     pub(crate) end_of_commits: CancellationToken,
@@ -253,6 +255,7 @@ impl Node {
             send_queues: SendQueues::default(),
             storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),
             roster_read_error: ArcSwapOption::empty(),
+            roster_read_begun: Notify::new(),
             withdrawal: ArcSwapOption::empty(),
             end_of_commits: CancellationToken::new(),
             me,

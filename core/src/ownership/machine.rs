@@ -70,8 +70,8 @@ pub struct Reading {
 /// An input to [`Ownership`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// A poll interval has passed since the last tick. The driver sends the first one at once, and does not wait for
-    /// the backend between ticks.
+    /// A poll interval has passed since the last tick, or most of one. The driver sends the first one at once, and
+    /// does not wait for the backend between ticks.
     Tick,
     /// The record was read.
     Read(Reading),

@@ -484,14 +484,10 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
-        let statement = match &*self.tables {
-            Tables::Single(single) => single.scan_index(scan),
-            Tables::Citus(_) => citus::scan_index(scan),
-        };
-        Box::pin(async move {
-            let Some(statement) = statement else { return Ok(None) };
-            Ok(Some(self.database.run(statement).await?.rows.iter().map(key_and_value).collect()))
-        })
+        match &*self.tables {
+            Tables::Single(single) => Box::pin(single.scan_index(scan)),
+            Tables::Citus(citus) => Box::pin(citus.scan_index(scan)),
+        }
     }
 
     fn append_horizon(&self) -> Option<u64> {

@@ -45,6 +45,10 @@ impl ControlStore {
         self.runtime.as_ref()
     }
 
+    pub(crate) fn has_reserved_connection(&self) -> bool {
+        self.store.has_control_connection()
+    }
+
     pub(crate) async fn load(&self, key: ClusterIdentity) -> Result<Option<Record>, StorageError> {
         let store = self.store.on_behalf_of(self.caller.clone());
         self.run(async move { store.load(&key).await }).await

@@ -38,6 +38,9 @@ impl RosterStore {
     /// Performs an operation of a member, and records the result of a read for its access check.
     pub(super) async fn perform_for(&self, member: &Node, operation: Operation) -> Outcome {
         let is_read = operation == Operation::Load;
+        if is_read && self.storage.has_reserved_connection() {
+            member.roster_read_begun.notify_waiters();
+        }
         let outcome = self.perform(operation).await;
         if is_read {
             let error = if let Outcome::Failed(error) = &outcome { Some(Arc::new(error.clone())) } else { None };

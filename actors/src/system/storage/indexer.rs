@@ -108,9 +108,12 @@ impl Indexer {
     }
 
     async fn remove_unused(&self) -> Result<(), StorageError> {
-        for index in stored_indexes(&self.storage).await? {
+        let is_unused =
+            |index: &IndexId| self.is_responsible(index) && !index.is_known(self.node.view.load().topology());
+        for index in stored_indexes(&self.storage).await?.into_iter().filter(is_unused) {
             let mut status = IndexRecord::load(&self.storage, &index).await?;
-            if self.is_responsible(&index) && !index.is_known(self.node.view.load().topology()) {
+            // A member that has joined in the meantime may have built it.
+            if is_unused(&index) {
                 self.clear_entries(&index, &mut status).await?;
                 status.remove().await?;
                 logging::info!(%index, "removed an index that no member uses");

@@ -90,18 +90,13 @@ impl OwnershipDriver {
     }
 
     async fn next_input(&mut self) -> Result<Input, StorageRefusal> {
-        let tick = async {
-            if Instant::now() < self.next_tick {
-                sleep_until(self.next_tick).await;
-            }
-        };
         tokio::select! {
             biased;
             input = &mut self.operation => {
                 self.operation = pending().boxed();
                 input
             }
-            () = tick => {
+            () = tick(&self.node, self.next_tick) => {
                 self.next_tick = Instant::now() + poll_interval(&self.node);
                 Ok(Input::Tick)
             }
@@ -163,6 +158,20 @@ impl OwnershipDriver {
                 }
             }
         }
+    }
+}
+
+/// Waits until a tick is due, or for the last read of the roster before that. The poll then needs no statement of its
+/// own, for which the next read of the roster might have to wait.
+async fn tick(node: &Node, due: Instant) {
+    let interval = node.config.timing.membership.witness_interval();
+    let mut is_due = Instant::now() >= due;
+    while !is_due {
+        is_due = tokio::select! {
+            biased;
+            () = sleep_until(due) => true,
+            () = node.roster_read_begun.notified() => Instant::now() + interval >= due,
+        };
     }
 }
 

@@ -99,7 +99,7 @@ impl Actor for ReminderActor {
         state: &mut ReminderState,
     ) -> Result<(), ActorProcessingErr> {
         // Without jitter, a member that cannot reach a grain would always be the first to lease its reminder again.
-        let mut delay = random_range(POLL_INTERVAL / 2..=POLL_INTERVAL);
+        let mut delay = random_range(POLL_INTERVAL * 3 / 4..=POLL_INTERVAL);
         match message {
             ReminderMessage::Poll => {
                 while let Some(finished) = state.calls.try_join_next() {

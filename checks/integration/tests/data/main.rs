@@ -24,6 +24,7 @@ mod backlog;
 mod cost;
 mod delete;
 mod find;
+mod idle;
 mod in_memory;
 mod key_types;
 #[cfg(unix)]

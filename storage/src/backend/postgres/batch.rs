@@ -5,6 +5,7 @@
 //! any other failure nothing was changed, and the batch is bisected to find the request that caused it.
 
 pub(super) mod commit;
+pub(super) mod index_scan;
 pub(super) mod load;
 mod queue;
 pub(super) mod scan;

@@ -47,8 +47,8 @@ use super::database::Database;
 use super::failure::Failure;
 use super::sequence::Sequence;
 use super::sharing::SqlTransactions;
-use super::statement::{Session, Statement};
-use super::{index, user_sql};
+use super::statement::Session;
+use super::{index, key_and_value, user_sql};
 use crate::backend::listing::{COUNT_ROWS, counted};
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
@@ -136,6 +136,13 @@ impl Citus {
         scans.get(part).run(scan::Scan::new(keys, limit)).await
     }
 
+    /// The index of the inboxes is not needed without a horizon.
+    pub(super) async fn scan_index(&self, scan: &IndexScan) -> Result<Option<Rows>, StorageError> {
+        let IndexScan::Answers { slot, times, limit } = scan else { return Ok(None) };
+        let statement = index::answers_of_part(Part::of_slot(*slot).value(), *slot, times, *limit);
+        Ok(Some(self.database.run(statement).await?.rows.iter().map(key_and_value).collect()))
+    }
+
     pub(super) async fn count_rows(&self, keys: Range<&[u8]>) -> Result<u64, StorageError> {
         let bind = |sql: Sql| sql.bind(keys.start).bind(keys.end);
         let Some(Place { part, lock: Some(_) }) = Place::of_range(keys.clone()) else {
@@ -156,10 +163,4 @@ impl Citus {
     pub(super) async fn await_visibility(&self) -> Result<(), StorageError> {
         self.barrier.run(()).await
     }
-}
-
-/// Returns the statement for a scan of an index. The index of the inboxes is not needed without a horizon.
-pub(super) fn scan_index(scan: &IndexScan) -> Option<Statement> {
-    let IndexScan::Answers { slot, times, limit } = scan else { return None };
-    Some(index::answers_of_part(Part::of_slot(*slot).value(), *slot, times, *limit))
 }

@@ -155,6 +155,6 @@ impl Work for LoadFromPrimary {
     }
 
     async fn run(&self, session: Session<'_>) -> Result<Self::Response, Failure> {
-        load_from_primary(&self.0, session).await
+        Ok(load_from_primary(std::slice::from_ref(&self.0), session).await?.pop().flatten())
     }
 }

@@ -22,6 +22,7 @@ const SUSPECT_ATTEMPTS: u32 = 3;
 const SUSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of a failed transaction.
+#[derive(Clone)]
 pub(super) enum Fault {
     /// Nothing was changed, and a retry may succeed.
     Retryable(String),

@@ -78,23 +78,36 @@ impl Index {
     }
 }
 
-/// Returns the statement for a scan. Its rows have a key and a value.
-pub(super) fn scan(scan: &IndexScan) -> Statement {
-    let (of_answers, [start, end], limit) = match scan {
-        IndexScan::Answers { slot, times, limit } => (true, answered_in(*slot, times), limit),
-        IndexScan::Inbox { slot, after, limit } => {
-            let start = [&[*slot][..], &after.saturating_add(1).to_be_bytes()].concat();
-            (false, [start, vec![slot.saturating_add(1)]], limit)
-        }
-    };
-    let limit = i64::try_from(*limit).unwrap_or(i64::MAX);
+/// Returns the statement for scans. Its rows have the number of their scan, a key and a value.
+pub(super) fn scans(scans: &[IndexScan]) -> Statement {
+    const SCANS: &str = "SELECT number, key, value
+        FROM unnest($1, $2, $3, $4) WITH ORDINALITY AS scans (of_answers, first, behind, most, number),
+            gristmill_scan_index_1(of_answers, first, behind, most) WITH ORDINALITY AS page (key, value, place)
+        ORDER BY place";
+    let mut of_answers = Vec::new();
+    let mut starts = Vec::new();
+    let mut ends = Vec::new();
+    let mut limits = Vec::new();
+    for scan in scans {
+        let ([start, end], limit) = match scan {
+            IndexScan::Answers { slot, times, limit } => (answered_in(*slot, times), limit),
+            IndexScan::Inbox { slot, after, limit } => {
+                let start = [&[*slot][..], &after.saturating_add(1).to_be_bytes()].concat();
+                ([start, vec![slot.saturating_add(1)]], limit)
+            }
+        };
+        of_answers.push(matches!(scan, IndexScan::Answers { .. }));
+        starts.push(start);
+        ends.push(end);
+        limits.push(i64::try_from(*limit).unwrap_or(i64::MAX));
+    }
     Statement::read(
-        "SELECT * FROM gristmill_scan_index_1($1, $2, $3, $4)",
+        SCANS,
         vec![
-            (Box::new(of_answers), Type::BOOL),
-            (Box::new(start), Type::BYTEA),
-            (Box::new(end), Type::BYTEA),
-            (Box::new(limit), Type::INT8),
+            (Box::new(of_answers), Type::BOOL_ARRAY),
+            (Box::new(starts), Type::BYTEA_ARRAY),
+            (Box::new(ends), Type::BYTEA_ARRAY),
+            (Box::new(limits), Type::INT8_ARRAY),
         ],
     )
 }

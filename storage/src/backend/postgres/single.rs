@@ -9,7 +9,8 @@ use gristmill_messages::ClusterIdentity;
 use tokio_postgres::types::Type;
 
 use super::batch::commit::Commits;
-use super::batch::load::{Loads, record};
+use super::batch::index_scan::IndexScans;
+use super::batch::load::{self, Loads, record};
 use super::batch::scan::{self, Scans};
 use super::batch::sql_commit::SqlCommits;
 use super::batch::{Batcher, Batching as _};
@@ -20,7 +21,7 @@ use super::sequence::Sequence;
 use super::sharing::SqlTransactions;
 use super::snapshots::SnapshotMonitor;
 use super::statement::{Session, Statement, Work as _};
-use super::{index, number, schema, text};
+use super::{number, schema, text};
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
 use crate::grain_storage::StorageFuture;
@@ -32,6 +33,7 @@ pub(super) struct Single {
     sql_commits: Arc<Batcher<SqlCommits<Commits>>>,
     loads: Arc<Batcher<Loads>>,
     scans: Arc<Batcher<Scans>>,
+    index_scans: Arc<Batcher<IndexScans>>,
     objects: Arc<OptionalObjects>,
     snapshots: Arc<SnapshotMonitor>,
     /// False if the database predates `gristmill_rows` and this role may not create the table.
@@ -57,6 +59,7 @@ impl Single {
             commits: Batcher::new(commits, database),
             loads: Batcher::new(Loads, database),
             scans: Batcher::new(Scans(Arc::clone(&objects)), database),
+            index_scans: Batcher::new(IndexScans, database),
             database: Arc::clone(database),
             objects,
             snapshots,
@@ -173,9 +176,12 @@ impl Single {
         }
     }
 
-    /// Returns the statement for a scan of an index, if the database has that.
-    pub(super) fn scan_index(&self, scan: &IndexScan) -> Option<Statement> {
-        (self.objects.has_indexes() && self.objects.has_functions()).then(|| index::scan(scan))
+    /// Returns `None` if the database does not have the index.
+    pub(super) async fn scan_index(&self, scan: &IndexScan) -> Result<Option<Rows>, StorageError> {
+        if !self.objects.has_indexes() || !self.objects.has_functions() {
+            return Ok(None);
+        }
+        self.index_scans.run(scan.clone()).await.map(Some)
     }
 
     pub(super) fn append_horizon(&self) -> Option<u64> {
@@ -188,17 +194,18 @@ impl Single {
     }
 }
 
-/// Loads a record on a connection that rarely writes, and so would not notice that its server has been demoted.
+/// Loads records on a connection that rarely writes, and so would not notice that its server has been demoted.
 pub(super) async fn load_from_primary(
-    grain: &ClusterIdentity,
+    grains: &[ClusterIdentity],
     session: Session<'_>,
-) -> Result<Option<Record>, Failure> {
-    const LOAD: &str = "SELECT version, schema, data, read_only::boolean
-        FROM current_setting('transaction_read_only') AS read_only
-        LEFT JOIN gristmill_state ON kind = $1 AND identity = $2";
-    let rows = Statement::read(LOAD, vec![text(&grain.kind), text(&grain.identity)]).run(session).await?.rows;
+) -> Result<Vec<Option<Record>>, Failure> {
+    const LOAD: &str = "SELECT version, schema, data, number, read_only::boolean
+        FROM current_setting('transaction_read_only') AS read_only,
+            unnest($1, $2) WITH ORDINALITY AS asked (k, i, number)
+        LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = k AND identity = i LIMIT 1) AS found ON TRUE";
+    let rows = Statement::read(LOAD, load::values(grains)).run(session).await?.rows;
     if rows.iter().any(|row| row.get("read_only")) {
         return Err(Failure { fault: Fault::Retryable("the server is read-only".into()), closes_connection: true });
     }
-    Ok(rows.first().and_then(record))
+    Ok(load::records(grains.len(), &rows))
 }

@@ -22,6 +22,9 @@ use crate::sync::lock;
 /// The interval between samples of the oldest snapshot. One that is found twice may count as old.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// For how long polls ask for no sample after two have found that the server runs no transactions.
+const QUIET_INTERVAL: Duration = Duration::from_secs(3);
+
 /// The interval after a failure, which may be due to a missing privilege.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -59,6 +62,8 @@ struct MonitorState {
     /// When the next sample of each kind is due. One in flight sets a distant time.
     next_oldest: Option<Instant>,
     next_horizon: Option<Instant>,
+    /// Until then, only a commit asks for a sample.
+    quiet_until: Option<Instant>,
 }
 
 struct OldestSnapshot {
@@ -96,7 +101,8 @@ impl SnapshotMonitor {
 
     /// See [`GrainStorage::append_horizon`](crate::GrainStorage::append_horizon).
     pub(super) fn horizon(self: &Arc<Self>) -> Option<u64> {
-        if !self.is_old() {
+        let is_quiet = lock(&self.state).quiet_until.is_some_and(|until| Instant::now() < until);
+        if is_quiet || !self.is_old() {
             return None;
         }
         let mut state = lock(&self.state);
@@ -113,6 +119,8 @@ impl SnapshotMonitor {
         let sample = self.read(OLDEST).await;
         let mut state = lock(&self.state);
         state.next_oldest = Some(Instant::now() + if sample.is_some() { INTERVAL } else { FAILURE_INTERVAL });
+        let is_quiet = sample.as_ref().is_some_and(|(last, row)| state.is_unchanged(row.get(1), row.get(2), *last));
+        state.quiet_until = is_quiet.then(|| Instant::now() + QUIET_INTERVAL);
         let is_old = sample.is_some_and(|(last, row)| state.found(row.get(1), row.get(2), last));
         if is_old != state.horizon.is_some() {
             state.horizon = is_old.then(Horizon::default);
@@ -158,6 +166,11 @@ impl SnapshotMonitor {
 }
 
 impl MonitorState {
+    /// Whether nothing has happened since the oldest snapshot was first seen. It is then that of the sample itself.
+    fn is_unchanged(&self, xmin: &str, age: i32, last: u64) -> bool {
+        age == 0 && self.oldest.as_ref().is_some_and(|known| known.xmin == xmin && known.sequence == last)
+    }
+
     /// Records the oldest snapshot, and returns whether it is old.
     fn found(&mut self, xmin: String, age: i32, last: u64) -> bool {
         match &self.oldest {

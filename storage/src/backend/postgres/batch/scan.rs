@@ -85,17 +85,23 @@ pub(in crate::backend::postgres) fn values(scans: &[Scan]) -> Values {
     ]
 }
 
-/// Distributes rows that begin with the number of their scan, in ascending order.
+/// Like [`distribute`], and sorts each page in ascending order.
 pub(in crate::backend::postgres) fn pages(scans: usize, rows: &[Row]) -> Vec<Rows> {
+    let mut pages = distribute(scans, rows);
+    // SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
+    for page in &mut pages {
+        page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    }
+    pages
+}
+
+/// Distributes rows that begin with the number of their scan.
+pub(super) fn distribute(scans: usize, rows: &[Row]) -> Vec<Rows> {
     let mut pages = vec![Rows::new(); scans];
     for row in rows {
         if let Some(page) = usize::try_from(row.get::<_, i64>(0) - 1).ok().and_then(|index| pages.get_mut(index)) {
             page.push((row.get::<_, Vec<u8>>(1).into(), row.get::<_, Vec<u8>>(2).into()));
         }
-    }
-    // SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
-    for page in &mut pages {
-        page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     }
     pages
 }

@@ -1,5 +1,6 @@
-//! The task that owns the reserved connection, and runs one operation at a time on it.
+//! The task that owns the reserved connection, and runs one statement at a time on it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
+use super::MAX_QUEUED;
 use crate::backend::postgres::connect::{ConnectError, ConnectErrorKind};
 use crate::backend::postgres::database::{Database, check_replicated};
 use crate::backend::postgres::failure::{Failure, Fault, with_timeout};
@@ -33,6 +35,7 @@ pub(super) struct ControlRequest {
     pub(super) caller: oneshot::Sender<Reply>,
 }
 
+#[derive(Clone)]
 pub(super) enum Reply {
     Done(Option<Record>),
     Failed(Fault),
@@ -52,6 +55,10 @@ impl Operation {
     pub(super) const fn writes(&self) -> bool {
         matches!(self, Self::Commit(_))
     }
+
+    const fn loaded_key(&self) -> Option<&ClusterIdentity> {
+        if let Self::Load(key) = self { Some(key) } else { None }
+    }
 }
 
 impl ControlTask {
@@ -67,38 +74,61 @@ impl ControlTask {
 
     /// Runs until the backend is dropped.
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<ControlRequest>) {
+        let mut waiting = VecDeque::new();
         loop {
+            while waiting.len() < MAX_QUEUED
+                && let Ok(request) = requests.try_recv()
+            {
+                waiting.push_back(request);
+            }
+            waiting.retain(|request: &ControlRequest| !request.caller.is_closed());
+
+            let batch = self.next_batch(&mut waiting);
+            if !batch.is_empty() {
+                self.answer(batch).await;
+                continue;
+            }
             match timeout(IDLE_TIMEOUT, requests.recv()).await {
-                Ok(Some(request)) if request.caller.is_closed() => {}
-                Ok(Some(request)) => {
-                    let reply = self.serve(&request.operation).await;
-                    let _ = request.caller.send(reply);
-                }
+                Ok(Some(request)) => waiting.push_back(request),
                 Ok(None) => return,
                 Err(_) => self.release(),
             }
         }
     }
 
-    async fn serve(&mut self, operation: &Operation) -> Reply {
-        let connection = match self.connect().await {
-            Ok(connection) => connection,
-            Err(reply) => return reply,
+    /// Takes one operation, or consecutive loads. On Citus, those may be in different shards.
+    fn next_batch(&self, waiting: &mut VecDeque<ControlRequest>) -> Vec<ControlRequest> {
+        let loads = match &*self.tables {
+            Tables::Single(_) => waiting.iter().take_while(|request| !request.operation.writes()).count(),
+            Tables::Citus(_) => 0,
         };
-        let response = self.perform(operation, connection.lease.session()).await;
+        waiting.drain(..loads.max(1).min(waiting.len())).collect()
+    }
+
+    async fn answer(&mut self, batch: Vec<ControlRequest>) {
+        let (operations, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.operation, it.caller)).unzip();
+        let replies = match self.serve(&operations).await {
+            Ok(records) => records.into_iter().map(Reply::Done).collect(),
+            Err(reply) => vec![reply; callers.len()],
+        };
+        for (caller, reply) in callers.into_iter().zip(replies) {
+            let _ = caller.send(reply);
+        }
+    }
+
+    async fn serve(&mut self, batch: &[Operation]) -> Result<Vec<Option<Record>>, Reply> {
+        let connection = self.connect().await?;
+        let response = self.perform(batch, connection.lease.session()).await;
         let response = check_replicated(&connection.lease).and(response);
         if response.as_ref().is_err_and(|failure| failure.closes_connection) {
-            self.reservation.abandon(connection, operation.writes());
+            self.reservation.abandon(connection, batch.iter().any(Operation::writes));
         } else {
             self.connection = Some(connection);
         }
         if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
             self.database.check_requested.notify_one();
         }
-        match response {
-            Ok(record) => Reply::Done(record),
-            Err(failure) => Reply::Failed(failure.fault),
-        }
+        response.map_err(|failure| Reply::Failed(failure.fault))
     }
 
     async fn connect(&mut self) -> Result<ReservedConnection, Reply> {
@@ -127,26 +157,29 @@ impl ControlTask {
         }
     }
 
-    async fn perform(&self, operation: &Operation, session: Session<'_>) -> Result<Option<Record>, Failure> {
+    async fn perform(&self, batch: &[Operation], session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
         let abandoned = &self.reservation.abandoned;
         abandoned.check(session).await.map_err(Failure::before_changes)?;
         session.configure().await?;
         // Otherwise each attempt would leave another process on the server.
-        let still_running = if operation.writes() { abandoned.writers() } else { abandoned.readers() };
+        let still_running = if batch.iter().any(Operation::writes) { abandoned.writers() } else { abandoned.readers() };
         if still_running > 0 {
             let text = "an earlier statement got no response: it waits for a lock, a worker or a synchronous standby";
             return Err(Failure { fault: Fault::Retryable(text.into()), closes_connection: false });
         }
 
-        match (&*self.tables, operation) {
-            (Tables::Single(_), Operation::Load(key)) => {
-                with_timeout(READ_TIMEOUT, single::load_from_primary(key, session)).await?
+        match (&*self.tables, batch) {
+            (Tables::Single(single), [Operation::Commit(it)]) => {
+                single.commit_on(it, session).await.map(|()| vec![None])
             }
-            (Tables::Citus(_), Operation::Load(key)) => {
-                with_timeout(READ_TIMEOUT, citus::load_without_lock(key, session)).await?
+            (Tables::Citus(citus), [Operation::Commit(it)]) => citus.commit_on(it, session).await.map(|()| vec![None]),
+            (Tables::Citus(_), [Operation::Load(key)]) => {
+                Ok(vec![with_timeout(READ_TIMEOUT, citus::load_without_lock(key, session)).await??])
             }
-            (Tables::Single(single), Operation::Commit(it)) => single.commit_on(it, session).await.map(|()| None),
-            (Tables::Citus(citus), Operation::Commit(it)) => citus.commit_on(it, session).await.map(|()| None),
+            (_, loads) => {
+                let keys: Vec<_> = loads.iter().filter_map(Operation::loaded_key).cloned().collect();
+                with_timeout(READ_TIMEOUT, single::load_from_primary(&keys, session)).await?
+            }
         }
     }
 
