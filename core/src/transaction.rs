@@ -40,6 +40,7 @@ pub mod job;
 mod machine;
 mod outcome;
 mod retry;
+mod row_read;
 pub mod series;
 mod slot;
 mod snapshot;
@@ -58,6 +59,7 @@ pub use self::interface::{CommitError, Effect, Environment, Event, Input, Load, 
 pub use self::machine::{Machine, Out};
 pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
 pub(crate) use self::retry::truncated;
+pub use self::row_read::{RowRead, RowScan};
 pub use self::slot::sweeper::{Request, Response, Sweep, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::snapshot::Snapshot;

@@ -5,4 +5,5 @@ pub(super) mod idempotency;
 pub(super) mod key_filter;
 pub(super) mod key_scope;
 pub(super) mod pipeline;
+pub(super) mod row_cache;
 pub(super) mod turn;

@@ -16,10 +16,12 @@ use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
 
 use super::batch::idempotency::{AnswerLookups, IdempotencyKey};
 use super::batch::pipeline::{Batch, BatchKind, BatchPhase, Cause, Pipeline};
+use super::batch::turn::Transaction;
 use super::delivery::inbox::Inbox;
 use super::delivery::schedule::Schedule;
 use super::interface::{Effect, Environment, Event, Input, Load, Scan};
 use super::outcome::Verdict;
+use super::row_read::{RowRead, RowScan};
 use super::snapshot::Snapshot;
 use super::stored::commit::{RowChange, Rows};
 use super::stored::format::{Due, Sequence};
@@ -252,6 +254,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// The row changes that are not known to be stored, oldest first.
     pub fn pending_rows(&self) -> impl Iterator<Item = &BTreeMap<Bytes, RowChange>> {
         self.pipeline.batches().map(|batch| &batch.changes.rows)
+    }
+
+    /// Advances a read that sees those changes, and those of the running turn. Returns `None` once it is complete.
+    pub fn continue_read(&mut self, read: &mut RowRead, turn: Option<&mut Transaction<S>>) -> Option<RowScan> {
+        read.advance(&mut self.pipeline, turn)
     }
 
     /// The callers that wait for the commit in flight.

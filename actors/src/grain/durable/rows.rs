@@ -136,7 +136,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         let decode = |(key, message): (Bytes, Bytes)| {
             Ok((decode_key(prefix, &key)?, M::decode(message).map_err(StorageError::Malformed)?))
         };
-        let rows = driver.read_rows(keys, order, limit).await.map_err(read_error)?;
+        let rows = driver.read_collection(keys, order, limit).await.map_err(read_error)?;
         rows.into_iter().map(decode).collect()
     }
 }

@@ -1,14 +1,13 @@
 //! Reads that take a grain's pending commits into account.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_core::transaction::{Rows, keys};
-use gristmill_storage::{Order, Record, RowChange, Sql, SqlRow, StorageError};
+use gristmill_core::transaction::{RowRead, RowScan, Rows, keys};
+use gristmill_storage::{Order, Record, Sql, SqlRow, StorageError};
 
-use super::{Driver, Input};
+use super::{Driver, DriverState, Input};
 
 impl Driver {
     /// Loads the record after all finished turns have committed.
@@ -45,25 +44,29 @@ impl Driver {
 
     /// Returns the first rows of a range, including the changes of pending commits and of the running turn.
     pub(crate) async fn read_rows(&self, keys: Range<Bytes>, order: Order, limit: usize) -> Result<Rows, StorageError> {
-        // Copied before the scan, so that it does not matter which commits finish in the meantime.
-        let changed: BTreeMap<_, _> = {
-            let inner = self.lock();
-            let all = inner.machine.pending_rows().chain(inner.turn.as_deref().map(|turn| turn.transaction.rows()));
-            all.flat_map(|rows| rows.range(keys.clone())).map(|(key, change)| (key.clone(), change.clone())).collect()
-        };
-        let removed = changed.values().filter(|change| **change == RowChange::Clear).count();
-        let stored = self.storage.scan(&keys.start..&keys.end, order, limit.saturating_add(removed)).await;
-        let mut rows = BTreeMap::from_iter(self.record_failure(stored)?);
-        for (key, change) in changed {
-            match change {
-                RowChange::Set(value) => rows.insert(key, value),
-                _ => rows.remove(&key),
-            };
+        self.complete(RowRead::new(keys, order, limit), order).await
+    }
+
+    /// Like [`read_rows`](Self::read_rows), within a collection of the user, which only the grain's turns change.
+    pub(crate) async fn read_collection(
+        &self,
+        keys: Range<Bytes>,
+        order: Order,
+        limit: usize,
+    ) -> Result<Rows, StorageError> {
+        self.complete(RowRead::new(keys, order, limit).cached(), order).await
+    }
+
+    async fn complete(&self, mut read: RowRead, order: Order) -> Result<Rows, StorageError> {
+        while let Some(RowScan { keys, limit }) = self.continue_read(&mut read) {
+            read.scanned(self.record_failure(self.storage.scan(&keys.start..&keys.end, order, limit).await)?);
         }
-        Ok(match order {
-            Order::Ascending => rows.into_iter().take(limit).collect(),
-            Order::Descending => rows.into_iter().rev().take(limit).collect(),
-        })
+        Ok(read.into_rows())
+    }
+
+    fn continue_read(&self, read: &mut RowRead) -> Option<RowScan> {
+        let DriverState { machine, turn, .. } = &mut *self.lock();
+        machine.continue_read(read, turn.as_deref_mut().map(|turn| &mut *turn.transaction))
     }
 
     /// Queries the user's tables after all finished turns have committed.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::deletion::Deletion;
 use super::idempotency::IdempotencyKey;
+use super::row_cache::{CacheSlot, RowCache};
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::snapshot::Snapshot;
@@ -34,6 +35,7 @@ pub(crate) struct Pipeline<W, S> {
     opened: u64,
     /// The number of the last batch that was stored.
     stored: u64,
+    pub(crate) row_cache: CacheSlot,
 }
 
 /// The phase of the first batch. Phases occur in this order, and some may be skipped.
@@ -91,7 +93,7 @@ pub(crate) enum Cause {
 
 impl<W, S> Pipeline<W, S> {
     pub(crate) const fn new() -> Self {
-        Self { batches: VecDeque::new(), phase: BatchPhase::Idle, opened: 0, stored: 0 }
+        Self { batches: VecDeque::new(), phase: BatchPhase::Idle, opened: 0, stored: 0, row_cache: CacheSlot::new() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -137,24 +139,20 @@ impl<W, S> Pipeline<W, S> {
         if let Some(batch) = self.batches.front() {
             self.stored = batch.number;
         }
-        self.take_first()
+        self.pop_first()
     }
 
     /// Takes the first batch, whose commit has ended or will not be sent.
     pub(crate) fn take_first(&mut self) -> Option<Batch<W, S>> {
-        self.phase = BatchPhase::Idle;
-        let batch = self.batches.pop_front()?;
-        if self.batches.is_empty() {
-            // Most grains are idle most of the time.
-            self.batches = VecDeque::new();
-        }
-        Some(batch)
+        self.row_cache.invalidate();
+        self.pop_first()
     }
 
     /// Takes the exclusive batch, whose commit has ended or will not be sent. Its number passes to the batch before it,
     /// so that no reader waits for it forever.
     pub(crate) fn take_exclusive(&mut self) -> Option<Batch<W, S>> {
         let position = self.batches.iter().position(Batch::is_exclusive)?;
+        self.row_cache.invalidate();
         let Some(previous) = position.checked_sub(1) else { return self.confirm_first() };
         let batch = self.batches.remove(position)?;
         self.batches.get_mut(previous)?.number = batch.number;
@@ -188,6 +186,28 @@ impl<W, S> Pipeline<W, S> {
 
     pub(crate) fn waiters(&mut self) -> impl Iterator<Item = &mut W> {
         self.batches.iter_mut().flat_map(|batch| &mut batch.waiters)
+    }
+
+    /// Keeps the cache of a turn that has succeeded for the next one, if that has to wait for a commit.
+    pub(crate) fn keep_row_cache(&mut self, cache: Option<Box<RowCache>>) {
+        if let Some(cache) = cache
+            && self.last_turn().is_some()
+        {
+            self.row_cache.keep(cache);
+        }
+    }
+
+    fn pop_first(&mut self) -> Option<Batch<W, S>> {
+        self.phase = BatchPhase::Idle;
+        let batch = self.batches.pop_front()?;
+        if self.batches.is_empty() {
+            // Most grains are idle most of the time.
+            self.batches = VecDeque::new();
+        }
+        if self.last_turn().is_none() {
+            self.row_cache.release();
+        }
+        Some(batch)
     }
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
 use super::pipeline::MAX_BYTES;
+use super::row_cache::RowCache;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
@@ -28,6 +29,8 @@ pub struct Transaction<S> {
     pub(crate) snapshot: Option<Snapshot>,
     /// Rows of collections, and index entries.
     pub(crate) rows: BTreeMap<Bytes, RowChange>,
+    /// `None` until the turn reads a collection.
+    pub(crate) row_cache: Option<Box<RowCache>>,
     pub(crate) statements: Vec<S>,
     pub(crate) calls: Vec<Outgoing>,
     /// The timetables of the scheduled calls that recur, by call id, until these have become series.
@@ -79,6 +82,7 @@ impl<S> Default for Transaction<S> {
             state: None,
             snapshot: None,
             rows: BTreeMap::new(),
+            row_cache: None,
             statements: Vec::new(),
             calls: Vec::new(),
             timetables: BTreeMap::new(),
@@ -118,6 +122,9 @@ impl<S> Transaction<S> {
         self.grow(key.len() + change.value_len())?;
         if matches!((&self.state, &change), (Some(NewData::Cleared), RowChange::Set(_))) {
             self.state = Some(NewData::WITHOUT_STATE);
+        }
+        if let Some(cache) = &mut self.row_cache {
+            cache.apply(&key, &change);
         }
         self.rows.insert(key, change);
         Ok(())

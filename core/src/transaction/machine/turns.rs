@@ -144,9 +144,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
         let mut transaction = transaction.filter(|_| has_succeeded);
         let snapshot = transaction.as_mut().and_then(|transaction| transaction.snapshot.take());
+        let row_cache = transaction.as_mut().and_then(|transaction| transaction.row_cache.take());
         let transaction = transaction.filter(|transaction| !transaction.is_empty());
         if cause.is_none() && transaction.is_none() {
             self.update_snapshot(snapshot);
+            self.pipeline.keep_row_cache(row_cache);
             self.check_if_due(now, out);
             if has_saved {
                 out.effect(Effect::Reply(caller, Verdict::Confirmed));
@@ -167,6 +169,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
 
         self.record(cause, outcome, transaction, now);
+        self.pipeline.keep_row_cache(row_cache);
         self.update_snapshot(snapshot);
         self.reply_after_turns((caller, Verdict::Confirmed), out);
     }
@@ -259,6 +262,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Adds a transaction to the last batch.
     fn record_transaction(&mut self, transaction: Transaction<S>) {
         let Transaction { state, mut rows, statements, mut calls, events, deletes, changes, .. } = transaction;
+        if deletes.is_some() {
+            self.pipeline.row_cache.invalidate();
+        } else {
+            self.pipeline.row_cache.apply(&rows);
+        }
         let Some(batch) = self.pipeline.last() else { return };
         batch.statements = statements;
         batch.events.extend(events);

@@ -194,7 +194,7 @@ impl<K: Key, V> Collection<K, V> {
         let driver = &source.scope.driver;
         let keys = span(&prefix, &keys, bytes_of);
         let rows = if source.is_turn {
-            driver.read_rows(keys, order, limit).await.map_err(read_error)
+            driver.read_collection(keys, order, limit).await.map_err(read_error)
         } else {
             // A read can be repeated, so its caller retries.
             driver.storage().scan(&keys.start..&keys.end, order, limit).await.map_err(changed_nothing)

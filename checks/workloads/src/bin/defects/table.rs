@@ -214,8 +214,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "UnseenRows",
         rule: "turn_sees_the_rows_of_earlier_turns",
-        file: "actors/src/persistence/driver/read.rs",
-        text: "for (key, change) in changed {",
+        file: "core/src/transaction/row_read.rs",
+        text: "changes.into_iter().filter(|(key, _)| covered.contains(key)) {",
         replacement: "$0 if $ON { break; }",
     },
     // A durable call loses its metadata.
