@@ -62,6 +62,9 @@ struct SubscribedGrain {
     /// It has subscribed again since its delivery began.
     #[prost(bool, tag = "6")]
     is_renewed: bool,
+    /// The stored topic has removed it, so it gets no message until this number of lists have been read.
+    #[prost(uint32, tag = "7")]
+    awaited_lists: u32,
 }
 
 impl Grains {
@@ -91,7 +94,8 @@ impl Grains {
         // Before the first list, the grain may be an earlier subscriber for which messages are waiting.
         let start = self.loading_from.filter(|_| !self.was_loaded).unwrap_or(buffer.last());
         let grain = self.by_key.entry(key).or_insert_with(|| SubscribedGrain::new(subscription.clone(), start));
-        if grain.subscription.replace(subscription).is_none() {
+        let was_deleted = take(&mut grain.awaited_lists) > 0;
+        if grain.subscription.replace(subscription).is_none() || was_deleted {
             grain.cursor.skip_to(buffer.last());
         }
         grain.unconfirmed = grain.unconfirmed.saturating_add(1);
@@ -113,10 +117,14 @@ impl Grains {
         }
     }
 
-    /// Reads the list at once, because the next message would activate a grain that may have been deleted.
+    /// The next message would activate a grain that may have been deleted, but only the list shows whether it has
+    /// subscribed again. That is read when there is a message for it, and not for each grain that leaves.
     pub(super) fn deleted(&mut self, grain: &ClusterIdentity, buffer: &Buffer, work: &mut Work) {
         self.outdate();
-        if self.by_key.contains_key(&key_of(grain)) {
+        let Some(grain) = self.by_key.get_mut(&key_of(grain)).filter(|grain| grain.unconfirmed == 0) else { return };
+        // A list that is being read may still have the grain.
+        grain.awaited_lists = if self.loading_from.is_some() { 2 } else { 1 };
+        if grain.needs_list(buffer) {
             self.load_if_outdated(buffer, work);
         }
     }
@@ -140,6 +148,7 @@ impl Grains {
         }
         for grain in self.by_key.values_mut() {
             grain.is_newer_than_list = grain.unconfirmed > 0;
+            grain.awaited_lists = grain.awaited_lists.min(1);
         }
         self.lease = LEASE_TICKS;
         work.loads_subscribers = true;
@@ -153,22 +162,27 @@ impl Grains {
             }
             None if self.was_loaded => {
                 self.loading_from = None;
-                self.outdate();
+                self.continue_without_list();
             }
             None if self.loading_ticks < MAX_LOADING_TICKS => self.resume_load(work),
             None => {
                 let count = self.loading_from.take().map_or(0, |from| buffer.last().saturating_sub(from));
                 work.losses.push(Loss::new("any grain", count, "the subscribers could not be read"));
                 self.loading_ticks = 0;
-                self.outdate();
+                self.continue_without_list();
             }
         }
     }
 
     pub(super) fn dispatch(&mut self, buffer: &Buffer, work: &mut Work) {
         let share = self.share_of_window();
+        let mut needs_list = false;
         for (key, grain) in &mut self.by_key {
             grain.dispatch(key, share, buffer, work);
+            needs_list |= grain.needs_list(buffer);
+        }
+        if needs_list {
+            self.load_if_outdated(buffer, work);
         }
     }
 
@@ -214,6 +228,14 @@ impl Grains {
             if !grain.is_newer_than_list && !listed.contains(key) {
                 grain.subscription = None;
             }
+            grain.awaited_lists = grain.awaited_lists.saturating_sub(1);
+        }
+    }
+
+    fn continue_without_list(&mut self) {
+        self.outdate();
+        for grain in self.by_key.values_mut() {
+            grain.awaited_lists = 0;
         }
     }
 
@@ -231,8 +253,12 @@ impl SubscribedGrain {
         Self { subscription: Some(subscription), cursor: Cursor::new(position), ..Self::default() }
     }
 
+    fn needs_list(&self, buffer: &Buffer) -> bool {
+        self.awaited_lists > 0 && self.subscription.is_some() && self.cursor.position < buffer.last()
+    }
+
     fn dispatch(&mut self, key: &str, max_window: u32, buffer: &Buffer, work: &mut Work) {
-        if let Some(subscription) = &self.subscription {
+        if let Some(subscription) = self.subscription.as_ref().filter(|_| self.awaited_lists == 0) {
             let window = self.cursor.window.min(max_window);
             self.cursor.dispatch(&Recipient { key, subscription: Some(subscription), window }, buffer, work);
         }

@@ -47,6 +47,50 @@ fn answer(topic: &mut LiveTopic, delivery: &Delivery, outcomes: &[Outcome]) -> O
     topic.take_work().deliveries.pop()
 }
 
+/// Has been told that the stored topic has removed alice, and has read no list since.
+fn without_alice() -> LiveTopic {
+    let mut topic = LiveTopic::new(1);
+    topic.subscribe_grain(alice());
+    topic.subscription_stored(&alice().grain);
+    topic.subscription_deleted(&alice().grain);
+    assert!(!topic.take_work().loads_subscribers);
+    topic
+}
+
+#[test]
+fn removed_grain_gets_a_message_only_if_it_may_be_listed() {
+    for (list, deliveries) in [(Some(vec![]), 0), (Some(vec![alice()]), 1)] {
+        let mut topic = moved(without_alice());
+        topic.append(messages(0..1));
+        let work = topic.take_work();
+        assert!(work.loads_subscribers && work.deliveries.is_empty());
+        topic.loaded(list);
+        assert_eq!(topic.take_work().deliveries.len(), deliveries);
+    }
+}
+
+#[test]
+fn list_from_before_a_removal_does_not_count() {
+    let mut topic = without_alice();
+    topic.append(messages(0..1));
+    topic.subscription_deleted(&alice().grain);
+    topic.take_work();
+    topic.loaded(Some(vec![alice()]));
+    let work = topic.take_work();
+    assert!(work.loads_subscribers && work.deliveries.is_empty());
+    // In an outage, the grain itself has to tell.
+    topic.loaded(None);
+    assert_eq!(topic.take_work().deliveries.len(), 1);
+}
+
+#[test]
+fn grain_that_subscribes_again_waits_for_no_list() {
+    let mut topic = without_alice();
+    topic.subscribe_grain(alice());
+    topic.append(messages(0..1));
+    assert_eq!(topic.take_work().deliveries.len(), 1);
+}
+
 #[test]
 fn slow_reader_misses_the_oldest_messages() {
     let mut topic = LiveTopic::new(1);
