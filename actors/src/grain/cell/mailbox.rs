@@ -24,6 +24,9 @@ pub(super) struct WorkBatch {
     pub(super) registration: Option<Box<Registration>>,
     /// That of the messages of topics and the requests of jobs.
     pub(super) slice: TimeSlice,
+    /// The number of ticks that are known to wait ahead of another message.
+    #[cfg(feature = "serde")]
+    pub(super) leading_ticks: u32,
 }
 
 /// The caller of a turn.

@@ -169,10 +169,16 @@ impl<G: Grain> Cell<G> {
     /// With slow ticks, the task may never run out of work.
     #[cfg(feature = "serde")]
     fn end_use_if_only_ticks_wait(&self) {
-        let work = lock(&self.work);
+        let mut work = lock(&self.work);
+        let work = work.get_or_insert_default();
         let mut inner = self.lock();
-        if inner.is_in_use && work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).all(Envelope::is_tick) {
-            inner.is_in_use = false;
+        // Otherwise each of many timers would search the ticks of all others.
+        if work.leading_ticks > 0 {
+            work.leading_ticks -= 1;
+        } else if inner.is_in_use {
+            let other = work.queue.iter().chain(&inner.mailbox).position(|message| !message.is_tick());
+            work.leading_ticks = other.and_then(|position| position.try_into().ok()).unwrap_or(0);
+            inner.is_in_use = other.is_some();
         }
     }
 

@@ -278,13 +278,17 @@ impl Driver {
                 Err(StorageError::NoReminders) => Vec::new(),
                 reminders => self.record_failure(reminders)?,
             };
-            let Some(reminder) = reminders.into_iter().next() else { return Ok(removed) };
-            match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
-                // A periodic reminder fired in the meantime.
-                Err(StorageError::StaleWriter) => {}
-                result => {
-                    self.record_failure(result)?;
-                    removed.push(reminder);
+            if reminders.is_empty() {
+                return Ok(removed);
+            }
+            for reminder in reminders {
+                match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
+                    // A periodic reminder fired in the meantime.
+                    Err(StorageError::StaleWriter) => {}
+                    result => {
+                        self.record_failure(result)?;
+                        removed.push(reminder);
+                    }
                 }
             }
         }

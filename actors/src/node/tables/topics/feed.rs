@@ -2,7 +2,7 @@
 //!
 //! Lock order: the table, a feed, a queue.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
@@ -21,7 +21,8 @@ pub(crate) type Feeds = ConcurrentMap<String, Arc<Feed>>;
 /// The streams of one topic.
 #[derive(Default)]
 pub(crate) struct Feed {
-    queues: Mutex<Vec<Arc<StreamQueue>>>,
+    /// By their numbers.
+    queues: Mutex<BTreeMap<u64, Arc<StreamQueue>>>,
     /// The outcome of the first request to the topic.
     pub(crate) opened: SetOnce<Result<(), RequestError>>,
     /// Cancelled when the last stream is dropped.
@@ -29,8 +30,10 @@ pub(crate) struct Feed {
 }
 
 /// The unread messages of one stream. At its limits, it drops the oldest.
-#[derive(Default)]
-pub(crate) struct StreamQueue(Mutex<QueueState>);
+pub(crate) struct StreamQueue {
+    number: u64,
+    state: Mutex<QueueState>,
+}
 
 #[derive(Default)]
 struct QueueState {
@@ -56,15 +59,17 @@ pub(crate) struct SharedBatch {
 
 impl Feed {
     pub(crate) fn add(&self) -> Arc<StreamQueue> {
-        let queue = Arc::default();
-        lock(&self.queues).push(Arc::clone(&queue));
+        let mut queues = lock(&self.queues);
+        let number = queues.last_key_value().map_or(0, |(last, _)| last + 1);
+        let queue = Arc::new(StreamQueue { number, state: Mutex::default() });
+        queues.insert(number, Arc::clone(&queue));
         queue
     }
 
     /// Returns `true` if it was the last.
-    pub(crate) fn remove(&self, queue: &Arc<StreamQueue>) -> bool {
+    pub(crate) fn remove(&self, queue: &StreamQueue) -> bool {
         let mut queues = lock(&self.queues);
-        queues.retain(|other| !Arc::ptr_eq(other, queue));
+        queues.remove(&queue.number);
         queues.is_empty()
     }
 
@@ -91,8 +96,8 @@ impl Feed {
 
     fn change_each(&self, mut change: impl FnMut(&mut QueueState)) {
         let mut readers = Vec::new();
-        for queue in &*lock(&self.queues) {
-            let mut state = lock(&queue.0);
+        for queue in lock(&self.queues).values() {
+            let mut state = lock(&queue.state);
             change(&mut state);
             readers.extend(state.reader.take());
         }
@@ -104,11 +109,11 @@ impl Feed {
 
 impl StreamQueue {
     pub(crate) fn missed(&self) -> u64 {
-        lock(&self.0).missed
+        lock(&self.state).missed
     }
 
     pub(crate) fn poll_item(&self, context: &Context<'_>) -> Poll<Option<Item>> {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         let item = state.pop();
         if item.is_some() || state.is_closed {
             return Poll::Ready(item);
