@@ -46,9 +46,7 @@ pub use self::journal::{DroppedResult, Journal, MAX_JOURNAL_BYTES, Replay};
 pub use self::message::{Divergence, Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step, StepKind};
 pub use self::order::StepOrder;
 pub use self::pending::PendingJob;
-#[doc(hidden)]
-pub use self::plan::Planner;
-pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Runners};
+pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Planner, Runners};
 pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;
 pub use self::table::{Admission, JobError, JobTurn, Jobs, WAKE_INTERVAL, wake_up_id};

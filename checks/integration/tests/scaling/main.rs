@@ -5,6 +5,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod calls;
+mod jobs;
 mod live;
 mod meter;
 mod rows;
+mod topics;

@@ -110,7 +110,6 @@ impl Published {
     /// The first message of a delivery needs only an upper bound of the position. Others than the grain move the
     /// position only past a deferred message, and a first attempt that has not failed here is deferred only when it is
     /// old.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_new_after(&self, highest: u64, now: u64) -> bool {
         let is_recent = now.abs_diff(self.entry.published) < SILENCE_TIMEOUT / 2;
