@@ -160,7 +160,7 @@ impl RowRead {
         }
         let Some(known) = cache.known_part(&self.rest, self.order) else { return 0 };
         self.take_rows(&known, cache.rows());
-        cache.read_ahead()
+        cache.read_ahead(&known)
     }
 
     /// Passes the leading part of the remaining keys.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gristmill_core::transaction::{RowRead, RowScan, Rows, keys};
 use gristmill_storage::{Order, Record, Sql, SqlRow, StorageError};
+use tokio::task::coop::consume_budget;
 
 use super::{Driver, DriverState, Input};
 
@@ -54,6 +55,12 @@ impl Driver {
         order: Order,
         limit: usize,
     ) -> Result<Rows, StorageError> {
+        // Otherwise a loop that removes rows would read the same one for ever.
+        if let Some(Err(limit)) = self.turn(|turn| turn.transaction.check_changes()) {
+            return Err(StorageError::Invalid(limit.to_string()));
+        }
+        // A loop that the cache serves must not block its thread.
+        consume_budget().await;
         self.complete(RowRead::new(keys, order, limit).cached(), order).await
     }
 

@@ -26,6 +26,7 @@ enum End {
 #[gristmill::grain]
 impl Queue {
     const ITEMS: Collection<u64, u64> = Collection::new("items");
+    const ARCHIVE: Collection<u64, u64> = Collection::new("archive");
     const TAGS: Index<QueueClient, Self, u64> = Index::many("tags", |queue| queue.tags.clone());
 
     fn fill(&mut self, turn: &Turn<Self>, count: usize) {
@@ -42,6 +43,14 @@ impl Queue {
                 End::FirstOfRange => Self::ITEMS.ascending(turn, 10..1 << 20, 1).await?,
             };
             Self::ITEMS.remove(turn, &rows.pop().unwrap().0);
+        }
+        Ok(())
+    }
+
+    async fn archive_all(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        while let Some((key, _)) = Self::ITEMS.ascending(turn, .., 1).await?.pop() {
+            Self::ITEMS.remove(turn, &key);
+            Self::ARCHIVE.insert(turn, &key, &key);
         }
         Ok(())
     }
@@ -140,5 +149,15 @@ fn reminders_of_a_deleted_grain() {
         QueueClient::new(&member.context(), "queue").remind(size).await.unwrap();
         member.end_setup();
         member.context().grain(("queue", "queue")).delete().await.unwrap();
+    });
+}
+
+#[test]
+fn loop_beyond_the_limit_of_a_turn_fails() {
+    assert_linear(Kind::of::<Queue>, 600, async |member, size| {
+        let queue = QueueClient::new(&member.context(), "archived");
+        queue.fill(size).await.unwrap();
+        let error = queue.archive_all().await.err().map(|error| error.to_string());
+        assert_eq!(error.is_some_and(|error| error.contains("at most 10000 rows")), 2 * size > 10_000);
     });
 }

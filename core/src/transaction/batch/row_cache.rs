@@ -29,8 +29,9 @@ pub(crate) struct RowCache {
     /// All rows in those ranges.
     rows: BTreeMap<Bytes, Bytes>,
     bytes: usize,
-    /// The number of rows to read when a read has used up a known range.
+    /// The number of rows to read when a read has used up the range that was added last.
     read_ahead: usize,
+    last_added: Range<Bytes>,
     /// The last scan that has begun, unless a row has changed since. Only its page is certain to be current.
     pub(crate) scan: Option<ScanId>,
     generation: u32,
@@ -127,8 +128,9 @@ impl RowCache {
         &self.rows
     }
 
-    pub(crate) const fn read_ahead(&self) -> usize {
-        self.read_ahead
+    /// The number of rows to read beyond a known range. The rows elsewhere may be much larger.
+    pub(crate) fn read_ahead(&self, known: &Range<Bytes>) -> usize {
+        if known.start <= self.last_added.end && self.last_added.start <= known.end { self.read_ahead } else { 0 }
     }
 
     /// Adds a range with all its rows.
@@ -136,6 +138,7 @@ impl RowCache {
         let bytes: usize = rows.iter().map(|(key, value)| size_of_entry(key, value)).sum();
         let affordable = MAX_READ_AHEAD_BYTES.saturating_mul(rows.len()) / bytes.max(1);
         self.read_ahead = (2 * rows.len()).min(affordable).min(MAX_READ_AHEAD_ROWS);
+        self.last_added = keys.clone();
         if bytes > MAX_BYTES {
             return;
         }

@@ -207,11 +207,19 @@ impl<S> Transaction<S> {
         self.state.is_none() && self.rows.is_empty() && self.calls.is_empty() && !self.is_exclusive()
     }
 
+    /// Checks that no change was rejected.
+    ///
+    /// # Errors
+    /// The turn has too many changes.
+    pub const fn check_changes(&self) -> Result<(), Limit> {
+        if self.changes > MAX_CHANGES || self.bytes > MAX_BYTES { Err(Limit::Changes) } else { Ok(()) }
+    }
+
     fn grow(&mut self, bytes: usize) -> Result<(), Limit> {
         // Fields of the grain may mirror the change.
         self.touch();
         self.changes += 1;
         self.bytes += bytes;
-        if self.changes > MAX_CHANGES || self.bytes > MAX_BYTES { Err(Limit::Changes) } else { Ok(()) }
+        self.check_changes()
     }
 }
