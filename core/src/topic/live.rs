@@ -232,7 +232,7 @@ impl LiveTopic {
         self.age = self.age.saturating_add(1);
         self.publishers.tick(&mut self.buffer);
         self.readers.tick();
-        self.grains.tick(&mut self.work);
+        self.grains.tick(&self.buffer, &mut self.work);
         self.streams.tick(&mut self.work);
         self.dispatch();
         self.trim();

@@ -88,14 +88,14 @@ impl Grains {
 
     pub(super) fn announce(&mut self, subscription: Subscription, buffer: &Buffer) {
         let key = key_of(&subscription.grain);
-        if self.by_key.len() >= MAX_SUBSCRIBERS && !self.by_key.contains_key(&key) {
+        if !self.by_key.contains_key(&key) && !self.make_room() {
             return;
         }
         // Before the first list, the grain may be an earlier subscriber for which messages are waiting.
         let start = self.loading_from.filter(|_| !self.was_loaded).unwrap_or(buffer.last());
         let grain = self.by_key.entry(key).or_insert_with(|| SubscribedGrain::new(subscription.clone(), start));
-        let was_deleted = take(&mut grain.awaited_lists) > 0;
-        if grain.subscription.replace(subscription).is_none() || was_deleted {
+        grain.awaited_lists = 0;
+        if grain.subscription.replace(subscription).is_none() {
             grain.cursor.skip_to(buffer.last());
         }
         grain.unconfirmed = grain.unconfirmed.saturating_add(1);
@@ -118,7 +118,7 @@ impl Grains {
     }
 
     /// The next message would activate a grain that may have been deleted, but only the list shows whether it has
-    /// subscribed again. That is read when there is a message for it, and not for each grain that leaves.
+    /// subscribed again. That is read at the next message or tick, and not for each grain that leaves.
     pub(super) fn deleted(&mut self, grain: &ClusterIdentity, buffer: &Buffer, work: &mut Work) {
         self.outdate();
         let Some(grain) = self.by_key.get_mut(&key_of(grain)).filter(|grain| grain.unconfirmed == 0) else { return };
@@ -198,7 +198,7 @@ impl Grains {
         grain.dispatch(&report.subscriber, share, buffer, work);
     }
 
-    pub(super) fn tick(&mut self, work: &mut Work) {
+    pub(super) fn tick(&mut self, buffer: &Buffer, work: &mut Work) {
         self.lease = self.lease.saturating_sub(1);
         for (key, grain) in &mut self.by_key {
             grain.cursor.tick(key, work);
@@ -209,6 +209,9 @@ impl Grains {
         }
         if self.loading_from.is_none() {
             self.remove_ended();
+            if self.by_key.values().any(|grain| grain.awaited_lists > 0) {
+                self.load_if_outdated(buffer, work);
+            }
         } else if !self.was_loaded {
             self.loading_ticks = self.loading_ticks.saturating_add(1);
         }
@@ -237,6 +240,15 @@ impl Grains {
         for grain in self.by_key.values_mut() {
             grain.awaited_lists = 0;
         }
+    }
+
+    /// Returns whether another grain fits. If one that has left was subscribed after all, the next list adds it.
+    fn make_room(&mut self) -> bool {
+        if self.by_key.len() >= MAX_SUBSCRIBERS {
+            let has_left = |grain: &SubscribedGrain| grain.subscription.is_none() || grain.awaited_lists > 0;
+            self.by_key.retain(|_, grain| !has_left(grain) || grain.cursor.is_busy());
+        }
+        self.by_key.len() < MAX_SUBSCRIBERS
     }
 
     fn remove_ended(&mut self) {

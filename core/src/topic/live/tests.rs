@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use super::format::LEASE_TICKS;
 use super::*;
-use crate::topic::log::{Admission, LiveNumber, Outcome};
+use crate::topic::log::{Admission, LiveNumber, MAX_SUBSCRIBERS, Outcome};
 
 fn messages(numbers: Range<u8>) -> Vec<Publication> {
     numbers.map(|number| Publication { json: vec![number].into(), ..Publication::default() }).collect()
@@ -86,6 +86,27 @@ fn list_from_before_a_removal_does_not_count() {
 #[test]
 fn grain_that_subscribes_again_waits_for_no_list() {
     let mut topic = without_alice();
+    topic.subscribe_grain(alice());
+    topic.append(messages(0..1));
+    assert_eq!(topic.take_work().deliveries.len(), 1);
+}
+
+#[test]
+fn silent_topic_forgets_a_removed_grain_at_its_tick() {
+    let mut topic = without_alice();
+    topic.tick();
+    assert!(topic.take_work().loads_subscribers);
+}
+
+#[test]
+fn grains_that_have_left_make_room_for_a_new_one() {
+    let mut topic = LiveTopic::new(1);
+    for number in 0..MAX_SUBSCRIBERS {
+        let grain = ClusterIdentity::new("visitor", number.to_string());
+        topic.subscribe_grain(Subscription { grain: grain.clone(), ..alice() });
+        topic.subscription_stored(&grain);
+        topic.subscription_deleted(&grain);
+    }
     topic.subscribe_grain(alice());
     topic.append(messages(0..1));
     assert_eq!(topic.take_work().deliveries.len(), 1);
