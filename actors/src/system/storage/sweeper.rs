@@ -69,7 +69,7 @@ struct Slots<'a> {
 }
 
 enum Machine {
-    Sweeper(Sweeper),
+    Sweeper(Sweep, Sweeper),
     Calls(Box<Upkeep>),
     Answers(Box<Upkeep>),
 }
@@ -92,8 +92,7 @@ impl Slots<'_> {
     fn begin_round(&mut self) -> Vec<MachineId> {
         let mut idle = Vec::new();
         for slot in 0..keys::SLOTS {
-            let owner = self.cluster.owner((SWEEPER_KIND, slot.to_string()));
-            if owner.is_some_and(|owner| owner.id == self.cluster.id()) {
+            if self.owns(slot) {
                 let machines = self.machines.entry(slot).or_insert_with(|| Machine::all(self.cluster, slot));
                 let all = (0..machines.len()).map(|position| MachineId { slot, position });
                 idle.extend(all.filter(|machine| !self.busy.contains(machine)));
@@ -104,14 +103,18 @@ impl Slots<'_> {
         idle
     }
 
+    fn owns(&self, slot: u8) -> bool {
+        self.cluster.owner((SWEEPER_KIND, slot.to_string())).is_some_and(|owner| owner.id == self.cluster.id())
+    }
+
     /// Passes an input to a machine. Returns `None` once its tick has ended.
     fn advance(&mut self, id: MachineId, input: Option<Response>) -> Option<Step> {
         self.busy.remove(&id);
         let mut out = Outbox::new();
         let urgency = match self.machines.get_mut(&id.slot)?.get_mut(id.position)? {
-            Machine::Sweeper(sweeper) => {
+            Machine::Sweeper(sweep, sweeper) => {
                 sweeper.handle(wall_clock(), input?, &mut out);
-                Urgency::Sweep
+                Urgency::Sweep(*sweep)
             }
             Machine::Calls(upkeep) | Machine::Answers(upkeep) => {
                 upkeep.handle(wall_clock(), input?, &mut out);
@@ -133,10 +136,10 @@ impl Slots<'_> {
     fn publish(&self) {
         let mut sweepers = Vec::new();
         let mut tables: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (slot, machines) in &self.machines {
+        for (slot, machines) in self.machines.iter().filter(|(slot, _)| self.owns(**slot)) {
             for machine in machines {
                 match machine {
-                    Machine::Sweeper(sweeper) => sweepers.push(sweeper),
+                    Machine::Sweeper(_, sweeper) => sweepers.push(sweeper),
                     Machine::Calls(upkeep) => tables.entry(*slot).or_default().push(&**upkeep),
                     Machine::Answers(_) => {}
                 }
@@ -150,7 +153,7 @@ impl Machine {
     fn all(cluster: &ClusterContext, slot: u8) -> Vec<Self> {
         let upkeep = |job| Box::new(Upkeep::new(job, slot, random()));
         let retention = milliseconds(cluster.instance().config.idempotency_retention);
-        let mut all = Vec::from(Sweep::ALL.map(|sweep| Self::Sweeper(Sweeper::new(sweep, slot))));
+        let mut all = Vec::from(Sweep::ALL.map(|sweep| Self::Sweeper(sweep, Sweeper::new(sweep, slot))));
         all.extend(Job::CALLS.map(|job| Self::Calls(upkeep(job))));
         all.push(Self::Answers(upkeep(Job::Answers { retention })));
         all

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use gristmill_core::transaction::{Request, Response, Rows, Write};
+use gristmill_core::transaction::{Request, Response, Rows, Sweep, Write};
 use gristmill_messages::logging;
 use gristmill_storage::{Commit, StorageError};
 use tokio::sync::{Mutex, Semaphore};
@@ -22,7 +22,7 @@ const PROBE_ROWS: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
     /// Calls wait for it.
-    Sweep,
+    Sweep(Sweep),
     Upkeep,
 }
 
@@ -76,10 +76,15 @@ impl<'a> Performer<'a> {
     }
 
     async fn scan(&self, ranges: Vec<Range<Bytes>>, limit: usize, urgency: Urgency) -> Result<Rows, StorageError> {
-        if urgency == Urgency::Sweep {
+        // The rows of a schedule's index are tiny, whereas those of an inbox contain their messages.
+        if urgency == Urgency::Sweep(Sweep::Schedule)
+            || urgency == Urgency::Sweep(Sweep::Inboxes) && limit <= PROBE_ROWS
+        {
             return self.storage.first_rows_of_each(ranges, limit).await;
         }
-        if let [range] = &*ranges {
+        if urgency == Urgency::Upkeep
+            && let [range] = &*ranges
+        {
             let rows = self.storage.first_rows(range.clone(), limit.min(PROBE_ROWS)).await?;
             if rows.len() < PROBE_ROWS {
                 return Ok(rows);
