@@ -264,8 +264,8 @@ impl<B: Batching> CompartmentBatcher<B> {
     fn record_response(&self, sent: Instant) {
         let now = Instant::now();
         let round_trip = lock(&self.database.round_trip).record(now - sent, now);
-        // Reads could otherwise take the connections that commits need.
-        if B::ACCESS == Access::Write {
+        // Reads could take the connections that commits need, and the user's statements may lock the same rows.
+        if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
             self.lock().set_round_trip(round_trip);
         }
     }

@@ -20,8 +20,8 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Each part of the round-trip time that is this long allows one more batch in flight. A distant database then gets no
 /// more transactions per second than a near one, and a request need not wait for the round trip of another.
-const ROUND_TRIP_PER_BATCH: Duration = Duration::from_micros(500);
-const MAX_OVERLAPPING: usize = 6;
+const ROUND_TRIP_PER_BATCH: Duration = Duration::from_micros(400);
+const MAX_OVERLAPPING: usize = 8;
 
 /// The linger time is the queueing delay of the database, times the number of members divided by this, up to a limit.
 const MEMBERS_PER_LINGER: usize = 6;
@@ -289,7 +289,7 @@ mod tests {
             }
             batches
         };
-        assert_eq!([MILLISECOND * 9 / 10, MILLISECOND, MILLISECOND * 100].map(in_flight), [1, 2, MAX_OVERLAPPING]);
+        assert_eq!([MILLISECOND / 2, MILLISECOND, MILLISECOND * 100].map(in_flight), [1, 2, MAX_OVERLAPPING]);
     }
 
     #[test]
