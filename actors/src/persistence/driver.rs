@@ -67,10 +67,12 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Mirrors whether there are earlier commits or a postponed hook, so that most turns begin without the lock.
     may_delay_turn: AtomicBool,
-    /// The activation may be stale, so no read and no step of a job may begin. Like the next flag, it is not a part of
+    /// The activation may be stale, so no read and no step of a job may begin. Like the next flags, it is not a part of
     /// [`StructGrain`], which most calls then need not load into the cache.
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
     is_discarded: AtomicBool,
+    /// Set after [`StructGrain::ended`].
+    has_ended_reads: AtomicBool,
     /// A stream or a job has waited for the end of a turn.
     is_watched: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
@@ -195,6 +197,7 @@ impl Driver {
             is_closed: AtomicBool::new(false),
             may_delay_turn: AtomicBool::new(false),
             is_discarded: AtomicBool::new(false),
+            has_ended_reads: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
             priority: OnceLock::new(),
             struct_grain: None,
@@ -295,6 +298,7 @@ impl Driver {
         self.end_write_behind();
         // The first failure is the cause.
         drop(struct_grain.ended.set(failure));
+        self.has_ended_reads.store(true, Ordering::Release);
         let state = self.lock().machine.take_snapshot();
         drop(state);
         struct_grain.changed.notify_waiters();
@@ -343,7 +347,9 @@ impl Driver {
         let mut out = transaction::Out::new();
         let environment =
             Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
+        let was_broken = inner.machine.is_broken();
         inner.machine.handle(environment, input, &mut out);
+        let has_broken = inner.machine.is_broken() && !was_broken;
         self.is_closed.store(!inner.machine.is_open(), Ordering::Release);
         for effect in out.effects() {
             match effect {
@@ -363,6 +369,10 @@ impl Driver {
         self.update_may_delay_turn(&inner);
         drop(inner);
 
+        // The steps of jobs must not continue until the activation has ended.
+        if has_broken && let Some(struct_grain) = &self.struct_grain {
+            struct_grain.changed.notify_waiters();
+        }
         for event in out.drain_events() {
             self.report(event);
         }

@@ -72,7 +72,8 @@ impl Driver {
             return Ok(SubscriberState::default());
         }
         let deferred = if published.attempt() == Attempt::Probe { self.deferred_number(topic).await? } else { None };
-        let highest = self.subscriptions().highest(&topic.identity);
+        // In an outage, the failed read keeps the handler from running in vain.
+        let highest = self.subscriptions().highest(&topic.identity).filter(|_| !self.is_in_outage());
         let position = match highest.filter(|highest| published.is_new_after(*highest, wall_clock())) {
             Some(upper_bound) => Some(upper_bound),
             None => self.position_in(topic).await?,

@@ -96,7 +96,11 @@ impl Driver {
                 Watched::Jobs => struct_grain.changed.notified(),
                 Watched::State => struct_grain.state_changed.notified(),
             };
-            if self.lock().machine.snapshot().is_some_and(&is_known) {
+            let must_wait = {
+                let machine = &self.lock().machine;
+                !machine.is_broken() && machine.snapshot().is_some_and(&is_known)
+            };
+            if must_wait {
                 changed.await;
                 continue;
             }
@@ -162,8 +166,12 @@ impl Driver {
         !transaction.is_empty()
     }
 
-    /// Returns the state for a read, if it does not have to wait.
+    /// Returns the state for a read, unless it has to wait or the reads have ended.
     pub(crate) fn stored_snapshot(&self, now: Instant) -> Option<Snapshot> {
+        // A turn that was running when they ended may have left another snapshot.
+        if self.has_ended_reads.load(Ordering::Acquire) {
+            return None;
+        }
         let DriverState { machine, clock, .. } = &mut *self.lock();
         machine.stored_snapshot(|| clock.read(now)).cloned()
     }

@@ -88,7 +88,6 @@ impl<G: GrainState> Activation<G> {
         let view = self.view.get()?;
         let now = Instant::now();
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
-        // There is none once the reads have ended.
         let snapshot = self.driver.stored_snapshot(now)?;
         if !may_begin || is_abandoned(envelope, now) {
             return None;

@@ -48,8 +48,8 @@ pub(crate) struct JobHost<G: GrainState> {
     pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run<G>>>>,
     /// The job that awaits the deletion of the grain.
     pub(super) deleting_job: Mutex<Option<JobId>>,
-    /// The jobs that the last turn has left.
-    latest: Mutex<Jobs>,
+    /// The jobs that the last turn has left. `None` once the supervisor has ended, since this host may outlive it.
+    latest: Mutex<Option<Jobs>>,
     is_supervised: AtomicBool,
 }
 
@@ -72,14 +72,16 @@ impl<G: GrainState> JobHost<G> {
             runners,
             runs: Mutex::default(),
             deleting_job: Mutex::default(),
-            latest: Mutex::default(),
+            latest: Mutex::new(Some(Jobs::default())),
             is_supervised: AtomicBool::new(false),
         })
     }
 
     /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
     pub(crate) fn changed(self: &Arc<Self>, jobs: &Jobs) {
-        lock(&self.latest).clone_from(jobs);
+        if let Some(latest) = &mut *lock(&self.latest) {
+            latest.clone_from(jobs);
+        }
         if jobs.is_empty() || self.is_supervised.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -95,6 +97,7 @@ impl<G: GrainState> JobHost<G> {
                 () = supervisor.run() => {}
             }
             lock(&host.runs).clear();
+            *lock(&host.latest) = None;
             drop(counted);
         });
     }
@@ -207,7 +210,7 @@ impl<G: GrainState> Supervisor<G> {
             return self.abort_after_deletion().await;
         }
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
-        let has_claims = lock(&host.latest).claimed_by(host.me).next().is_some();
+        let has_claims = lock(&host.latest).as_ref().is_some_and(|jobs| jobs.claimed_by(host.me).next().is_some());
         let needs_heartbeats = has_claims || lock(&host.runs).values().any(|run| run.is_busy());
         if host.activation.driver.is_broken() {
             // The heartbeat activates the grain again, whose next commit may fail too.
