@@ -102,7 +102,7 @@ fn silent_topic_forgets_a_removed_grain_at_its_tick() {
 fn grains_that_have_left_make_room_for_a_new_one() {
     let mut topic = LiveTopic::new(1);
     for number in 0..MAX_SUBSCRIBERS {
-        let grain = ClusterIdentity::new("visitor", number.to_string());
+        let grain = ClusterIdentity::new("visitor", alloc::format!("{number}"));
         topic.subscribe_grain(Subscription { grain: grain.clone(), ..alice() });
         topic.subscription_stored(&grain);
         topic.subscription_deleted(&grain);
