@@ -32,7 +32,7 @@ impl Agenda {
         self.changed.insert(subscriber);
     }
 
-    /// The subscribers for which a delivery may begin. Report each that has to wait to [`retries_at`](Self::retries_at).
+    /// The subscribers for which a delivery may begin. Report those that wait to [`retries_at`](Self::retries_at).
     pub(super) fn take_candidates(&mut self, last: u64, now: u64) -> Candidates {
         let changed = take(&mut self.changed);
         let has_new_messages = self.last.replace(last) != Some(last);
