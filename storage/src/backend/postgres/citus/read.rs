@@ -142,6 +142,11 @@ async fn read(
         done.map_err(Failure::without_changes)
     };
     let end = async { with_timeout(TRANSFER_TIMEOUT, execute("COMMIT")).await? };
-    let ((), _, output, ()) = tokio::try_join!(biased; execute(&begin), lock.run(session), read.run(session), end)?;
+    // After an error of the lock, the read fails too, and may be polled first. Its error only says that.
+    let locked_read = async {
+        let (locked, output) = tokio::join!(biased; lock.run(session), read.run(session));
+        locked.and(output)
+    };
+    let ((), output, ()) = tokio::try_join!(biased; execute(&begin), locked_read, end)?;
     Ok(output.rows)
 }
