@@ -153,7 +153,7 @@ impl RowRead {
         }
     }
 
-    /// Returns the number of rows to read ahead: a grain that has used up a known range is likely to go on.
+    /// Returns the number of rows to read ahead: a read that exhausts a cached range is likely to continue.
     fn take_known(&mut self, cache: &RowCache) -> usize {
         if self.is_done() {
             return 0;

@@ -29,7 +29,7 @@ pub(crate) struct RowCache {
     /// All rows in those ranges.
     rows: BTreeMap<Bytes, Bytes>,
     bytes: usize,
-    /// The number of rows to read when a read has used up the range that was added last.
+    /// The number of rows to read when a read has exhausted the range that was added last.
     read_ahead: usize,
     last_added: Range<Bytes>,
     /// The last scan that has begun, unless a row has changed since. Only its page is certain to be current.

@@ -13,7 +13,7 @@ const MIN_LISTED: usize = 4;
 #[derive(Debug, Clone)]
 pub(super) struct JobMap<J> {
     jobs: RedBlackTreeMapSync<JobId, J>,
-    /// The newest first. It begins anew once it is longer than the map, which then costs less to read than the list.
+    /// The newest first. It is cleared when it is as long as the map, which then costs no more to read than the list.
     changed: ListSync<JobId>,
     changes: u64,
 }
