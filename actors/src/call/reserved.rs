@@ -98,12 +98,19 @@ pub(crate) const FORMAT_8: &str = "gristmill:8";
 /// The kind by which a host of topics advertises that it serves typed ones from memory.
 pub(crate) const LIVE_TOPICS: &str = "gristmill:9";
 
+/// The kind by which a host advertises that it reads batches of deactivations, and expedites a drain on request.
+pub(crate) const BULK_HANDOVER: &str = "gristmill:10";
+
 /// The only kind of a drained member, apart from [`WITNESS_KIND`].
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
 pub(crate) fn is_reserved(kind: &str) -> bool {
-    [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, FORMAT_8, LIVE_TOPICS, DRAINED].contains(&kind)
-        || kind.starts_with(INDEXES)
+    [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND].contains(&kind) || is_marker(kind)
+}
+
+/// Whether a kind has no grains, and a cluster needs no member that hosts it.
+pub(crate) fn is_marker(kind: &str) -> bool {
+    [FORMAT_8, LIVE_TOPICS, BULK_HANDOVER, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
 }
 
 #[cfg(test)]
@@ -116,5 +123,6 @@ mod tests {
         assert_eq!([TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, INDEXES, DRAINED], golden);
         assert_eq!(FORMAT_8, "gristmill:8");
         assert_eq!(LIVE_TOPICS, "gristmill:9");
+        assert_eq!(BULK_HANDOVER, "gristmill:10");
     }
 }

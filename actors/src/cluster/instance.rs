@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::{DRAINED, FORMAT_8, LIVE_TOPICS, STORED_TOPIC_KIND, WITNESS_KIND};
+use crate::call::reserved::{BULK_HANDOVER, DRAINED, FORMAT_8, LIVE_TOPICS, STORED_TOPIC_KIND, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
@@ -119,8 +119,10 @@ impl Instance {
         if kinds.iter().any(|kind| kind.as_str() == STORED_TOPIC_KIND) && kinds.len() < Topology::MAX_KINDS {
             kinds.push(FORMAT_8.into());
         }
-        if hosts && kinds.len() < Topology::MAX_KINDS {
-            kinds.push(LIVE_TOPICS.into());
+        for marker in [LIVE_TOPICS, BULK_HANDOVER] {
+            if hosts && kinds.len() < Topology::MAX_KINDS {
+                kinds.push(marker.into());
+            }
         }
         let mut me = Member::new(id, address.clone().unwrap_or_else(|| "".into()), kinds);
         me.weight = config.weight;

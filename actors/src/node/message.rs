@@ -162,8 +162,8 @@ pub(crate) enum PlacementMessage {
     FromPeer(PeerRequest),
     /// A member has confirmed which topology it has applied.
     Confirmed(MemberId, Confirmation),
-    /// An activation of the identity with this stable hash has ended on another member, whose epoch clock is given.
-    EndedElsewhere(MemberId, u64, ActivationId, ActivationEpoch),
+    /// Activations, each with the stable hash of its identity, have ended on a member whose epoch clock is given.
+    EndedElsewhere(MemberId, Vec<(u64, ActivationId)>, ActivationEpoch),
     Deactivate(ActivationId, DeactivationReason),
     /// The earliest deadline among the calls to this activation.
     ExpireAt(ActivationId, Instant),

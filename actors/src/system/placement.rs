@@ -2,9 +2,11 @@
 //! [`gristmill_core::placement::activations`] decides.
 
 mod actor;
+mod announcer;
 mod budget;
 mod directory;
 mod pid_cache;
+mod protocol;
 mod singletons;
 
 pub(crate) use self::actor::PlacementActor;

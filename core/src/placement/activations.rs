@@ -55,6 +55,7 @@ use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 
+mod drain;
 #[doc(hidden)]
 pub mod internal;
 mod local;
@@ -195,6 +196,8 @@ pub struct Activations {
     handover: Handover,
     /// Drain deadlines. Entries of grains that have stopped are removed lazily, when they reach the front.
     draining: BTreeSet<(Timestamp, ActivationId)>,
+    /// The latest time from which a drain timeout counts. It lies ahead while many grains move.
+    last_drain_start: Timestamp,
     /// Of the kinds that replace the default.
     drain_timeouts: BTreeMap<KindName, Duration>,
     /// See [`InternalInput::DrainFirst`].
@@ -218,6 +221,7 @@ impl Activations {
             next: NonZeroU64::MIN,
             handover: Handover::new(me, since_1970),
             draining: BTreeSet::new(),
+            last_drain_start: Timestamp::ZERO,
             drain_timeouts: BTreeMap::new(),
             drained_first: Vec::new(),
             alarm: Alarm::new(),
@@ -237,6 +241,8 @@ impl Activations {
                 InternalEvent::Public(event) => out.event(event),
                 // No public input causes it.
                 InternalEvent::Discarded(_) => {}
+                // A driver without them is only slower.
+                InternalEvent::Awaited { .. } | InternalEvent::Expedited(..) => {}
             }
         }
     }
@@ -254,6 +260,10 @@ impl Activations {
             InternalInput::DeactivateOnRequest(activation) => {
                 self.limit_to_default_timeout(now, activation);
                 self.input(now, Input::Deactivate(activation, DeactivationReason::Stopped), out);
+            }
+            InternalInput::Expedite(activation) => {
+                self.expedite(now, activation, out);
+                self.settle(now, out);
             }
             InternalInput::Discard { kinds, merge } => {
                 if let Some(version) = merge {
@@ -318,22 +328,6 @@ impl Activations {
         }
     }
 
-    fn discard(&mut self, now: Timestamp, kinds: &[KindName], out: &mut ActivationsOut) {
-        let is_selected = |slot: &Slot| kinds.iter().any(|kind| kind.as_str() == slot.identity.kind);
-        let mut activations = self.table.activations();
-        activations.retain(|id| self.table.of_activation(*id).is_some_and(is_selected));
-
-        for activation in &activations {
-            if self.retire(*activation, DeactivationReason::Discarded, out) {
-                self.start_drain_timeout(now, *activation);
-            }
-            self.limit_to_default_timeout(now, *activation);
-            out.effect(Effect::Drain(*activation, DeactivationReason::Discarded));
-        }
-        out.event(InternalEvent::Discarded(activations.len()));
-        self.settle(now, out);
-    }
-
     /// Completes a shutdown, requests the confirmations that are due, and sets the timer.
     fn settle(&mut self, now: Timestamp, out: &mut ActivationsOut) {
         if self.local.is_drain_due(now, self.table.len()) {
@@ -370,6 +364,13 @@ impl Activations {
     #[must_use]
     pub fn of_identity(&self, identity: &ClusterIdentity) -> Option<ActivationId> {
         self.table.of_identity(identity).map(|slot| slot.activation)
+    }
+
+    /// Whether an activation of this node has a slot. One that had a slot before has stopped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn contains(&self, activation: ActivationId) -> bool {
+        self.table.of_activation(activation).is_some()
     }
 
     /// How many identities have a slot: activating, active or draining.
@@ -433,23 +434,18 @@ impl Activations {
             // All grains are already draining or stopping.
             DirectoryPhase::Halted | DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped => return,
         }
-        for activation in self.in_drain_order(self.table.lost(&before, &self.rendezvous, self.me)) {
-            if !self.local.contains(self.table.kind_of(activation)) {
-                self.drain(now, activation, DeactivationReason::OwnershipMoved, out);
-            }
-        }
+        self.drain_moved(now, self.table.lost(&before, &self.rendezvous, self.me), out);
     }
 
     fn confirmation(&self, receiver: MemberId) -> Confirmation {
         let belongs_to = self.handover.belongs_to(receiver);
+        let is_listed = |slot: &&Slot| {
+            let kind = self.table.kind_name(slot);
+            !self.local.contains(kind) && belongs_to(kind, slot.hash)
+        };
         Confirmation {
             topology: self.handover.topology(),
-            running: self
-                .table
-                .iter()
-                .filter(|slot| !self.local.contains(&slot.identity.kind) && belongs_to(&slot.identity.kind, slot.hash))
-                .map(|slot| (slot.hash, slot.activation))
-                .collect(),
+            running: self.table.iter().filter(is_listed).map(|slot| (slot.hash, slot.activation)).collect(),
             clock: self.clock(),
         }
     }
@@ -513,6 +509,11 @@ impl Activations {
                 if waiters.len() >= self.config.max_waiters {
                     return Err(Unresolved::Overloaded);
                 }
+                if waiters.is_empty()
+                    && let Some(reason) = slot.state.drain_reason()
+                {
+                    out.event(InternalEvent::Expedited(slot.activation, reason));
+                }
                 waiters.push(request);
                 Ok(None)
             }
@@ -527,6 +528,11 @@ impl Activations {
         out: &mut ActivationsOut,
     ) -> Result<Option<Location>, Unresolved> {
         if !self.may_start(&request.identity.kind, hash) {
+            if !self.handover.is_held(hash) {
+                for (member, activation) in self.handover.running_elsewhere(hash) {
+                    out.event(InternalEvent::Awaited { member, hash, activation });
+                }
+            }
             let is_held = self.handover.hold(hash, request, self.config.max_waiters);
             return if is_held { Ok(None) } else { Err(Unresolved::Overloaded) };
         }
@@ -621,143 +627,6 @@ impl Activations {
         for request in self.waiters.remove(&activation).unwrap_or_default() {
             self.request(request, Arc::clone(&identity), Readiness::Active, out);
         }
-    }
-
-    /// Starts draining, unless the grain is already draining.
-    fn drain(
-        &mut self,
-        now: Timestamp,
-        activation: ActivationId,
-        reason: DeactivationReason,
-        out: &mut ActivationsOut,
-    ) {
-        if self.retire(activation, reason, out) {
-            self.start_drain_timeout(now, activation);
-            out.effect(Effect::Drain(activation, reason));
-        }
-    }
-
-    fn in_drain_order(&self, mut activations: Vec<ActivationId>) -> Vec<ActivationId> {
-        let is_first = |activation: &mut ActivationId| {
-            let kind = self.table.kind_of(*activation);
-            self.drained_first.iter().any(|first| first.as_str() == kind)
-        };
-        let mut ordered: Vec<_> = activations.extract_if(.., is_first).collect();
-        ordered.append(&mut activations);
-        ordered
-    }
-
-    fn drain_timeout_of(&self, kind: &str) -> Duration {
-        self.drain_timeouts.get(kind).copied().unwrap_or(self.config.drain_timeout)
-    }
-
-    fn start_drain_timeout(&mut self, now: Timestamp, activation: ActivationId) {
-        if let Some(slot) = self.table.of_activation(activation) {
-            self.draining.insert((now + self.drain_timeout_of(&slot.identity.kind), activation));
-        }
-    }
-
-    /// Adds an earlier deadline for a grain whose kind has a long drain timeout. A grace period is not shortened.
-    fn limit_to_default_timeout(&mut self, now: Timestamp, activation: ActivationId) {
-        if self.phase == DirectoryPhase::Serving
-            && let Some(slot) = self.table.of_activation(activation)
-            && self.drain_timeout_of(&slot.identity.kind) > self.config.drain_timeout
-        {
-            self.draining.insert((now + self.config.drain_timeout, activation));
-        }
-    }
-
-    /// Marks an activation as draining; returns false if it already was. Fails the waiting requests if this node may
-    /// not start the next activation.
-    fn retire(&mut self, activation: ActivationId, reason: DeactivationReason, out: &mut ActivationsOut) -> bool {
-        let Some(slot) = self.table.of_activation_mut(activation) else { return false };
-        let drained = matches!(slot.state, SlotState::Draining { .. });
-        slot.state = SlotState::Draining { started: slot.has_started() };
-        if matches!(reason, DeactivationReason::OwnershipMoved | DeactivationReason::ShuttingDown)
-            && let Some(waiters) = self.waiters.remove(&activation)
-        {
-            let refusal = match reason {
-                DeactivationReason::OwnershipMoved => not_owned(&self.rendezvous, &slot.identity.kind, slot.hash),
-                _ => Unresolved::ShuttingDown,
-            };
-            answer(waiters, &Err(refusal), out);
-        }
-        !drained
-    }
-
-    fn halt(&mut self, out: &mut ActivationsOut) {
-        if matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving) {
-            self.phase = DirectoryPhase::Halted;
-        }
-        self.local.end_postponement();
-        let held = self.handover.take_held();
-        self.release(held, out);
-        for activation in self.table.activations() {
-            self.retire(activation, DeactivationReason::ShuttingDown, out);
-            out.effect(Effect::Stop(activation));
-        }
-    }
-
-    fn shut_down(&mut self, now: Timestamp, grace: Duration, out: &mut ActivationsOut) {
-        if matches!(self.phase, DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped) {
-            return;
-        }
-        if self.phase == DirectoryPhase::Serving && self.handover.clock.has_started() {
-            self.local.postpone_drain(now, grace);
-        }
-        self.phase = DirectoryPhase::ShuttingDown { deadline: now + grace, abandoned: 0 };
-        let held = self.handover.take_held();
-        self.release(held, out);
-        // The grace period replaces the drain timeout, also for grains that are already draining: they lost their owner
-        // when the node announced that it is leaving.
-        self.draining.clear();
-        self.drain_for_shutdown(out);
-    }
-
-    fn drain_for_shutdown(&mut self, out: &mut ActivationsOut) {
-        for activation in self.in_drain_order(self.table.activations()) {
-            let is_postponed = self.local.is_drain_postponed(self.table.kind_of(activation));
-            if !is_postponed && self.retire(activation, DeactivationReason::ShuttingDown, out) {
-                out.effect(Effect::Drain(activation, DeactivationReason::ShuttingDown));
-            }
-        }
-    }
-
-    fn wake(&mut self, now: Timestamp, out: &mut ActivationsOut) {
-        if let DirectoryPhase::ShuttingDown { deadline, abandoned } = &mut self.phase
-            && *deadline <= now
-        {
-            // Stop and abandon the remaining grains.
-            self.local.end_postponement();
-            let left = self.table.activations();
-            *abandoned = left.len();
-            for activation in left {
-                out.effect(Effect::Stop(activation));
-                self.remove(activation, Ok(DeactivationReason::Unresponsive), out);
-            }
-        }
-        while let Some(&(deadline, activation)) = self.draining.first()
-            && deadline <= now
-        {
-            self.draining.pop_first();
-            if self.table.of_activation_mut(activation).is_some() {
-                out.effect(Effect::Stop(activation));
-            }
-        }
-    }
-
-    fn next_deadline(&mut self) -> Option<Timestamp> {
-        while let Some((_, activation)) = self.draining.first()
-            && self.table.of_activation(*activation).is_none()
-        {
-            self.draining.pop_first();
-        }
-
-        let shutdown = match self.phase {
-            DirectoryPhase::ShuttingDown { deadline, .. } => Some(self.local.drain_at().unwrap_or(deadline)),
-            DirectoryPhase::Idle | DirectoryPhase::Serving | DirectoryPhase::Halted | DirectoryPhase::Stopped => None,
-        };
-        self.draining.first().map(|(at, _)| *at).into_iter().chain(shutdown).chain(self.handover.ask_at()).min()
     }
 
     /// Panics if the state is inconsistent; for tests. Debug builds also check the affected slot after each input.

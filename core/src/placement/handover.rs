@@ -10,7 +10,8 @@
 //! 2. The identities of a leaving member activate elsewhere once it has confirmed the topology in which it is leaving.
 //!    After that it activates nothing.
 //! 3. A confirmation lists the sender's running grains that now belong to the receiver. The receiver activates none of
-//!    them until it learns that the old activation has stopped.
+//!    them until it learns that the old activation has stopped. It asks the sender to drain those first that its
+//!    callers wait for.
 //! 4. A member that has left or was declared dead runs nothing, and is not asked.
 //! 5. When two clusters on one storage backend merge, their members discard their activations and start again at
 //!    rule 1. A new activation thus loads its state after the last write of the other cluster.
@@ -86,6 +87,8 @@ pub(super) struct Handover {
     ended: BTreeSet<(MemberId, ActivationId)>,
     /// Keyed by the stable hash of the identity.
     held: BTreeMap<u64, Vec<HeldRequest>>,
+    /// The keys of `held` when `ask_at` was last set by [`ask`](Self::ask).
+    held_earlier: Vec<u64>,
     /// When to resend confirmation requests.
     ask_at: Option<Timestamp>,
     /// Each member's latest confirmation request for a topology that this node has not applied yet.
@@ -124,6 +127,7 @@ impl Handover {
             peers: BTreeMap::new(),
             ended: BTreeSet::new(),
             held: BTreeMap::new(),
+            held_earlier: Vec::new(),
             ask_at: None,
             pending_requests: BTreeMap::new(),
         }
@@ -218,6 +222,15 @@ impl Handover {
         has_room
     }
 
+    pub(super) fn is_held(&self, identity: u64) -> bool {
+        self.held.contains_key(&identity)
+    }
+
+    /// The activations of an identity that other members have listed, and whose end is not known yet.
+    pub(super) fn running_elsewhere(&self, identity: u64) -> impl Iterator<Item = (MemberId, ActivationId)> {
+        self.peers.iter().filter_map(move |(id, peer)| Some((*id, *peer.running.get(&identity)?)))
+    }
+
     pub(super) fn withdraw(&mut self, request: RequestId, identity: u64) {
         if let Some(held) = self.held.get_mut(&identity) {
             held.retain(|held| held.request != request);
@@ -275,23 +288,28 @@ impl Handover {
         self.ask_at
     }
 
-    /// If requests are due, the members to ask: those that have not confirmed, or whose grains have yet to stop.
+    /// If requests are due, the members to ask: those that have not confirmed, or whose grains have yet to stop. A
+    /// confirmation costs time in proportion to the member's grains, so the latter are asked only once an identity has
+    /// waited for a whole interval.
     pub(super) fn ask(&mut self, now: Timestamp) -> Option<Vec<MemberId>> {
         let is_active = self.rendezvous.topology().member(self.me).is_some();
         let waits = is_active && (!self.serves || !self.held.is_empty());
         if waits && self.ask_at.is_none() {
             self.ask_at = Some(now + Self::ASK_INTERVAL);
+            self.held_earlier = self.held.keys().copied().collect();
         }
         if self.ask_at.is_none_or(|at| now < at) {
             return None;
         }
 
+        let is_overdue = self.held_earlier.iter().any(|identity| self.is_held(*identity));
+        self.held_earlier = self.held.keys().copied().collect();
         let is_missing = |(id, peer): &(&MemberId, &HandoverPeer)| {
             let leaves = self.rendezvous.topology().member(**id).is_none();
             let needed = (!self.serves || leaves) && peer.confirmed != Some(self.hash);
             // Its clock may have started since it confirmed.
             let is_oldest = !self.serves && self.peers.keys().next() == Some(*id);
-            is_active && (needed || is_oldest || waits && !peer.running.is_empty())
+            is_active && (needed || is_oldest || is_overdue && !peer.running.is_empty())
         };
         let missing: Vec<_> = self.peers.iter().filter(is_missing).map(|(id, _)| *id).collect();
         self.ask_at = (waits || !missing.is_empty()).then_some(now + Self::ASK_INTERVAL);

@@ -15,6 +15,7 @@ use crate::runtime::timer::Timer;
 use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
 use crate::system::placement::Directory;
+use crate::system::placement::protocol::DrainRequest;
 
 /// The longest time for which an expiry entry may outlive its activation.
 const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(60);
@@ -65,8 +66,8 @@ impl Actor for PlacementActor {
             PlacementMessage::Confirmed(member, confirmation) => {
                 directory.step(node, Input::Confirmed(member, confirmation));
             }
-            PlacementMessage::EndedElsewhere(member, hash, activation, clock) => {
-                directory.step(node, Input::EndedElsewhere(member, hash, activation, clock));
+            PlacementMessage::EndedElsewhere(member, ended, clock) => {
+                directory.ended_elsewhere(node, member, &ended, clock);
             }
             PlacementMessage::Deactivate(activation, reason) => {
                 directory.step(node, Input::Deactivate(activation, reason));
@@ -140,6 +141,11 @@ fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
         match request.decode::<TopologyConfirmationRequest>() {
             Ok(confirmation) => directory.confirm_for(node, request, &confirmation),
             Err(_) => refuse_unknown(node, request),
+        }
+    } else if request.is::<DrainRequest>() {
+        match request.decode::<DrainRequest>().map(|request| ActivationId::try_from(request.activation)) {
+            Ok(Ok(activation)) if !request.is_client => directory.expedite_for(node, request, activation),
+            Ok(_) | Err(_) => refuse_unknown(node, request),
         }
     } else if request.is::<AdminRequest>() {
         admin_request::serve(node, request);

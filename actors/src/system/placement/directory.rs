@@ -11,7 +11,7 @@ use gristmill_core::placement::activations::internal::{ActivationsOut, InternalE
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
-use gristmill_core::{KindName, Outbox, RequestId};
+use gristmill_core::{KindName, Member, Outbox, RequestId};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{
@@ -20,8 +20,10 @@ use gristmill_messages::{
 use gristmill_transport::{Lane, watch};
 use tokio::sync::{mpsc, oneshot};
 
+use super::announcer::{Announcement, MAX_ANNOUNCEMENTS, announce};
+use super::protocol::{Deactivation, DrainRequest, DrainResponse};
 use crate::call::outcome::Outcome;
-use crate::call::reserved::{STORED_TOPIC_KIND, TOPIC_KIND, is_reserved};
+use crate::call::reserved::{BULK_HANDOVER, STORED_TOPIC_KIND, TOPIC_KIND, is_reserved};
 use crate::call::{ActivationHandle, Ended};
 use crate::grain::{GrainContext, Kind};
 use crate::node::context::ClusterContext;
@@ -33,14 +35,11 @@ use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
 use crate::telemetry::warn_throttled;
 
-/// The capacity of the announcement queue. Further announcements are dropped: a member that misses one learns of the
-/// deactivation on its next request.
-const MAX_ANNOUNCEMENTS: usize = 65_536;
-
 /// How long to wait for a member's confirmation. A member with a million grains needs a while for it.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The number of grains that are drained before yielding: draining a million at once would need too much memory.
+/// The number of grains that are drained before yielding. Draining a million at once would need too much memory, and a
+/// grain that a caller waits for could not overtake them.
 const DRAIN_BATCH: usize = 128;
 
 /// The activations of this node. They are behind a lock, so that activating a grain needs no message to an actor.
@@ -70,15 +69,6 @@ struct ConfirmationRequests {
     topology: TopologyHash,
     /// Each `Weak` is alive while its request is in flight.
     members: FnvHashMap<MemberId, Weak<()>>,
-}
-
-/// A deactivation to announce.
-struct Announcement {
-    location: Location,
-    identity: Arc<ClusterIdentity>,
-    reason: DeactivationReason,
-    /// The value of the [clock](Activations::clock) at the deactivation.
-    clock: ActivationEpoch,
 }
 
 struct LocalRequest {
@@ -153,6 +143,29 @@ impl Directory {
             }
             inner.peers.insert(request, peer);
             inner.step(node, Input::Requested(request, identity))
+        });
+    }
+
+    /// Drains an activation that a member waits for ahead of the others, and tells it whether that has already stopped.
+    pub(super) fn expedite_for(&self, node: &Arc<Node>, peer: PeerRequest, activation: ActivationId) {
+        self.with(node, |inner| {
+            let has_stopped = !inner.activations.contains(activation);
+            peer.answer(&DrainResponse { has_stopped, clock: inner.activations.clock().get() });
+            inner.step(node, InternalInput::Expedite(activation))
+        });
+    }
+
+    pub(super) fn ended_elsewhere(
+        &self,
+        node: &Arc<Node>,
+        member: MemberId,
+        ended: &[(u64, ActivationId)],
+        clock: ActivationEpoch,
+    ) {
+        self.with(node, |inner| {
+            let inputs =
+                ended.iter().map(|(hash, activation)| Input::EndedElsewhere(member, *hash, *activation, clock));
+            inputs.flat_map(|input| inner.step(node, input)).collect()
         });
     }
 
@@ -337,6 +350,8 @@ impl DirectoryState {
             match event {
                 InternalEvent::Public(event) => self.publish(node, event),
                 InternalEvent::Discarded(activations) => actions.push(DeferredAction::ReportDiscarded(activations)),
+                InternalEvent::Awaited { member, hash, activation } => request_drain(node, member, hash, activation),
+                InternalEvent::Expedited(activation, reason) => actions.push(DeferredAction::Drain(activation, reason)),
             }
         }
         self.out = out;
@@ -386,7 +401,8 @@ impl DirectoryState {
         if node.hosts_locally(&identity.kind) {
             return;
         }
-        let ended = Announcement { location, identity, reason, clock: self.activations.clock() };
+        let deactivation = Deactivation { location, identity, reason };
+        let ended = Announcement { deactivation, clock: self.activations.clock() };
         if self.announcements.try_send(ended).is_err() {
             node.telemetry.metrics.failed_sends.add_one();
         }
@@ -399,11 +415,7 @@ impl DirectoryState {
     }
 
     fn ask_confirmation(&mut self, node: &Arc<Node>, member: MemberId) {
-        let view = Arc::clone(node.view.load().topology());
-        let Some(member) = view.member(member).or_else(|| view.leaving().iter().find(|other| other.id == member))
-        else {
-            return;
-        };
+        let Some(member) = find_member(node, member) else { return };
 
         let topology = self.activations.topology();
         if self.asked.topology != topology {
@@ -417,7 +429,6 @@ impl DirectoryState {
         self.asked.members.insert(member.id, Arc::downgrade(&in_flight));
 
         let node = Arc::clone(node);
-        let member = member.clone();
         let query = TopologyConfirmationRequest { hash: topology.get(), clock: self.activations.clock().get() };
         node.runtime.clone().spawn(async move {
             let _in_flight = in_flight;
@@ -527,23 +538,27 @@ fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationRea
     }
 }
 
-/// Announces deactivations to all other members, so that they remove them from their PID caches.
-async fn announce(node: Arc<Node>, mut waiting: mpsc::Receiver<Announcement>) {
-    while let Some(Announcement { location, identity, reason, clock }) = waiting.recv().await {
-        let topology = Arc::clone(node.view.load().topology());
-        if topology.members().iter().all(|member| member.id == node.me.id) {
-            continue;
+/// Asks a member to drain an activation before its others. If that has already stopped, its announcement may be lost.
+fn request_drain(node: &Arc<Node>, member: MemberId, hash: u64, activation: ActivationId) {
+    let Some(member) = find_member(node, member).filter(|member| member.kinds.contains(BULK_HANDOVER)) else { return };
+    let node = Arc::clone(node);
+    node.runtime.clone().spawn(async move {
+        let request = DrainRequest { activation: activation.get() };
+        let deadline = deadline_in(node.config.timing.gossip.request_timeout);
+        let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &request, deadline).await;
+        // After a failure, the request is repeated while a caller waits.
+        if let Ok(DrainResponse { has_stopped: true, clock }) = asked {
+            let clock = ActivationEpoch::new(clock);
+            send_to_actor(&node, PlacementMessage::EndedElsewhere(member.id, vec![(hash, activation)], clock));
         }
-        let message = wire::to_terminated(location, &identity, reason, &node.me.address, clock);
-        for member in topology.members().iter().filter(|member| member.id != node.me.id) {
-            let endpoint = node.peers.endpoint(member.id, &member.address);
-            let deadline = deadline_in(node.config.timing.gossip.request_timeout);
-            let sent = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;
-            if sent.is_err() {
-                node.telemetry.metrics.failed_sends.add_one();
-            }
-        }
-    }
+    });
+}
+
+/// Also finds a member that is leaving.
+fn find_member(node: &Node, id: MemberId) -> Option<Member> {
+    let view = node.view.load();
+    let topology = view.topology();
+    topology.member(id).or_else(|| topology.leaving().iter().find(|member| member.id == id)).cloned()
 }
 
 fn send_to_actor(node: &Node, message: PlacementMessage) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use fnv::FnvHashMap;
 use gristmill_core::placement::pid_cache::{Config, Effect, Input, Lookups};
-use gristmill_core::placement::{DeactivationReason, Location, Rendezvous, Unresolved, wire};
+use gristmill_core::placement::{Location, Rendezvous, Unresolved, wire};
 use gristmill_core::topology::Topology;
 use gristmill_core::{Member, Outbox, RequestId};
 use gristmill_messages::cluster::{ActivationRequest, ActivationResponse, ActivationTerminated};
@@ -16,6 +16,7 @@ use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
+use super::protocol::{Deactivation, Deactivations};
 use crate::call::reserved::TOPIC_KIND;
 use crate::node::{DeliveryMessage, Node, PeerRequest, Pid, PidCacheMessage, PlacementMessage, refuse_unknown};
 use crate::runtime::timer::deadline_in;
@@ -88,13 +89,9 @@ impl Actor for PidCacheActor {
 
 impl PidCacheState {
     fn receive(&self, request: PeerRequest) {
-        let terminated = request.decode::<ActivationTerminated>().ok().filter(|_| request.is::<ActivationTerminated>());
-        match terminated.and_then(|message| wire::from_terminated(message).ok()) {
-            // A member may announce only its own activations.
-            Some((location, identity, reason, clock)) if location.member == request.from => {
-                self.terminated(location, identity, reason, clock);
-            }
-            _ => refuse_unknown(&self.node, request),
+        match read_announcement(&request) {
+            Some((deactivations, clock)) => self.terminated(request.from, deactivations, clock),
+            None => refuse_unknown(&self.node, request),
         }
     }
 
@@ -117,28 +114,31 @@ impl PidCacheState {
         }
     }
 
-    fn terminated(
-        &self,
-        location: Location,
-        identity: ClusterIdentity,
-        reason: DeactivationReason,
-        clock: ActivationEpoch,
-    ) {
-        let Location { member, activation, epoch } = location;
-        self.node.pids.remove(identity.stable_hash(), activation);
+    fn terminated(&self, member: MemberId, deactivations: Vec<Deactivation>, clock: ActivationEpoch) {
+        let mut ended = Vec::with_capacity(deactivations.len());
+        for deactivation in deactivations {
+            let hash = deactivation.identity.stable_hash();
+            self.node.pids.remove(hash, deactivation.location.activation);
+            ended.push((hash, deactivation.location.activation));
+            self.report(deactivation);
+        }
         if let Some(parts) = self.node.parts() {
-            let hash = identity.stable_hash();
-            parts.placement.send(PlacementMessage::EndedElsewhere(member, hash, activation, clock));
-            if identity.kind == TOPIC_KIND {
-                parts.delivery.send(DeliveryMessage::RenewTopic(identity.identity.clone()));
-            }
+            parts.placement.send(PlacementMessage::EndedElsewhere(member, ended, clock));
+        }
+    }
+
+    fn report(&self, Deactivation { location, identity, reason }: Deactivation) {
+        let Location { member, activation, epoch } = location;
+        if identity.kind == TOPIC_KIND
+            && let Some(parts) = self.node.parts()
+        {
+            parts.delivery.send(DeliveryMessage::RenewTopic(identity.identity.clone()));
         }
         if epoch == ActivationEpoch::default() {
             // Not a new deactivation: the grain was never active, or had stopped before this node sent it a message.
             return;
         }
         self.node.singletons.activation_ended(&identity);
-        let identity = Arc::new(identity);
         self.node.telemetry.event(ClusterEvent::ActivationTerminated { identity, member, activation, epoch, reason });
     }
 
@@ -185,6 +185,18 @@ impl PidCacheState {
         let member = view.topology().member(member)?;
         Some(Pid::Remote { activation, endpoint: self.node.peers.endpoint(member.id, &member.address) })
     }
+}
+
+/// Returns the deactivations of the sender and its clock, or `None` for a malformed or unknown message.
+fn read_announcement(request: &PeerRequest) -> Option<(Vec<Deactivation>, ActivationEpoch)> {
+    if request.is::<Deactivations>() {
+        return request.decode::<Deactivations>().ok()?.read(request.from);
+    }
+    let message = request.decode().ok().filter(|_| request.is::<ActivationTerminated>())?;
+    let (location, identity, reason, clock) = wire::from_terminated(message).ok()?;
+    let deactivation = Deactivation { location, identity: Arc::new(identity), reason };
+    // A member may announce only its own activations.
+    (location.member == request.from).then(|| (vec![deactivation], clock))
 }
 
 /// Asks the owner, which may be this node, for the activation of a grain, and waits until that is active.

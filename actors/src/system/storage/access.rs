@@ -18,7 +18,7 @@ use gristmill_messages::remote::SystemActor;
 use gristmill_transport::Lane;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::call::reserved::{DRAINED, FORMAT_8, INDEXES, LIVE_TOPICS};
+use crate::call::reserved::is_marker;
 use crate::node::Node;
 use crate::node::store::Store;
 use crate::runtime::sync::lock;
@@ -106,8 +106,6 @@ async fn should_withdraw(node: &Node) -> bool {
     if !access.is_lost(node.clock.now()) || !node.is_witness_in_charge.load(Ordering::SeqCst) || node.is_stopping() {
         return false;
     }
-    // These kinds have no grains that would need a host.
-    let is_marker = |kind: &str| [DRAINED, FORMAT_8, LIVE_TOPICS].contains(&kind) || kind.starts_with(INDEXES);
     let kinds: Vec<_> = node.me.kinds.iter().filter(|kind| !is_marker(kind.as_str())).cloned().collect();
 
     let topology = Arc::clone(node.view.load().topology());

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use gristmill::monitoring::ClusterEvent;
 use gristmill::pubsub::Topic;
-use gristmill::{GrainClient as _, Kind, Timing};
+use gristmill::{ClusterIdentity, GrainClient as _, Kind, Timing};
 use gristmill_core::transaction::STORED_TOPIC_KIND;
 use gristmill_testkit::TestCluster;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 struct Gate(Arc<Semaphore>);
@@ -90,4 +90,54 @@ async fn shutdown_drains_topics_and_singletons_first() {
     let first_half = ended.iter().take(GRAINS as usize / 2);
     let kinds: BTreeSet<_> = first_half.map(|identity| identity.kind.as_str()).collect();
     assert_eq!(kinds, BTreeSet::from([SlowStarterClient::KIND, IngressClient::KIND, "topic", STORED_TOPIC_KIND]));
+}
+
+/// The number of grains that have been deactivated.
+struct Departures(watch::Sender<usize>);
+
+#[derive(Default, Clone)]
+struct Resident;
+
+#[gristmill::grain(memory, name_type = u32)]
+impl Resident {
+    #[call(on_deactivate)]
+    fn depart(&mut self, departures: &Departures) {
+        departures.0.send_modify(|count| *count += 1);
+    }
+
+    fn departures(&self, departures: &Departures) -> usize {
+        *departures.0.borrow()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn called_grain_overtakes_the_others_of_a_leaving_member() {
+    const GRAINS: usize = 6_000;
+
+    let departures = watch::Sender::new(0);
+    let kind = Kind::with::<Resident>(Departures(departures.clone()));
+    let mut cluster = TestCluster::builder().members(2).timing(Timing::lan()).kind(kind).start().await;
+    let leaving = cluster.member(0).context().clone();
+    let staying = cluster.member(1).context().clone();
+    let leaver = cluster.member(0).id();
+    let is_on_leaver = |name: &u32| {
+        let identity = ClusterIdentity::new(ResidentClient::KIND, name.to_string());
+        leaving.owner(identity).is_some_and(|owner| owner.id == leaver)
+    };
+    let names: Vec<_> = (0..).filter(is_on_leaver).take(GRAINS).collect();
+    for name in &names {
+        ResidentClient::new(&leaving, *name).departures().await.unwrap();
+    }
+
+    // The youngest grain is the last to be drained.
+    let call = async {
+        while staying.topology().member(leaver).is_some() {
+            tokio::task::yield_now().await;
+        }
+        ResidentClient::new(&staying, names[GRAINS - 1]).departures().await.unwrap()
+    };
+    let (departed_before_the_reply, shutdown) = tokio::join!(call, cluster.shutdown(0));
+    shutdown.unwrap();
+    assert!(departed_before_the_reply < GRAINS / 2, "the call has waited for {departed_before_the_reply} grains");
+    assert_eq!(*departures.borrow(), GRAINS);
 }

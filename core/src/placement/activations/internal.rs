@@ -6,11 +6,12 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use gristmill_messages::{ActivationId, TopologyVersion};
+use gristmill_messages::{ActivationId, MemberId, TopologyVersion};
 
 use super::{Effect, Event, Input};
 use crate::member::KindName;
 use crate::outbox::Outbox;
+use crate::placement::DeactivationReason;
 
 /// The output of [`handle_internal`](super::Activations::handle_internal).
 pub type ActivationsOut = Outbox<Effect, InternalEvent>;
@@ -30,8 +31,10 @@ pub enum InternalInput {
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),
-    /// Drains activations as [`Discarded`](crate::placement::DeactivationReason::Discarded), also those that are
-    /// draining for another reason.
+    /// Another member has reported this activation as [awaited](InternalEvent::Awaited). Ignored unless it is draining.
+    Expedite(ActivationId),
+    /// Drains activations as [`Discarded`](DeactivationReason::Discarded), also those that are draining for
+    /// another reason.
     Discard {
         /// The kinds whose activations may hold outdated state.
         kinds: Vec<KindName>,
@@ -48,6 +51,18 @@ pub enum InternalEvent {
     Public(Event),
     /// An [`InternalInput::Discard`] has applied to this many activations, possibly none.
     Discarded(usize),
+    /// A request waits for an activation on another member, which should [expedite](InternalInput::Expedite) it. It is
+    /// repeated for as long as the request waits.
+    Awaited {
+        /// The member that has listed the activation as running.
+        member: MemberId,
+        /// The stable hash of the identity.
+        hash: u64,
+        /// The activation on that member.
+        activation: ActivationId,
+    },
+    /// A request waits for this draining activation. If its [`Effect::Drain`] is still queued, it should run now.
+    Expedited(ActivationId, DeactivationReason),
 }
 
 impl From<Input> for InternalInput {

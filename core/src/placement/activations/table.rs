@@ -7,8 +7,8 @@ use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberI
 use hashbrown::HashTable;
 
 use crate::member::KindName;
-use crate::placement::Location;
 use crate::placement::rendezvous::{Losses, Rendezvous};
+use crate::placement::{DeactivationReason, Location};
 
 /// The lifecycle state of an activation.
 ///
@@ -24,7 +24,18 @@ pub(super) enum SlotState {
     Draining {
         /// Whether the grain was `Active` before it began to drain.
         started: bool,
+        /// The reason that the grain is told.
+        reason: DeactivationReason,
     },
+}
+
+impl SlotState {
+    pub(super) const fn drain_reason(self) -> Option<DeactivationReason> {
+        match self {
+            Self::Draining { reason, .. } => Some(reason),
+            Self::Activating | Self::Active => None,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -43,7 +54,7 @@ impl Slot {
     }
 
     pub(super) const fn has_started(&self) -> bool {
-        matches!(self.state, SlotState::Active | SlotState::Draining { started: true })
+        matches!(self.state, SlotState::Active | SlotState::Draining { started: true, .. })
     }
 }
 
@@ -97,7 +108,12 @@ impl SlotTable {
 
     /// The kind of an activation; empty if it has no slot.
     pub(super) fn kind_of(&self, activation: ActivationId) -> &str {
-        self.of_activation(activation).map_or("", |slot| &slot.identity.kind)
+        self.of_activation(activation).map_or("", |slot| self.kind_name(slot))
+    }
+
+    /// Does not read the slot's identity, which would be a cache miss for each slot of a scan.
+    pub(super) fn kind_name(&self, slot: &Slot) -> &str {
+        self.kinds.get(slot.kind as usize).map_or("", |kind| kind.name.as_str())
     }
 
     pub(super) fn of_activation_mut(&mut self, activation: ActivationId) -> Option<&mut Slot> {

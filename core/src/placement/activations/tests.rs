@@ -7,6 +7,8 @@ use alloc::vec;
 use gristmill_messages::{ActivationEpoch, TopologyVersion};
 use proptest::prelude::*;
 
+mod bulk;
+
 const ME: MemberId = MemberId::new(1);
 const KIND: &str = "greeter";
 const CONFIG: Config =

@@ -300,7 +300,8 @@ impl Simulation {
             match event {
                 InternalEvent::Discarded(activations) => self.count_discard(id, activations),
                 InternalEvent::Public(Event::Drained(_)) => self.push(self.now, SimulationEvent::Drained(id)),
-                InternalEvent::Public(_) => {}
+                // The simulated drains do not queue.
+                InternalEvent::Public(_) | InternalEvent::Awaited { .. } | InternalEvent::Expedited(..) => {}
             }
         }
         for effect in out.drain_effects() {

@@ -1,0 +1,142 @@
+//! The messages for the handover of many grains: see `proto/internal/placement.proto`.
+
+use std::sync::Arc;
+
+use gristmill_core::placement::{DeactivationReason, Location};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
+use prost::{Message, Name};
+
+/// The end of an activation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Deactivation {
+    pub(super) location: Location,
+    pub(super) identity: Arc<ClusterIdentity>,
+    pub(super) reason: DeactivationReason,
+}
+
+impl Deactivation {
+    /// An upper bound of its size in [`Deactivations`].
+    pub(super) fn max_encoded_len(&self) -> usize {
+        const TAGS_AND_NUMBERS: usize = 36;
+        self.identity.kind.len() + self.identity.identity.len() + self.reason.as_str().len() + TAGS_AND_NUMBERS
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Deactivations {
+    #[prost(message, repeated, tag = "1")]
+    stopped: Vec<Stopped>,
+    #[prost(uint64, tag = "2")]
+    clock: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Stopped {
+    #[prost(string, tag = "1")]
+    kind: String,
+    #[prost(string, tag = "2")]
+    identity: String,
+    #[prost(uint64, tag = "3")]
+    activation: u64,
+    #[prost(uint64, tag = "4")]
+    epoch: u64,
+    #[prost(string, tag = "5")]
+    reason: String,
+}
+
+impl Deactivations {
+    pub(super) fn new(batch: &[Deactivation], clock: ActivationEpoch) -> Self {
+        let stopped = batch.iter().map(|Deactivation { location, identity, reason }| Stopped {
+            kind: identity.kind.clone(),
+            identity: identity.identity.clone(),
+            activation: location.activation.get(),
+            epoch: location.epoch.get(),
+            reason: reason.as_str().into(),
+        });
+        Self { stopped: stopped.collect(), clock: clock.get() }
+    }
+
+    /// Returns the deactivations of the sender and its clock, or `None` if one is malformed.
+    pub(super) fn read(self, sender: MemberId) -> Option<(Vec<Deactivation>, ActivationEpoch)> {
+        let batch: Option<_> = self.stopped.into_iter().map(|stopped| stopped.read(sender)).collect();
+        Some((batch?, ActivationEpoch::new(self.clock)))
+    }
+}
+
+impl Stopped {
+    fn read(self, member: MemberId) -> Option<Deactivation> {
+        let identity = ClusterIdentity::new(self.kind, self.identity);
+        identity.validate().ok()?;
+        let activation = ActivationId::try_from(self.activation).ok()?;
+        Some(Deactivation {
+            location: Location { member, activation, epoch: ActivationEpoch::new(self.epoch) },
+            identity: Arc::new(identity),
+            reason: DeactivationReason::from_name(self.reason.as_bytes()),
+        })
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct DrainRequest {
+    #[prost(uint64, tag = "1")]
+    pub(super) activation: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct DrainResponse {
+    #[prost(bool, tag = "1")]
+    pub(super) has_stopped: bool,
+    #[prost(uint64, tag = "2")]
+    pub(super) clock: u64,
+}
+
+impl Name for Deactivations {
+    const NAME: &str = "Deactivations";
+    const PACKAGE: &str = "gristmill.placement";
+}
+
+impl Name for DrainRequest {
+    const NAME: &str = "DrainRequest";
+    const PACKAGE: &str = "gristmill.placement";
+}
+
+impl Name for DrainResponse {
+    const NAME: &str = "DrainResponse";
+    const PACKAGE: &str = "gristmill.placement";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SENDER: MemberId = MemberId::new(7);
+
+    fn deactivation(name: &str) -> Deactivation {
+        let activation = ActivationId::try_from(u64::MAX).unwrap();
+        Deactivation {
+            location: Location { member: SENDER, activation, epoch: ActivationEpoch::new(u64::MAX) },
+            identity: Arc::new(ClusterIdentity::new("greeter", name)),
+            reason: DeactivationReason::OwnershipMoved,
+        }
+    }
+
+    #[test]
+    fn batch_round_trips_within_its_bound() {
+        let batch = vec![deactivation("alice"), deactivation(&"b".repeat(1_000))];
+        let clock = ActivationEpoch::new(5);
+        let bytes = Deactivations::new(&batch, clock).encode_to_vec();
+        assert!(bytes.len() <= batch.iter().map(Deactivation::max_encoded_len).sum());
+        assert_eq!(Deactivations::decode(bytes.as_slice()).unwrap().read(SENDER), Some((batch, clock)));
+    }
+
+    #[test]
+    fn malformed_entry_rejects_the_batch() {
+        let valid = Deactivations::new(&[deactivation("alice")], ActivationEpoch::default());
+        let entry = valid.stopped[0].clone();
+        for malformed in [Stopped { activation: 0, ..entry.clone() }, Stopped { kind: String::new(), ..entry }] {
+            let mut batch = valid.clone();
+            batch.stopped.push(malformed);
+            assert_eq!(batch.read(SENDER), None);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The handover of many grains.
+
+use super::*;
+use crate::placement::activations::drain::DRAINS_PER_SECOND;
+
+const OTHER: MemberId = MemberId::new(2);
+
+/// What an input has caused, without timers.
+#[derive(Debug, Default, PartialEq)]
+struct Output {
+    effects: Vec<Effect>,
+    events: Vec<InternalEvent>,
+}
+
+impl DirectoryNode {
+    /// Does not check the invariants, which takes time in proportion to the grains.
+    fn output(&mut self, input: impl Into<InternalInput>) -> Output {
+        let mut out = Outbox::new();
+        self.activations.handle_internal(self.now, input.into(), &mut out);
+        let effects = out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect();
+        Output { effects, events: out.drain_events().collect() }
+    }
+
+    /// Lets time pass, and returns the effects of the timers.
+    fn elapse(&mut self, milliseconds: u64) -> Vec<Effect> {
+        self.later(milliseconds);
+        let mut out = Outbox::new();
+        self.activations.wake(self.now, &mut out);
+        self.activations.settle(self.now, &mut out);
+        out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect()
+    }
+
+    /// A node that has begun to drain this many grains, which have all moved.
+    fn losing(grains: usize) -> Self {
+        let mut node = Self::alone();
+        for number in 0..grains as u64 {
+            node.output(Input::RequestedEarly(RequestId::new(number), identity(number)));
+        }
+        assert_eq!(node.output(Input::TopologyChanged(rendezvous(2, [2]))).effects.len(), grains);
+        node
+    }
+
+    /// A new member, for whose grains the other one has listed the activations 1, 2 and so on.
+    fn waiting_for(grains: &[Arc<ClusterIdentity>]) -> Self {
+        let mut node = Self::new();
+        node.topology(1, [1, 2]);
+        let running: Vec<_> = grains.iter().zip(1..).map(|(grain, id)| (grain.stable_hash(), activation(id))).collect();
+        node.confirmed(2, &running);
+        node
+    }
+}
+
+fn request(id: u64, identity: &Arc<ClusterIdentity>) -> Input {
+    Input::Requested(RequestId::new(id), Arc::clone(identity))
+}
+
+fn own_identities(count: usize) -> Vec<Arc<ClusterIdentity>> {
+    let owners = rendezvous(1, [1, 2]);
+    (0_u32..).map(identity).filter(|identity| owners.owner(identity).unwrap().id == ME).take(count).collect()
+}
+
+#[test]
+fn first_request_asks_the_previous_owner_for_its_grain() {
+    let grains = own_identities(2);
+    let mut node = DirectoryNode::waiting_for(&grains);
+    let awaited = InternalEvent::Awaited { member: OTHER, hash: grains[1].stable_hash(), activation: activation(2) };
+    assert_eq!(node.output(request(1, &grains[1])).events, [awaited]);
+    assert_eq!(node.output(request(2, &grains[1])), Output::default());
+}
+
+#[test]
+fn confirmation_is_repeated_only_for_an_overdue_grain() {
+    let grains = own_identities(21);
+    let mut node = DirectoryNode::waiting_for(&grains);
+    // A request always waits, but each only for 100 ms.
+    for (grain, id) in grains.iter().zip(1..=20) {
+        node.output(request(id, grain));
+        assert_eq!(node.elapse(100), []);
+        node.output(Input::EndedElsewhere(OTHER, grain.stable_hash(), activation(id), ActivationEpoch::default()));
+    }
+
+    node.output(request(21, &grains[20]));
+    let effects = [node.elapse(500), node.elapse(500)].concat();
+    assert!(effects.contains(&Effect::AskConfirmation(OTHER)), "{effects:?}");
+}
+
+#[test]
+fn expedited_grain_keeps_its_first_reason_unless_it_is_discarded() {
+    let mut node = DirectoryNode::losing(1);
+    let expedited = |node: &mut DirectoryNode| node.output(InternalInput::Expedite(activation(1))).events;
+    node.output(Input::ShutDown(Duration::from_secs(1)));
+    assert_eq!(expedited(&mut node), [InternalEvent::Expedited(activation(1), DeactivationReason::OwnershipMoved)]);
+    node.discard(KIND);
+    assert_eq!(expedited(&mut node), [InternalEvent::Expedited(activation(1), DeactivationReason::Discarded)]);
+}
+
+#[test]
+fn only_a_draining_grain_is_expedited() {
+    let mut node = DirectoryNode::alone();
+    node.runs(1, &alice());
+    for id in [1, 2] {
+        assert_eq!(node.output(InternalInput::Expedite(activation(id))), Output::default());
+    }
+    node.output(Input::Halt);
+    assert_eq!(node.output(InternalInput::Expedite(activation(1))), Output::default());
+}
+
+#[test]
+fn local_request_expedites_a_discarded_grain() {
+    let mut node = DirectoryNode::alone();
+    node.runs(1, &alice());
+    node.discard(KIND);
+    let expedited = InternalEvent::Expedited(activation(1), DeactivationReason::Discarded);
+    assert_eq!(node.output(request(2, &alice())).events, [expedited]);
+}
+
+#[test]
+fn place_in_the_queue_does_not_count_towards_the_timeout() {
+    let mut node = DirectoryNode::losing(DRAINS_PER_SECOND + 2);
+    let last = DRAINS_PER_SECOND as u64 + 2;
+    node.later(100);
+    node.output(InternalInput::Expedite(activation(last)));
+
+    assert_eq!(node.elapse(400).len(), DRAINS_PER_SECOND);
+    assert_eq!(node.elapse(100), [stop(last)], "its timeout counts from the request");
+    node.output(Input::Ended(activation(last), DeactivationReason::Unresponsive));
+    assert_eq!(node.elapse(899), []);
+    assert_eq!(node.elapse(1), [stop(last - 1)]);
+}
