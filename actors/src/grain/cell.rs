@@ -33,7 +33,7 @@ use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
-use self::mailbox::{WorkBatch, expire};
+use self::mailbox::{Purge, WorkBatch, expire};
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
 use crate::grain::settings::KindSettings;
 use crate::grain::{Grain, GrainContext};
@@ -67,6 +67,7 @@ pub(super) struct Cell<G> {
 
 struct CellState<G> {
     mailbox: VecDeque<Envelope>,
+    purge: Purge,
     /// The starting point of the next task. `None` while a task exists.
     cold: Option<TaskStart<G>>,
     /// The task's waker, once it has been polled.
@@ -105,6 +106,7 @@ impl<G: Grain> Cell<G> {
             work: Mutex::default(),
             inner: Mutex::new(CellState {
                 mailbox: VecDeque::new(),
+                purge: Purge::default(),
                 cold: Some(TaskStart::Activate),
                 waker: None,
                 parked: false,
@@ -209,13 +211,10 @@ impl<G: Grain> Cell<G> {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
 
-        let queue = &mut inner.mailbox;
-        if queue.len() >= limit {
-            queue.retain(|envelope| !envelope.reply.is_cancelled());
-            if queue.len() >= limit {
-                drop(inner);
-                return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
-            }
+        let CellState { mailbox: queue, purge, .. } = &mut *inner;
+        if queue.len() >= limit && !purge.make_room(queue, limit) {
+            drop(inner);
+            return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         if queue.capacity() == 0 {
             // Most grains never have more than one message waiting.

@@ -8,6 +8,9 @@ use tokio::time::Instant;
 use crate::call::{Deadline, Envelope, ReplyTo};
 use crate::telemetry::statistics::Registration;
 
+/// The number of messages that are searched for cancelled calls, on average, for each arrival at a full mailbox.
+const SEARCHED_PER_ARRIVAL: usize = 64;
+
 /// The batch that a grain's task has dequeued from its mailbox: the caller of the running turn, and the messages for
 /// the following turns.
 #[derive(Default)]
@@ -27,6 +30,9 @@ pub(super) struct WorkBatch {
     /// The number of ticks that are known to wait ahead of another message.
     #[cfg(feature = "serde")]
     pub(super) leading_ticks: u32,
+    /// The number of messages that are known to wait ahead of the first direct call. It is valid only while durable
+    /// calls run in a row, since they dequeue nothing but their ticket.
+    pub(super) ahead_of_callers: usize,
 }
 
 /// The caller of a turn.
@@ -69,6 +75,13 @@ impl WorkBatch {
         self.caller.is_none() || self.caller.is_cancelled()
     }
 
+    /// Whether a direct call waits in this batch or in the mailbox. Continues the search of the previous durable call.
+    pub(super) fn has_waiting_caller(&mut self, mailbox: &VecDeque<Envelope>) -> bool {
+        let unsearched = self.queue.iter().chain(mailbox).skip(self.ahead_of_callers);
+        self.ahead_of_callers += unsearched.take_while(|message| message.origin.deadline.is_none()).count();
+        self.ahead_of_callers < self.queue.len() + mailbox.len()
+    }
+
     /// The deadline of the running turn's caller, if it is local.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadline.filter(|_| self.caller.is_local()).map(|deadline| deadline.end)
@@ -98,6 +111,34 @@ pub(super) fn expire(queue: &mut VecDeque<Envelope>, now: Instant, expired: &mut
         true
     });
     next
+}
+
+/// Removes cancelled calls from a full mailbox, in amortized constant time for each message that arrives.
+///
+/// A cancellation does not notify the cell, so it has to be searched for. The oldest calls, which time out first, are
+/// checked each time. One behind them may keep its place for a few more rejections.
+#[derive(Default)]
+pub(super) struct Purge {
+    /// The number of rejections until the next search of the whole mailbox.
+    rejections_left: u32,
+}
+
+impl Purge {
+    /// Returns whether the mailbox is now below its limit.
+    #[cold]
+    pub(super) fn make_room(&mut self, mailbox: &mut VecDeque<Envelope>, limit: usize) -> bool {
+        while mailbox.pop_front_if(|oldest| oldest.reply.is_cancelled()).is_some() {}
+        if mailbox.len() < limit {
+            return true;
+        }
+        if self.rejections_left > 0 {
+            self.rejections_left -= 1;
+            return false;
+        }
+        self.rejections_left = u32::try_from(mailbox.len() / SEARCHED_PER_ARRIVAL).unwrap_or(u32::MAX);
+        mailbox.retain(|envelope| !envelope.reply.is_cancelled());
+        mailbox.len() < limit
+    }
 }
 
 /// Load shedding. Under overload, it drops messages that have waited longer than the time they have left, so that the

@@ -322,6 +322,46 @@ async fn full_mailbox_rejects_messages() {
 }
 
 #[tokio::test]
+async fn full_mailbox_is_not_searched_for_each_rejection() {
+    let fixture = Fixture::cold(settings()).await;
+    let _running = fixture.send("wait");
+    fixture.until_turn(1).await;
+    let mut queued: Vec<_> = (0..settings().mailbox).map(|_| fixture.send("a")).collect();
+    assert_eq!(fixture.refuses("b"), Some(NotDeliveredReason::Overloaded));
+
+    drop(queued.remove(0));
+    queued.push(fixture.send("replaces the oldest"));
+
+    drop(queued.remove(500));
+    let rejections = (0..100).take_while(|_| fixture.refuses("c").is_some()).count();
+    assert_eq!(rejections, 15);
+}
+
+#[test]
+fn search_for_callers_visits_each_message_once() {
+    let one_way = || Envelope {
+        message: "a".into(),
+        data: Payload::default(),
+        origin: Origin::default(),
+        reply: ReplyTo::default(),
+    };
+    let now = Instant::now();
+    let deadline = Some(Deadline { begin: now, end: now + TIMEOUT });
+    let mut work = WorkBatch::default();
+    work.queue.extend([one_way(), one_way()]);
+    let mut mailbox = VecDeque::from([one_way()]);
+    assert!(!work.has_waiting_caller(&mailbox));
+
+    // Only a second visit would notice this.
+    work.queue[1].origin.deadline = deadline;
+    assert!(!work.has_waiting_caller(&mailbox));
+
+    mailbox.extend([one_way(), one_way(), one_way()]);
+    mailbox[2].origin.deadline = deadline;
+    assert_eq!([(); 2].map(|()| work.has_waiting_caller(&mailbox)), [true; 2]);
+}
+
+#[tokio::test]
 async fn panic_is_answered_and_ends_the_activation() {
     let mut fixture = Fixture::cold(settings()).await;
     let panics = fixture.send("panic");

@@ -196,14 +196,12 @@ impl<G: Grain> Cell<G> {
     }
 
     async fn handle_ticket(&self, driver: &Arc<Driver>) -> InternalStep {
-        let callers_wait = || {
-            let work = lock(&self.work);
-            let inner = self.lock();
-            let taken = work.iter().flat_map(|work| &work.queue);
-            taken.chain(&inner.mailbox).any(|message| message.origin.deadline.is_some())
-        };
+        let callers_wait = || lock(&self.work).get_or_insert_default().has_waiting_caller(&self.lock().mailbox);
         let limit = self.settings.max_concurrent_durable_calls;
-        let Some(call) = driver.begin_durable(limit, callers_wait).await else { return InternalStep::Done };
+        let Some(call) = driver.begin_durable(limit, callers_wait).await else {
+            lock(&self.work).get_or_insert_default().ahead_of_callers = 0;
+            return InternalStep::Done;
+        };
         self.await_lease().await;
 
         let mut work = lock(&self.work);
