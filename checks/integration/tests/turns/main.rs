@@ -26,6 +26,7 @@ mod schedule;
 mod scripted;
 mod state_size;
 mod stored;
+mod sweeps;
 mod upkeep;
 mod waiting;
 

@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::{Request, Response, Rows, Sweep, Write};
 use gristmill_messages::logging;
 use gristmill_storage::{Commit, StorageError};
 use tokio::sync::{Mutex, Semaphore};
+use tokio::time::timeout;
 
 use super::wakes::Wakes;
 use crate::node::context::ClusterContext;
@@ -18,6 +20,13 @@ const MAX_LARGE_OPERATIONS: usize = 2;
 
 /// A scan of the upkeep first asks for this number of rows, together with all others. Usually there are no more.
 const PROBE_ROWS: usize = 16;
+
+/// A small scan that takes longer has stalled, for example on a table lock. The PostgreSQL backend reports an outage
+/// before that, and bisects a batch without a response only later, when each part would take a connection.
+const STALL_TIMEOUT: Duration = Duration::from_millis(2_500);
+
+/// The number of stalled scans that are repeated at a time.
+const MAX_STALLED_SCANS: usize = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
@@ -33,6 +42,7 @@ pub(super) struct Performer<'a> {
     storage: &'a Store,
     wakes: Mutex<Wakes<'a>>,
     large_operations: Semaphore,
+    stalled_scans: Semaphore,
     is_failing: AtomicBool,
 }
 
@@ -42,6 +52,7 @@ impl<'a> Performer<'a> {
             storage,
             wakes: Mutex::new(Wakes::new(cluster)),
             large_operations: Semaphore::new(MAX_LARGE_OPERATIONS),
+            stalled_scans: Semaphore::new(MAX_STALLED_SCANS),
             is_failing: AtomicBool::new(false),
         }
     }
@@ -61,7 +72,7 @@ impl<'a> Performer<'a> {
                 }
                 Request::Scan(ranges, limit) => self.scan(ranges, limit, urgency).await.map(Response::Scanned),
                 Request::ScanIndex(scan) => {
-                    let rows = self.storage.scan_index(&scan).await;
+                    let rows = self.limit_if_stalled(|| self.storage.scan_index(&scan)).await;
                     rows.map(|rows| rows.map_or(Response::NoIndex, Response::Scanned))
                 }
                 Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
@@ -80,18 +91,27 @@ impl<'a> Performer<'a> {
         if urgency == Urgency::Sweep(Sweep::Schedule)
             || urgency == Urgency::Sweep(Sweep::Inboxes) && limit <= PROBE_ROWS
         {
-            return self.storage.first_rows_of_each(ranges, limit).await;
+            return self.limit_if_stalled(|| self.storage.first_rows_of_each(ranges.clone(), limit)).await;
         }
         if urgency == Urgency::Upkeep
             && let [range] = &*ranges
         {
-            let rows = self.storage.first_rows(range.clone(), limit.min(PROBE_ROWS)).await?;
+            let rows = self.limit_if_stalled(|| self.storage.first_rows(range.clone(), limit.min(PROBE_ROWS))).await?;
             if rows.len() < PROBE_ROWS {
                 return Ok(rows);
             }
         }
         let _permit = self.large_operations.acquire().await;
         self.storage.first_rows_of_each(ranges, limit).await
+    }
+
+    /// Runs a scan together with those of all other slots. If it stalls, cancels it and repeats it under a permit.
+    async fn limit_if_stalled<F: Future>(&self, scan: impl Fn() -> F) -> F::Output {
+        if let Ok(result) = timeout(STALL_TIMEOUT, scan()).await {
+            return result;
+        }
+        let _permit = self.stalled_scans.acquire().await;
+        scan().await
     }
 
     fn response_to(&self, result: Result<Response, StorageError>) -> Result<Response, NoTransactions> {
