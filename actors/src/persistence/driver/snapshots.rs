@@ -237,3 +237,29 @@ impl GrainStorage for NoBackend {
         no_storage()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU64;
+
+    use gristmill_messages::{ActivationEpoch, ActivationId};
+
+    use super::*;
+    use crate::node::context::ClusterContext;
+    use crate::test_node;
+
+    #[tokio::test]
+    async fn turn_that_outlasts_a_stop_serves_no_read() {
+        let cluster = ClusterContext::new(test_node::alone());
+        let grain = Arc::new(ClusterIdentity::new("counter", "a"));
+        let activation = (ActivationId::new(NonZeroU64::MIN), ActivationEpoch::new(1));
+        let driver =
+            Arc::new(Driver::new(Driver::storage_or_none(None), cluster, grain, activation).for_struct_grain());
+        driver.set_snapshot(Snapshot::new(1));
+        assert!(driver.stored_snapshot(Instant::now()).is_some());
+
+        driver.end_reads(Driver::stopping());
+        driver.end_change(Snapshot::new(2), None);
+        assert!(driver.stored_snapshot(Instant::now()).is_none());
+    }
+}

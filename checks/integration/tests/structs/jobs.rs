@@ -1,5 +1,6 @@
 //! Durable jobs.
 
+mod deletion;
 mod moves;
 mod operator_races;
 mod operators;

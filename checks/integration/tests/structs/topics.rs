@@ -3,6 +3,7 @@
 mod deferred;
 mod faults;
 mod handlers;
+mod outage;
 mod producer;
 
 use std::sync::{Arc, Mutex};
