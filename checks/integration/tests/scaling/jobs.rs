@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use gristmill::durable::Job;
 use gristmill::{Kind, Turn};
+use gristmill_support::wait::{TIMEOUT, Wait};
 use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
 use crate::meter::{Member, assert_linear, count_handled, until_handled};
 
@@ -33,6 +35,16 @@ impl Workshop {
         for _ in 0..count {
             turn.send(turn.me().run(task));
         }
+    }
+
+    fn store(&mut self, turn: &Turn<Self>, bytes: usize) {
+        turn.send(turn.me().keep("x".repeat(bytes)));
+    }
+
+    async fn keep(job: &Job<Self>, goods: String) {
+        drop(goods);
+        count_handled();
+        job.sleep("rest", DAY).await;
     }
 
     fn change(&mut self) {
@@ -115,5 +127,24 @@ fn steps_beside_waiting_jobs() {
         // Before and after its deadline is recorded, after each of the two changes, and after a wake-up.
         let checks = CHECKS.load(Ordering::Relaxed);
         assert!(checks <= 5 * size, "{size} conditions were evaluated {checks} times");
+    });
+}
+
+#[test]
+fn client_does_not_retain_the_jobs_of_an_ended_activation() {
+    const JOB_BYTES: usize = 60_000;
+    assert_linear(Kind::of::<Workshop>, 20, async |member, size| {
+        let workshop = workshop(member);
+        for _ in 0..size {
+            workshop.store(JOB_BYTES).await.unwrap();
+        }
+        until_handled(size).await;
+        // Otherwise the hand-over of a job would activate the grain again.
+        sleep(Duration::from_secs(5)).await;
+
+        workshop.as_ref().deactivate().await.unwrap();
+        // The storage backend has one copy.
+        let is_released = |bytes: &usize| *bytes < size * JOB_BYTES * 3 / 2;
+        Wait::up_to(TIMEOUT).value(async || member.retained_bytes(), is_released).await;
     });
 }

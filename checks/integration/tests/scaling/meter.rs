@@ -48,6 +48,12 @@ impl Member {
         OPERATIONS.store(0, Ordering::Relaxed);
     }
 
+    /// The growth of the heap since the setup.
+    pub(crate) fn retained_bytes(&self) -> usize {
+        let change = self.region.change();
+        change.bytes_allocated.saturating_sub(change.bytes_deallocated)
+    }
+
     async fn start(kind: Kind) -> Self {
         let builder = TestCluster::builder().timing(Timing::lan()).kind(kind.mailbox(NonZeroUsize::MAX));
         let cluster = builder.configure(|config| config.request_timeout(TIMEOUT)).start().await;

@@ -147,3 +147,19 @@ fn queue_is_read_in_growing_pages() {
     }
     assert_eq!(limits, [1, 2, 4, 8, 16]);
 }
+
+#[test]
+fn read_ahead_applies_only_to_its_own_range() {
+    let mut grain = Grain::new(0);
+    let mut turn = Transaction::default();
+    let mut scanned = |first, limit| {
+        let mut read = RowRead::new(key(first)..key(KEYS), Order::Ascending, limit).cached();
+        let RowScan { keys, limit } = read.advance(&mut grain.pipeline, Some(&mut turn)).unwrap();
+        read.scanned(first_rows(&grain.stored, keys, Order::Ascending, limit));
+        assert!(read.advance(&mut grain.pipeline, Some(&mut turn)).is_none());
+        limit
+    };
+    assert_eq!([scanned(0, 1), scanned(10, 4)], [1, 4]);
+    assert_eq!(scanned(10, 5), 8, "the read continues the last page");
+    assert_eq!(scanned(0, 2), 1, "the rows of the first range may be larger");
+}
