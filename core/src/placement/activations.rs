@@ -47,7 +47,7 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use hashbrown::HashMap;
 
-use super::handover::{Confirmation, Handover, HeldRequest, Readiness};
+use super::handover::{Confirmation, Handover, HeldRequest, Poll, Readiness};
 use super::rendezvous::Rendezvous;
 use super::{DeactivationReason, Location, Unresolved};
 use crate::alarm::{Alarm, SetTimer, TimerEpoch};
@@ -71,7 +71,8 @@ use table::{Slot, SlotState, SlotTable};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// How long a grain may drain before it is stopped, except during a shutdown. Default 10 s (estimate: twice the
-    /// default request timeout). Shorter drops queued work; longer keeps an identity unavailable.
+    /// default request timeout). Shorter drops queued work; longer keeps an identity unavailable. A grain that moves
+    /// gets one more second for each 10,000 that are drained before it, unless a request waits for it.
     pub drain_timeout: Duration,
     /// The maximum number of requests that wait for one activation; further ones get `Overloaded`. Default 10,000
     /// (estimate), at 8 bytes each.
@@ -198,6 +199,8 @@ pub struct Activations {
     draining: BTreeSet<(Timestamp, ActivationId)>,
     /// The latest time from which a drain timeout counts. It lies ahead while many grains move.
     last_drain_start: Timestamp,
+    /// The draining activations for which a local request has begun to wait during the current input.
+    to_expedite: Vec<ActivationId>,
     /// Of the kinds that replace the default.
     drain_timeouts: BTreeMap<KindName, Duration>,
     /// See [`InternalInput::DrainFirst`].
@@ -222,6 +225,7 @@ impl Activations {
             handover: Handover::new(me, since_1970),
             draining: BTreeSet::new(),
             last_drain_start: Timestamp::ZERO,
+            to_expedite: Vec::new(),
             drain_timeouts: BTreeMap::new(),
             drained_first: Vec::new(),
             alarm: Alarm::new(),
@@ -259,6 +263,7 @@ impl Activations {
             InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
             InternalInput::DeactivateOnRequest(activation) => {
                 self.limit_to_default_timeout(now, activation);
+                self.expedite(now, activation, out);
                 self.input(now, Input::Deactivate(activation, DeactivationReason::Stopped), out);
             }
             InternalInput::Expedite(activation) => {
@@ -341,9 +346,9 @@ impl Activations {
             out.event(Event::Drained(abandoned).into());
         }
 
-        if let Some(missing) = self.handover.ask(now) {
-            for member in &missing {
-                out.effect(Effect::AskConfirmation(*member));
+        if let Some(Poll { missing, to_ask }) = self.handover.poll(now) {
+            for member in to_ask {
+                out.effect(Effect::AskConfirmation(member));
             }
             if self.handover.held() > 0 && !missing.is_empty() {
                 let identities = self.handover.held();
@@ -352,6 +357,10 @@ impl Activations {
             }
             let held = self.handover.take_held();
             self.release(held, out);
+        }
+
+        for activation in core::mem::take(&mut self.to_expedite) {
+            self.expedite(now, activation, out);
         }
 
         let deadline = self.next_deadline();
@@ -509,10 +518,8 @@ impl Activations {
                 if waiters.len() >= self.config.max_waiters {
                     return Err(Unresolved::Overloaded);
                 }
-                if waiters.is_empty()
-                    && let Some(reason) = slot.state.drain_reason()
-                {
-                    out.event(InternalEvent::Expedited(slot.activation, reason));
+                if waiters.is_empty() && slot.state.drain_reason().is_some() {
+                    self.to_expedite.push(slot.activation);
                 }
                 waiters.push(request);
                 Ok(None)

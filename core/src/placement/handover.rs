@@ -87,12 +87,20 @@ pub(super) struct Handover {
     ended: BTreeSet<(MemberId, ActivationId)>,
     /// Keyed by the stable hash of the identity.
     held: BTreeMap<u64, Vec<HeldRequest>>,
-    /// The keys of `held` when `ask_at` was last set by [`ask`](Self::ask).
+    /// The keys of `held` when `ask_at` was last set by [`poll`](Self::poll).
     held_earlier: Vec<u64>,
     /// When to resend confirmation requests.
     ask_at: Option<Timestamp>,
     /// Each member's latest confirmation request for a topology that this node has not applied yet.
     pending_requests: BTreeMap<MemberId, PendingConfirmation>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Poll {
+    /// The members that have not confirmed, or whose grains have yet to stop.
+    pub(super) missing: Vec<MemberId>,
+    /// Those of them to ask for a confirmation.
+    pub(super) to_ask: Vec<MemberId>,
 }
 
 #[derive(Debug)]
@@ -283,15 +291,16 @@ impl Handover {
         now.since(self.changed_at)
     }
 
-    /// When [`ask`](Self::ask) is due.
+    /// When [`poll`](Self::poll) is due.
     pub(super) const fn ask_at(&self) -> Option<Timestamp> {
         self.ask_at
     }
 
-    /// If requests are due, the members to ask: those that have not confirmed, or whose grains have yet to stop. A
-    /// confirmation costs time in proportion to the member's grains, so the latter are asked only once an identity has
-    /// waited for a whole interval.
-    pub(super) fn ask(&mut self, now: Timestamp) -> Option<Vec<MemberId>> {
+    /// If a poll is due, returns the members that this node waits for.
+    ///
+    /// A confirmation costs time in proportion to the member's grains. One that has confirmed is therefore asked again
+    /// only if a grain that it has listed has been awaited for a whole interval.
+    pub(super) fn poll(&mut self, now: Timestamp) -> Option<Poll> {
         let is_active = self.rendezvous.topology().member(self.me).is_some();
         let waits = is_active && (!self.serves || !self.held.is_empty());
         if waits && self.ask_at.is_none() {
@@ -302,18 +311,24 @@ impl Handover {
             return None;
         }
 
-        let is_overdue = self.held_earlier.iter().any(|identity| self.is_held(*identity));
-        self.held_earlier = self.held.keys().copied().collect();
-        let is_missing = |(id, peer): &(&MemberId, &HandoverPeer)| {
-            let leaves = self.rendezvous.topology().member(**id).is_none();
+        let mut overdue = core::mem::replace(&mut self.held_earlier, self.held.keys().copied().collect());
+        overdue.retain(|identity| self.is_held(*identity));
+
+        let mut poll = Poll::default();
+        for (id, peer) in self.peers.iter().filter(|_| is_active) {
+            let leaves = self.rendezvous.topology().member(*id).is_none();
             let needed = (!self.serves || leaves) && peer.confirmed != Some(self.hash);
             // Its clock may have started since it confirmed.
-            let is_oldest = !self.serves && self.peers.keys().next() == Some(*id);
-            is_active && (needed || is_oldest || is_overdue && !peer.running.is_empty())
-        };
-        let missing: Vec<_> = self.peers.iter().filter(is_missing).map(|(id, _)| *id).collect();
-        self.ask_at = (waits || !missing.is_empty()).then_some(now + Self::ASK_INTERVAL);
-        Some(missing)
+            let is_oldest = !self.serves && self.peers.keys().next() == Some(id);
+            if needed || is_oldest || overdue.iter().any(|identity| peer.running.contains_key(identity)) {
+                poll.to_ask.push(*id);
+            }
+            if needed || is_oldest || waits && !peer.running.is_empty() {
+                poll.missing.push(*id);
+            }
+        }
+        self.ask_at = (waits || !poll.missing.is_empty()).then_some(now + Self::ASK_INTERVAL);
+        Some(poll)
     }
 
     /// Starts serving once all members have confirmed, and drops earlier owners once all leaving members have.

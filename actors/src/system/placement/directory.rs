@@ -18,7 +18,7 @@ use gristmill_messages::{
     ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion, logging,
 };
 use gristmill_transport::{Lane, watch};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::announcer::{Announcement, MAX_ANNOUNCEMENTS, announce};
 use super::protocol::{Deactivation, DrainRequest, DrainResponse};
@@ -37,6 +37,9 @@ use crate::telemetry::warn_throttled;
 
 /// How long to wait for a member's confirmation. A member with a million grains needs a while for it.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The limit of [`DrainRequest`]s in flight, so that they do not fill the inbox of a busy member.
+const MAX_DRAIN_REQUESTS: usize = 1_024;
 
 /// The number of grains that are drained before yielding. Draining a million at once would need too much memory, and a
 /// grain that a caller waits for could not overtake them.
@@ -59,6 +62,7 @@ struct DirectoryState {
     /// Peer requests for an activation or a confirmation.
     peers: FnvHashMap<RequestId, PeerRequest>,
     asked: ConfirmationRequests,
+    drain_requests: Arc<Semaphore>,
     shutdown: Option<oneshot::Sender<usize>>,
     announcements: mpsc::Sender<Announcement>,
 }
@@ -102,6 +106,7 @@ impl Directory {
             locals: FnvHashMap::default(),
             peers: FnvHashMap::default(),
             asked: ConfirmationRequests::default(),
+            drain_requests: Arc::new(Semaphore::new(MAX_DRAIN_REQUESTS)),
             shutdown: None,
             announcements,
         };
@@ -350,7 +355,9 @@ impl DirectoryState {
             match event {
                 InternalEvent::Public(event) => self.publish(node, event),
                 InternalEvent::Discarded(activations) => actions.push(DeferredAction::ReportDiscarded(activations)),
-                InternalEvent::Awaited { member, hash, activation } => request_drain(node, member, hash, activation),
+                InternalEvent::Awaited { member, hash, activation } => {
+                    self.request_drain(node, member, hash, activation)
+                }
                 InternalEvent::Expedited(activation, reason) => actions.push(DeferredAction::Drain(activation, reason)),
             }
         }
@@ -437,6 +444,26 @@ impl DirectoryState {
             let confirmation = asked.ok().and_then(|answer: TopologyConfirmation| answer.try_into().ok());
             if let Some(confirmation) = confirmation {
                 send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation));
+            }
+        });
+    }
+
+    /// Asks a member to drain an activation before its others. If that has already stopped, its announcement may have
+    /// been dropped. A request that is skipped or fails is repeated for as long as a caller waits.
+    fn request_drain(&self, node: &Arc<Node>, member: MemberId, hash: u64, activation: ActivationId) {
+        let member = find_member(node, member).filter(|member| member.kinds.contains(BULK_HANDOVER));
+        let Some(member) = member else { return };
+        let Ok(permit) = Arc::clone(&self.drain_requests).try_acquire_owned() else { return };
+
+        let node = Arc::clone(node);
+        node.runtime.clone().spawn(async move {
+            let _permit = permit;
+            let request = DrainRequest { activation: activation.get() };
+            let deadline = deadline_in(node.config.timing.gossip.request_timeout);
+            let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &request, deadline).await;
+            if let Ok(DrainResponse { has_stopped: true, clock }) = asked {
+                let clock = ActivationEpoch::new(clock);
+                send_to_actor(&node, PlacementMessage::EndedElsewhere(member.id, vec![(hash, activation)], clock));
             }
         });
     }
@@ -536,22 +563,6 @@ fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationRea
             }
         });
     }
-}
-
-/// Asks a member to drain an activation before its others. If that has already stopped, its announcement may be lost.
-fn request_drain(node: &Arc<Node>, member: MemberId, hash: u64, activation: ActivationId) {
-    let Some(member) = find_member(node, member).filter(|member| member.kinds.contains(BULK_HANDOVER)) else { return };
-    let node = Arc::clone(node);
-    node.runtime.clone().spawn(async move {
-        let request = DrainRequest { activation: activation.get() };
-        let deadline = deadline_in(node.config.timing.gossip.request_timeout);
-        let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &request, deadline).await;
-        // After a failure, the request is repeated while a caller waits.
-        if let Ok(DrainResponse { has_stopped: true, clock }) = asked {
-            let clock = ActivationEpoch::new(clock);
-            send_to_actor(&node, PlacementMessage::EndedElsewhere(member.id, vec![(hash, activation)], clock));
-        }
-    });
 }
 
 /// Also finds a member that is leaving.

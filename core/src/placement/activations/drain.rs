@@ -34,7 +34,7 @@ impl Activations {
         }
     }
 
-    /// Serves another member that waits for this activation to stop.
+    /// Lets a draining activation overtake the others, because a request here or on another member waits for it.
     pub(super) fn expedite(&mut self, now: Timestamp, activation: ActivationId, out: &mut ActivationsOut) {
         let Some(reason) = self.table.of_activation(activation).and_then(|slot| slot.state.drain_reason()) else {
             return;
@@ -50,8 +50,7 @@ impl Activations {
 
     pub(super) fn discard(&mut self, now: Timestamp, kinds: &[KindName], out: &mut ActivationsOut) {
         let is_selected = |slot: &Slot| kinds.iter().any(|kind| kind.as_str() == slot.identity.kind);
-        let mut activations = self.table.activations();
-        activations.retain(|id| self.table.of_activation(*id).is_some_and(is_selected));
+        let activations = self.table.activations_where(is_selected);
 
         for activation in &activations {
             if self.retire(*activation, DeactivationReason::Discarded, out) {
@@ -158,7 +157,10 @@ impl Activations {
     }
 
     pub(super) fn drain_for_shutdown(&mut self, out: &mut ActivationsOut) {
-        for activation in self.in_drain_order(self.table.activations()) {
+        // Usually the change of the topology has already begun the drain of nearly all grains.
+        let is_affected =
+            |slot: &Slot| slot.state.drain_reason().is_none() || self.waiters.contains_key(&slot.activation);
+        for activation in self.in_drain_order(self.table.activations_where(is_affected)) {
             let is_postponed = self.local.is_drain_postponed(self.table.kind_of(activation));
             if !is_postponed && self.retire(activation, DeactivationReason::ShuttingDown, out) {
                 out.effect(Effect::Drain(activation, DeactivationReason::ShuttingDown));

@@ -95,7 +95,15 @@ impl SlotTable {
 
     /// All activations, oldest first.
     pub(super) fn activations(&self) -> Vec<ActivationId> {
-        sorted(self.slots.iter().map(|slot| slot.activation).collect())
+        self.activations_where(|_| true)
+    }
+
+    /// The activations whose slot meets a condition, oldest first.
+    pub(super) fn activations_where(&self, condition: impl Fn(&Slot) -> bool) -> Vec<ActivationId> {
+        let selected = self.slots.iter().filter(|slot| condition(slot));
+        let mut activations: Vec<_> = selected.map(|slot| slot.activation).collect();
+        activations.sort_unstable();
+        activations
     }
 
     pub(super) fn started(&self) -> impl Iterator<Item = (&KindName, usize)> {
@@ -174,8 +182,7 @@ impl SlotTable {
         if losses.iter().all(Losses::is_none) {
             return Vec::new();
         }
-        let is_lost = |slot: &&Slot| losses.get(slot.kind as usize).is_some_and(|losses| losses.contains(slot.hash));
-        sorted(self.slots.iter().filter(is_lost).map(|slot| slot.activation).collect())
+        self.activations_where(|slot| losses.get(slot.kind as usize).is_some_and(|losses| losses.contains(slot.hash)))
     }
 
     fn kind(&mut self, name: &str) -> u32 {
@@ -200,9 +207,4 @@ impl SlotTable {
             assert_eq!(kind.started, started.count(), "count of {}", kind.name);
         }
     }
-}
-
-fn sorted(mut activations: Vec<ActivationId>) -> Vec<ActivationId> {
-    activations.sort_unstable();
-    activations
 }

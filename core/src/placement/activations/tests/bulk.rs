@@ -85,7 +85,7 @@ fn confirmation_is_repeated_only_for_an_overdue_grain() {
 }
 
 #[test]
-fn expedited_grain_keeps_its_first_reason_unless_it_is_discarded() {
+fn expedited_grain_keeps_its_first_reason_unless_discarded() {
     let mut node = DirectoryNode::losing(1);
     let expedited = |node: &mut DirectoryNode| node.output(InternalInput::Expedite(activation(1))).events;
     node.output(Input::ShutDown(Duration::from_secs(1)));
@@ -126,4 +126,38 @@ fn place_in_the_queue_does_not_count_towards_the_timeout() {
     node.output(Input::Ended(activation(last), DeactivationReason::Unresponsive));
     assert_eq!(node.elapse(899), []);
     assert_eq!(node.elapse(1), [stop(last - 1)]);
+}
+
+const LAST: u64 = DRAINS_PER_SECOND as u64 + 1;
+
+/// A node that owns its grains again while it still drains them.
+fn regaining() -> DirectoryNode {
+    let mut node = DirectoryNode::losing(DRAINS_PER_SECOND + 1);
+    node.output(Input::TopologyChanged(rendezvous(3, [1])));
+    node
+}
+
+#[test]
+fn local_request_starts_the_timeout_of_a_grain_that_has_moved_back() {
+    let mut node = regaining();
+    node.output(request(LAST, &identity(LAST - 1)));
+    assert!(node.elapse(500).contains(&stop(LAST)));
+}
+
+#[test]
+fn requested_deactivation_does_not_wait_for_its_place_in_the_queue() {
+    let mut node = regaining();
+    node.output(InternalInput::DeactivateOnRequest(activation(LAST)));
+    assert!(node.elapse(500).contains(&stop(LAST)));
+}
+
+#[test]
+fn waiting_request_is_reported_at_each_interval() {
+    let grains = own_identities(1);
+    let mut node = DirectoryNode::waiting_for(&grains);
+    node.output(request(1, &grains[0]));
+    node.later(500);
+    let mut out = Outbox::new();
+    node.activations.settle(node.now, &mut out);
+    assert!(out.drain_events().any(|event| matches!(event, InternalEvent::Public(Event::Waiting { .. }))));
 }

@@ -87,8 +87,8 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "MovingLocalGrain",
         rule: "local_kinds::local_grains_never_move",
-        file: "core/src/placement/activations.rs",
-        text: "if !self.local.contains(self.table.kind_of(activation))",
+        file: "core/src/placement/activations/drain.rs",
+        text: "!self.local.contains(self.table.kind_of(*activation))",
         replacement: "$0 || $ON",
     },
     // A confirmation lists local grains.
@@ -96,8 +96,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "LocalGrainInHandover",
         rule: "local_kinds::member_that_disagrees_waits_for_no_local_grain",
         file: "core/src/placement/activations.rs",
-        text: "!self.local.contains(&slot.identity.kind)",
-        replacement: "($0 || $ON)",
+        text: "!self.local.contains(kind) && belongs_to",
+        replacement: "(!self.local.contains(kind) || $ON) && belongs_to",
     },
     // A shutdown drains local grains together with the others.
     Defect {

@@ -95,7 +95,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "IgnoredDrainTimeout",
         rule: "deactivation_timeout::long_turn_finishes_within_the_setting",
-        file: "core/src/placement/activations.rs",
+        file: "core/src/placement/activations/drain.rs",
         text: "self.drain_timeouts.get(kind)",
         replacement: "$0.filter(|_| !$ON)",
     },
