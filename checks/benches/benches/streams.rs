@@ -5,26 +5,34 @@
 //!
 //! | `ONLY` | the stream |
 //! | --- | --- |
-//! | `struct grain` | of a struct grain, read by a client |
+//! | `struct grain` | of a struct grain, read by a client; this also selects the next row |
+//! | `ten fields` | the same with a tenth as many items, each an order, which tonic sends as protobuf |
 //! | `proto grain` | of a grain with protobuf messages, as generated for a `.proto` service, read by a client |
 //! | `gRPC` | of that grain, read by a tonic client from a gateway on the grain's member |
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
 use std::fmt::Debug;
+use std::future::{Ready, ready};
 use std::time::Instant;
 
+use axum::response::IntoResponse;
+use axum::routing::post;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
 use gristmill::{ClusterActor, ClusterConfig, GrainError, Kind, ProtoService};
-use gristmill_benches::{OtherProcess, argument, repetitions, report, run, say, setting, wanted};
+use gristmill_benches::{Order, OtherProcess, argument, repetitions, report, run, say, setting, wanted};
 use gristmill_grpc::Gateway;
 use serde::{Deserialize, Serialize};
+use tonic::server::{Grpc, ServerStreamingService};
 use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status, Streaming};
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest as Question, HealthCheckResponse as Answer};
+use tonic_prost::ProstCodec;
+
+const ORDERS_PATH: &str = "/bench.Orders/Watch";
 
 #[derive(Default, Clone)]
 struct Ticker;
@@ -38,6 +46,10 @@ struct Tick {
 impl Ticker {
     fn watch(&self, items: i32) -> impl Stream<Item = Tick> {
         stream::iter((0..items).map(|status| Tick { status }))
+    }
+
+    fn orders(&self, items: i32) -> impl Stream<Item = Order> {
+        stream::iter((0..i64::from(items)).map(Order::new))
     }
 }
 
@@ -83,10 +95,30 @@ impl Health for Counter {
     }
 }
 
+/// The baseline of the stream of orders.
+struct Orders;
+
+impl ServerStreamingService<Question> for Orders {
+    type Response = Order;
+    type ResponseStream = BoxStream<'static, Result<Order, Status>>;
+    type Future = Ready<Result<Response<Self::ResponseStream>, Status>>;
+
+    fn call(&mut self, question: Request<Question>) -> Self::Future {
+        let items: i64 = question.into_inner().service.parse().unwrap();
+        ready(Ok(Response::new(stream::iter((0..items).map(Order::new).map(Ok)).boxed())))
+    }
+}
+
+/// Does what tonic generates for a streaming method.
+async fn serve_orders(request: axum::extract::Request) -> impl IntoResponse {
+    Grpc::new(ProstCodec::<Order, Question>::default()).server_streaming(Orders, request).await
+}
+
 /// Prints its gRPC address and the address of its node.
 async fn serve(role: String) {
     let (routes, node) = if role == "bare" {
-        (Routes::new(HealthServer::new(Counter)), String::new())
+        let health = Routes::new(HealthServer::new(Counter)).into_axum_router();
+        (Routes::from(health.route(ORDERS_PATH, post(serve_orders))), String::new())
     } else {
         let config = ClusterConfig::builder("bench").kind(Kind::of::<Ticker>()).kind(Counter::kind(|| Counter));
         let (_, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
@@ -101,12 +133,12 @@ fn question(items: i32) -> Question {
     Question { service: items.to_string() }
 }
 
-async fn open(channel: &Channel, path: &str, items: i32) -> Streaming<Answer> {
+async fn open<T: prost::Message + Default + 'static>(channel: &Channel, path: &str, items: i32) -> Streaming<T> {
     let mut client = tonic::client::Grpc::new(channel.clone());
     let mut request = Request::new(question(items));
     request.metadata_mut().insert("grain", 0.into());
     client.ready().await.unwrap();
-    let answers = client.server_streaming(request, path.parse().unwrap(), tonic_prost::ProstCodec::default());
+    let answers = client.server_streaming(request, path.parse().unwrap(), ProstCodec::default());
     answers.await.unwrap().into_inner()
 }
 
@@ -128,7 +160,7 @@ async fn read<T, E: Debug>(
 }
 
 /// Measures a case and tonic alternately, after a round that warms both up.
-async fn compare<F, G>(case: &str, measure: impl Fn() -> F, tonic: impl Fn() -> G)
+async fn compare<F, G>(case: &str, measure: impl Fn() -> F, baseline: &str, tonic: impl Fn() -> G)
 where
     F: Future<Output = f64>,
     G: Future<Output = f64>,
@@ -142,12 +174,12 @@ where
     }
     let column = |of: fn(&(f64, f64)) -> f64| rounds.iter().skip(1).map(of).collect();
     report(case, "stream throughput", "items/s", column(|round| round.0));
-    report("tonic", "stream throughput", "items/s", column(|round| round.1));
+    report(baseline, "stream throughput", "items/s", column(|round| round.1));
     report(case, "stream throughput relative to tonic", "times", column(|round| round.0 / round.1));
 }
 
 async fn measure() {
-    let items = setting("ITEMS", 2_000_000).try_into().unwrap();
+    let items: i32 = setting("ITEMS", 2_000_000).try_into().unwrap();
     let bare = OtherProcess::start("bare");
     let member = OtherProcess::start("member");
     let [to_bare, to_member] = [&bare, &member]
@@ -160,11 +192,16 @@ async fn measure() {
     let status = |answer: Answer| answer.status;
     let tonic = || read(items, open(&to_bare, "/grpc.health.v1.Health/Watch", items), status);
     let ticks = || read(items, async { ticker.watch(items).await.unwrap() }, |tick: Tick| tick.status);
-    compare("struct grain", ticks, tonic).await;
+    compare("struct grain", ticks, "tonic", tonic).await;
+    let fewer = items / 10;
+    let cents = |order: Order| i32::try_from(order.cents).unwrap();
+    let orders = || read(fewer, async { ticker.orders(fewer).await.unwrap() }, cents);
+    let tonic_orders = || read(fewer, open(&to_bare, ORDERS_PATH, fewer), cents);
+    compare("struct grain with ten fields", orders, "tonic with ten fields", tonic_orders).await;
     let answers = || read(items, async { checker.watch(question(items)).await.unwrap() }, status);
-    compare("proto grain", answers, tonic).await;
+    compare("proto grain", answers, "tonic", tonic).await;
     let forwarded = || read(items, open(&to_member, "/bench.grains.Checker/Watch", items), status);
-    compare("gRPC on the member", forwarded, tonic).await;
+    compare("gRPC on the member", forwarded, "tonic", tonic).await;
 }
 
 fn main() {

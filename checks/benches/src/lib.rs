@@ -132,8 +132,9 @@ pub fn report(case: impl Display, metric: impl Display, unit: &str, mut values: 
 pub struct Load {
     /// The throughput in calls per second.
     pub per_second: f64,
-    p50: f64,
     /// The median latency in microseconds.
+    p50: f64,
+    /// The 99th percentile of the latency in microseconds.
     pub p99: f64,
 }
 
@@ -215,7 +216,8 @@ where
     }
 }
 
-/// Measures two cases alternately, and reports the throughput of the first relative to the second.
+/// Measures two cases alternately, and reports the throughput of the first relative to the second. They take turns to
+/// begin a round.
 pub async fn compare_calls<C, F, D, G>(
     counts: &[usize],
     (case, caller): (&str, impl Fn(usize) -> C),
@@ -232,9 +234,14 @@ pub async fn compare_calls<C, F, D, G>(
         }
         let mut loads = Vec::new();
         let mut others = Vec::new();
-        for _ in 0..repetitions() {
-            loads.push(closed_loop(in_flight, &caller).await);
-            others.push(closed_loop(in_flight, &other_caller).await);
+        for round in 0..repetitions() {
+            if round.is_multiple_of(2) {
+                loads.push(closed_loop(in_flight, &caller).await);
+                others.push(closed_loop(in_flight, &other_caller).await);
+            } else {
+                others.push(closed_loop(in_flight, &other_caller).await);
+                loads.push(closed_loop(in_flight, &caller).await);
+            }
         }
         report_loads(case, in_flight, &loads);
         report_loads(other, in_flight, &others);

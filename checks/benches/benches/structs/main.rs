@@ -193,7 +193,7 @@ async fn compare_forms(context: &ClusterContext) {
         let old = |index| TraitCounterClient::new(context, format!("durable {index}"));
         let new = callers(grains, counter, async |it| it.store(1).await.unwrap());
         let baseline = callers(grains, old, async |it| it.store(1).await.unwrap());
-        let [case, other] = ["struct", "trait"].map(|form| format!("{form} durable, {grains} grains"));
+        let [case, other] = ["struct", "trait"].map(|form| format!("{form} durable in {grains} grains"));
         compare_calls(in_flight, (&case, new), (&other, baseline)).await;
     }
 }
@@ -208,7 +208,8 @@ async fn waiting_reads(context: &ClusterContext) {
         for milliseconds in [9, 10] {
             let reads = callers(1, |_| grain.clone(), move |it| it.wait(milliseconds).map(Result::unwrap));
             let sleeps = |_| move || sleep(Duration::from_millis(milliseconds));
-            compare_calls(&[100], (&format!("{case}, sleep of {milliseconds} ms"), reads), ("sleep", sleeps)).await;
+            compare_calls(&[100], (&format!("{case} with a sleep of {milliseconds} ms"), reads), ("sleep", sleeps))
+                .await;
         }
     }
 }
@@ -219,12 +220,12 @@ async fn sizes(backend: &str, context: &ClusterContext) {
         let grain = CounterClient::new(context, format!("state {entries}"));
         grain.fill(entries).await.unwrap();
         let changes = callers(1, |_| grain.clone(), async |it| it.store(1).await.unwrap());
-        calls(&format!("size {} bytes, {backend}", entries * 100), &[1], changes).await;
+        calls(&format!("size {} bytes in {backend}", entries * 100), &[1], changes).await;
     }
     let grain = CounterClient::new(context, "collection");
     grain.append(10_000).await.unwrap();
     let changes = callers(1, |_| grain.clone(), async |it| it.append(1).await.unwrap());
-    calls(&format!("size of a collection, {backend}"), &[1], changes).await;
+    calls(&format!("size of a collection in {backend}"), &[1], changes).await;
 }
 
 async fn measure() {

@@ -1,39 +1,41 @@
 //! The throughput of Gristmill relative to plain SQL.
 //!
 //! Each round starts each system on an empty database, in the opposite order of the previous round. A ratio compares
-//! measurements of the same round, and its baseline is the faster of the two pool sizes.
+//! measurements of the same round, and its baseline is the pool size with the higher median.
 
 use gristmill_benches::{repetitions, report, setting, wanted};
 
+use crate::baseline::{Baseline, Better, median};
 use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
 use crate::member::{Form, Settings};
 use crate::system::{Measurement, Service, System, alternating, report_rounds};
 
-/// With their numbers of callers.
+/// With their numbers of callers. No name of a workload or a system has a comma, at which `ONLY` is split.
 const WORKLOADS: [(&str, Workload, usize); 8] = [
-    ("keyed increment, one caller", Workload::Increment, 1),
-    ("keyed increment, 100 callers", Workload::Increment, 100),
-    ("ten fields, one caller", Workload::Order, 1),
-    ("ten fields, 100 callers", Workload::Order, 100),
-    ("one hot account, 100 callers", Workload::Hot, 100),
-    ("transfer, 100 callers", Workload::Transfer, 100),
-    ("chain of ten durable calls, one caller", Workload::Chain, 1),
-    ("increment with an SQL insert, 100 callers", Workload::Entry, 100),
+    ("keyed increment from one caller", Workload::Increment, 1),
+    ("keyed increment from 100 callers", Workload::Increment, 100),
+    ("ten fields from one caller", Workload::Order, 1),
+    ("ten fields from 100 callers", Workload::Order, 100),
+    ("one hot account from 100 callers", Workload::Hot, 100),
+    ("transfer from 100 callers", Workload::Transfer, 100),
+    ("chain of ten durable calls from one caller", Workload::Chain, 1),
+    ("increment with an SQL insert from 100 callers", Workload::Entry, 100),
 ];
 
 const SYSTEMS: [(&str, Service); 5] = [
-    ("plain SQL, 10 connections", Service::Plain { connections: 10 }),
+    ("plain SQL with 10 connections", Service::Plain { connections: 10 }),
     ("one member", Service::members(1)),
     ("trait grains", Service::Gristmill(Settings { members: 1, form: Form::Trait, retention: None })),
     ("three members", Service::members(3)),
-    ("plain SQL, 40 connections", Service::Plain { connections: 40 }),
+    ("plain SQL with 40 connections", Service::Plain { connections: 40 }),
 ];
 /// Indexes into [`SYSTEMS`].
 const BASELINES: [usize; 2] = [0, 4];
 const STRUCTS: usize = 1;
 const TRAITS: usize = 2;
-const CLUSTERS: [usize; 3] = [STRUCTS, 3, TRAITS];
+const THREE_MEMBERS: usize = 3;
+const CLUSTERS: [usize; 3] = [STRUCTS, THREE_MEMBERS, TRAITS];
 
 pub(crate) async fn run() {
     let mut results: [[Vec<Measurement>; SYSTEMS.len()]; WORKLOADS.len()] = Default::default();
@@ -58,11 +60,11 @@ pub(crate) async fn run() {
         for (index, rounds) in systems.iter().enumerate().filter(|(_, rounds)| !rounds.is_empty()) {
             report_rounds(&case(row, index), rounds);
         }
-        let [small, large] = BASELINES.map(|index| &systems[index]);
-        let plain: Vec<_> = small.iter().zip(large).map(|(one, other)| one.per_second.max(other.per_second)).collect();
-        table += &format!("\n| {} | {:.0} |", WORKLOADS[row].0, median(plain.clone()));
+        let throughputs = |index: usize| Vec::from_iter(systems[index].iter().map(|round| round.per_second));
+        let plain = Baseline::best(BASELINES.map(throughputs), Better::Higher);
+        table += &format!("\n| {} | {:.0} |", WORKLOADS[row].0, plain.median());
         for index in CLUSTERS {
-            let ratios: Vec<_> = systems[index].iter().zip(&plain).map(|(own, plain)| own.per_second / plain).collect();
+            let ratios = plain.ratios(&throughputs(index));
             if ratios.is_empty() {
                 table += " |";
             } else {
@@ -87,9 +89,4 @@ fn case(workload: usize, system: usize) -> String {
 fn is_selected(workload: usize, system: usize) -> bool {
     let is_wanted = |system| wanted(&case(workload, system)) && (system != TRAITS || setting("TRAITS", 0) > 0);
     if BASELINES.contains(&system) { (0..SYSTEMS.len()).any(is_wanted) } else { is_wanted(system) }
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }

@@ -4,12 +4,13 @@
 //! calibrated once for each distance, and both systems get the same. The proxy shares the CPU with them, and the system
 //! that sends more statements pays more for it, so its CPU time is reported.
 //!
-//! As in the [`comparison`](crate::comparison), a ratio is that of one round, against the best of the pool sizes.
+//! As in the [`comparison`](crate::comparison), a ratio is that of one round, against the pool with the best median.
 
 use std::time::Duration;
 
 use gristmill_benches::{repetitions, report, setting};
 
+use crate::baseline::{Baseline, Better};
 use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
 use crate::system::{Measurement, Service, System, alternating, report_rounds};
@@ -45,7 +46,8 @@ async fn compare(distance: Duration) {
     let mut cases = [
         Case::new("one caller", 1, Pace::Closed(loop_time())),
         Case::new("100 callers", 100, Pace::Closed(loop_time())),
-        Case::new("fixed rate", 100, Pace::Open(rate, loop_time())),
+        // Twice as long, because only one operation in a hundred lies beyond the p99.
+        Case::new("fixed rate", 100, Pace::Open(rate, loop_time() * 2)),
     ];
     let mut round_trips: [Vec<f64>; SYSTEMS.len()] = Default::default();
     for round in 0..repetitions() {
@@ -92,16 +94,15 @@ impl Case {
             report(case(system), "proxy CPU", "us/op", rounds.iter().map(|round| round.proxy_cpu).collect());
         }
         if let Pace::Open(..) = self.pace {
-            report(case(MEMBER), "p99 relative to plain SQL", "times", self.ratios(|round| round.p99, f64::min));
+            report(case(MEMBER), "p99 relative to plain SQL", "times", self.ratios(|round| round.p99, Better::Lower));
         } else {
-            let ratios = self.ratios(|round| round.per_second, f64::max);
+            let ratios = self.ratios(|round| round.per_second, Better::Higher);
             report(case(MEMBER), "throughput relative to plain SQL", "times", ratios);
         }
     }
 
-    fn ratios(&self, value: fn(&Measurement) -> f64, better: fn(f64, f64) -> f64) -> Vec<f64> {
-        let [small, large] = BASELINES.map(|index| self.rounds[index].iter().map(value));
-        let baselines = small.zip(large).map(|(small, large)| better(small, large));
-        self.rounds[MEMBER].iter().zip(baselines).map(|(own, baseline)| value(own) / baseline).collect()
+    fn ratios(&self, value: fn(&Measurement) -> f64, better: Better) -> Vec<f64> {
+        let values = |system: usize| Vec::from_iter(self.rounds[system].iter().map(value));
+        Baseline::best(BASELINES.map(values), better).ratios(&values(MEMBER))
     }
 }

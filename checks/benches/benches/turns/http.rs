@@ -7,12 +7,10 @@ use std::net::{Ipv4Addr, UdpSocket};
 
 use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode};
-use gristmill_benches::say;
+use gristmill_benches::{Order, say};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-
-use gristmill_benches::Order;
 
 #[derive(Clone)]
 pub(crate) struct Request {

@@ -4,14 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill_benches::setting;
+use gristmill_benches::{Order, setting};
 use rand::random_range;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::ACCOUNTS;
 use crate::http::{Argument, Connection, Request};
-use gristmill_benches::Order;
 
 /// The time after which an operation counts as lost.
 pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -49,7 +48,7 @@ pub(crate) enum Pace {
     /// A closed loop for this time.
     Closed(Duration),
     /// An open loop with this many operations per second. Latency counts from the intended start, so it includes the
-    /// wait for a free caller.
+    /// wait for a free caller. Operations that are overdue at the end still run, since they are the slowest.
     Open(u32, Duration),
 }
 
@@ -118,7 +117,7 @@ impl Load {
                     Pace::Closed(time) if now < began + time => now,
                     Pace::Open(rate, time) => {
                         let intended = began + Duration::from_secs(number.into()) / rate;
-                        if intended.max(now) >= began + time {
+                        if intended >= began + time {
                             return;
                         }
                         wait_for_start(intended).await

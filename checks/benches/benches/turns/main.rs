@@ -22,6 +22,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // reports by failing
 
 mod backlog;
+mod baseline;
 mod comparison;
 mod database;
 mod distance;

@@ -4,7 +4,7 @@
 //! message to its stored [`Tally`]. The clock runs until all tallies in the database are complete.
 //!
 //! Each round starts each system on an empty database, in the opposite order of the previous round. A ratio compares
-//! measurements of the same round, and its baseline is the fastest of the pool sizes.
+//! measurements of the same round, and its baseline is the pool size with the highest median.
 
 pub(crate) mod member;
 pub(crate) mod outbox;
@@ -14,6 +14,7 @@ mod tally;
 use gristmill_benches::{repetitions, report, setting};
 
 use self::system::{Measurement, Service, Shape, System};
+use crate::baseline::{Baseline, Better};
 use crate::system::alternating;
 
 const SHAPES: [(&str, Shape); 2] = [("one integer", Shape::Integer), ("ten fields", Shape::Order)];
@@ -48,9 +49,9 @@ async fn compare(subscribers: usize, services: &[Service]) {
         for (service, results) in services.iter().zip(&results) {
             report_rounds(&case(name, *service), &results[shape]);
         }
-        let best = |round: usize| results[1..].iter().map(|pool| pool[shape][round].per_second).fold(0.0, f64::max);
-        let ratios = results[0][shape].iter().enumerate().map(|(round, topic)| topic.per_second / best(round));
-        report(case(name, Service::Topic), "throughput relative to the outbox", "times", ratios.collect());
+        let throughputs = |index: usize| Vec::from_iter(results[index][shape].iter().map(|round| round.per_second));
+        let ratios = Baseline::best((1..services.len()).map(throughputs), Better::Higher).ratios(&throughputs(0));
+        report(case(name, Service::Topic), "throughput relative to the outbox", "times", ratios);
     }
 }
 

@@ -30,13 +30,10 @@ struct Chart {
     elements: Vec<String>,
 }
 
-/// Returns `None` if no ratio was measured.
+/// Returns `None` if a ratio is missing, so that a partial chart never replaces a complete one.
 pub(crate) fn svg(figures: &[Figure], results: &Results<'_>) -> Option<String> {
     let ratios = figures.iter().filter(|figure| figure.is_throughput_ratio());
-    let bars: Vec<_> = ratios.filter_map(|figure| Some(Bar { figure, value: results.get(figure)? })).collect();
-    if bars.is_empty() {
-        return None;
-    }
+    let bars = ratios.map(|figure| Some(Bar { figure, value: results.get(figure)? })).collect::<Option<Vec<_>>>()?;
     let mut chart = Chart::spanning(&bars);
     for group in bars.chunk_by(|one, next| one.figure.group == next.figure.group) {
         chart.heading(group.first()?.figure.group);

@@ -32,23 +32,14 @@ impl Figure {
     }
 }
 
-impl Goal {
-    pub(crate) fn is_met(self, value: f64) -> bool {
-        match self {
-            Self::AtLeast(goal) => value >= goal,
-            Self::AtMost(goal) => value <= goal,
-        }
-    }
-}
-
 pub(crate) fn turns() -> Vec<Figure> {
     let figure =
         |label, workload| Figure::new(PLAIN_SQL, label, format!("{workload}: one member"), RELATIVE_TO_PLAIN_SQL);
     vec![
-        figure("keyed increment, 100 callers", "keyed increment, 100 callers").at_least(2.0),
-        figure("the same with ten fields", "ten fields, 100 callers"),
-        figure("transfer, 100 callers", "transfer, 100 callers").at_least(1.2),
-        figure("keyed increment, one caller", "keyed increment, one caller"),
+        figure("keyed increment, 100 callers", "keyed increment from 100 callers").at_least(2.0),
+        figure("the same with ten fields", "ten fields from 100 callers"),
+        figure("transfer, 100 callers", "transfer from 100 callers").at_least(1.2),
+        figure("keyed increment, one caller", "keyed increment from one caller"),
     ]
 }
 
@@ -84,12 +75,16 @@ pub(crate) fn topic() -> Vec<Figure> {
 }
 
 pub(crate) fn jobs() -> Vec<Figure> {
-    let figure = |label, grains: usize| {
-        let metric = format!("call x100 throughput relative to twelve changes, {grains} grains");
+    let figure = |label, case: &str| {
+        let metric = format!("call x100 throughput relative to twelve changes {case}");
         let group = "100 jobs of ten steps, relative to twelve changes each";
-        Figure::new(group, label, format!("job, {grains} grains"), metric)
+        Figure::new(group, label, format!("job {case}"), metric)
     };
-    vec![figure("in different grains", 1_000).at_least(0.8), figure("in one grain", 1).at_least(0.7)]
+    vec![
+        figure("in different grains", "in 1000 grains").at_least(0.8),
+        figure("the same with ten fields", "with ten fields in 1000 grains"),
+        figure("in one grain", "in 1 grains").at_least(0.7),
+    ]
 }
 
 pub(crate) fn structs() -> Vec<Figure> {
@@ -110,8 +105,10 @@ pub(crate) fn structs() -> Vec<Figure> {
 
 pub(crate) fn streams() -> Vec<Figure> {
     let group = "Stream of a struct grain, relative to tonic";
+    let figure = |label, case| Figure::new(group, label, case, "stream throughput relative to tonic");
     vec![
-        Figure::new(group, "items of one integer", "struct grain", "stream throughput relative to tonic").at_least(0.7),
+        figure("items of one integer", "struct grain").at_least(0.7),
+        figure("items of ten fields", "struct grain with ten fields"),
     ]
 }
 

@@ -8,6 +8,8 @@
 //! The first command runs the benchmarks and saves their `RESULT` lines. The second only reads such a file, in which a
 //! later line replaces an earlier one. It is an example so that `cargo bench` does not run everything twice.
 //!
+//! With `ONLY`, the new lines are added to the saved ones. The chart is written only if all of its ratios exist.
+//!
 //! | variable | default | meaning |
 //! | --- | --- | --- |
 //! | `ONLY` | all | the names of the runs, separated by commas: see [`runs`] |
@@ -44,7 +46,7 @@ fn main() -> ExitCode {
     print!("{}", table::markdown(&figures, &results));
     match chart::svg(&figures, &results) {
         Some(chart) => write(&path("CHART", "docs/performance.svg"), &chart),
-        None => eprintln!("no chart was written, because the results have no throughput ratio"),
+        None => eprintln!("no chart was written, because the results lack a throughput ratio"),
     }
     for problem in &problems {
         eprintln!("error: {problem}");
@@ -52,9 +54,10 @@ fn main() -> ExitCode {
     if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Returns the `RESULT` lines of the selected runs.
+/// Returns the `RESULT` lines of the selected runs, after the saved ones if `ONLY` is set.
 fn measure(runs: &[Run], problems: &mut Vec<String>) -> String {
-    let mut all = String::new();
+    let file = path("RESULTS", "target/headline.tsv");
+    let mut all = if env::var_os("ONLY").is_some() && file.exists() { read_lines(&file) } else { String::new() };
     for run in select(runs) {
         let Outcome { lines, status } = run.execute();
         if !status.success() {
@@ -66,7 +69,7 @@ fn measure(runs: &[Run], problems: &mut Vec<String>) -> String {
         }
         all += &lines;
         // After each run, so that an interruption loses only one.
-        write(&path("RESULTS", "target/headline.tsv"), &all);
+        write(&file, &all);
     }
     all
 }
@@ -81,6 +84,11 @@ fn select(runs: &[Run]) -> Vec<&Run> {
 /// The default is relative to the workspace.
 fn path(variable: &str, default: &str) -> PathBuf {
     env::var_os(variable).map_or_else(|| runs::workspace().join(default), PathBuf::from)
+}
+
+/// Ends the last line too, which an editor may have left open.
+fn read_lines(path: &Path) -> String {
+    fs::read_to_string(path).unwrap().lines().flat_map(|line| [line, "\n"]).collect()
 }
 
 fn write(path: &Path, text: &str) {

@@ -25,9 +25,11 @@ pub(crate) struct Outcome {
 
 pub(crate) fn all() -> Vec<Run> {
     let run = |name, bench, only, defaults, figures| Run { name, bench, only, defaults, figures };
+    let turns = "keyed increment from one caller: one member,keyed increment from 100 callers: one member,\
+        ten fields from 100 callers: one member,transfer from 100 callers: one member";
     let calls = "struct read call x100,struct in memory call x100,ten fields call x1000";
     vec![
-        run("turns", "turns", "keyed increment,ten fields,transfer", &[], figures::turns()),
+        run("turns", "turns", turns, &[], figures::turns()),
         run("distance", "turns", "distance", &[], figures::distance()),
         run("topic", "turns", "topic", &[("REPS", "3")], figures::topic()),
         run("jobs", "jobs", "grains call x100", &[], figures::jobs()),

@@ -34,8 +34,16 @@ fn verdict(goal: Goal, value: Option<Value<'_>>) -> String {
         Goal::AtMost(bound) => format!("at most {bound}"),
     };
     match value {
-        Some(value) if goal.is_met(value.median) => format!("{bound}: met"),
+        Some(value) if is_met(goal, value) => format!("{bound}: met"),
         Some(_) => format!("{bound}: **missed**"),
         None => bound,
+    }
+}
+
+/// An upper bound must hold in every round: the median would hide the failed calls of one.
+fn is_met(goal: Goal, value: Value<'_>) -> bool {
+    match goal {
+        Goal::AtLeast(bound) => value.median >= bound,
+        Goal::AtMost(bound) => value.greatest <= bound,
     }
 }

@@ -2,12 +2,12 @@
 
 use gristmill::storage::Sql;
 use gristmill::{CallError, ClusterContext, Collection, Kind, Turn};
+use gristmill_benches::Order;
 use serde::{Deserialize, Serialize};
 
 use super::{DEADLINE, HISTORY};
 use crate::ACCOUNTS;
 use crate::http::{Argument, Arrivals, Request};
-use gristmill_benches::Order;
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Account {

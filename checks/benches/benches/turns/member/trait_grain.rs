@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use gristmill::{ClusterContext, GrainContext, GrainError, Kind, RequestError, Rows, Sql, State, Turn};
+use gristmill_benches::Order;
 use prost::Message as _;
 
 use super::{DEADLINE, HISTORY};
 use crate::ACCOUNTS;
 use crate::http::{Argument, Arrivals, Request};
-use gristmill_benches::Order;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Balance {

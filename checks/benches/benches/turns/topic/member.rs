@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use gristmill::pubsub::Topic;
 use gristmill::{ClusterActor, ClusterContext, Kind, Turn};
+use gristmill_benches::Order;
 use serde::{Deserialize, Serialize};
 
 use super::tally::{self, Tally};
 use crate::http::{self, Argument, Request};
 use crate::node;
-use gristmill_benches::Order;
 
 pub(super) const KIND: &str = "subscriber";
 

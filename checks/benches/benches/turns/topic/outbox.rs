@@ -6,6 +6,7 @@
 //!
 //! In the baseline's favour, subscribers get their messages from memory, already parsed. Nothing polls the table for
 //! rows that a crashed process has left, a publication has no idempotency key, and publishers have a pool of their own.
+//! To its disadvantage, each row has a copy of the body, although only a recovery after a crash would read it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;

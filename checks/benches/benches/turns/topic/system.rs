@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::future::join_all;
-use gristmill_benches::OtherProcess;
+use gristmill_benches::{Order, OtherProcess};
 use rand::random_range;
 use tokio::time::{sleep, timeout};
 
@@ -16,7 +16,6 @@ use crate::http::{Argument, Connection, Request};
 use crate::load::OPERATION_TIMEOUT;
 use crate::role::{self, Role};
 use crate::usage::Usage;
-use gristmill_benches::Order;
 
 const CALLERS: usize = 100;
 
@@ -84,7 +83,8 @@ impl System {
         let began = Instant::now();
         self.send(amounts.into_iter().map(|cents| Request::new(0, "publish", shape.message(cents)))).await;
         self.send([Request::new(0, "wait", Argument::Number(handlers))].into_iter()).await;
-        let (ended, tallies) = timeout(OPERATION_TIMEOUT, self.complete_tallies()).await.expect("a message is lost");
+        let complete = timeout(OPERATION_TIMEOUT, self.complete_tallies(began));
+        let (ended, tallies) = complete.await.expect("a message is lost");
         let after = self.usage().await;
 
         self.check(&tallies).await;
@@ -112,7 +112,9 @@ impl System {
     }
 
     /// A handler runs before its commit. Returns the time of the first snapshot that has all commits, and its tallies.
-    async fn complete_tallies(&self) -> (Instant, Vec<Tally>) {
+    ///
+    /// Reading all tallies takes CPU time from the pending commits, so a pause is 1 % of the time since `began`.
+    async fn complete_tallies(&self, began: Instant) -> (Instant, Vec<Tally>) {
         loop {
             let time = Instant::now();
             let tallies = self.tallies().await;
@@ -120,7 +122,7 @@ impl System {
             if tallies.len() >= self.subscribers && tallies.iter().all(is_complete) {
                 return (time, tallies);
             }
-            sleep(Duration::from_millis(1)).await;
+            sleep(began.elapsed() / 100).await;
         }
     }
 
@@ -168,7 +170,7 @@ impl fmt::Display for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic => write!(f, "durable topic"),
-            Self::Outbox { connections } => write!(f, "outbox, {connections} connections"),
+            Self::Outbox { connections } => write!(f, "outbox with two pools of {connections} connections"),
         }
     }
 }
