@@ -1,4 +1,4 @@
-//! The statements that two idle members send to PostgreSQL. A slow machine can only make them fewer.
+//! The statements that two idle members send to PostgreSQL.
 
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 const MEMBERS: usize = 2;
+
+/// The shortest time between the starts of two rounds of a member's sweepers. The longest is one second.
+const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(750);
+
+/// In one round of each member, the sweepers make 32 scans in all. Those usually take one statement per member, but a
+/// slow machine splits them into several batches.
+const MAX_STATEMENTS_PER_ROUND: f64 = 12.0;
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Counter {
@@ -81,14 +88,16 @@ impl IdleCluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn round_of_all_slots_is_one_statement() {
+async fn scans_of_a_round_are_batched() {
     let Some(cluster) = IdleCluster::start(Discovery::Witness).await else { return };
     let since = cluster.reset().await;
+    // Long enough for three complete rounds, which would exceed the bound without batching.
+    sleep(Duration::from_secs(3)).await;
     eventually("the slots are swept", async || cluster.count("gristmill_scan_1").await >= 8.0).await;
-    let scans = cluster.count("gristmill_scan_1").await;
-    // Rounds are more than half a second apart. The first one of a member also loads the checkpoints of its slots.
-    let rounds = MEMBERS as f64 * (2.0 * since.elapsed().as_secs_f64() + 1.0);
-    assert!(scans <= rounds + MEMBERS as f64, "{scans} statements in at most {rounds} rounds");
+    let statements = cluster.count("gristmill_scan_1").await;
+    // One round may be in flight at the reset, and the next may begin right after it.
+    let rounds = 2.0 + since.elapsed().div_duration_f64(MIN_ROUND_INTERVAL).floor();
+    assert!(statements <= MAX_STATEMENTS_PER_ROUND * rounds, "{statements} statements in at most {rounds} rounds");
 }
 
 async fn assert_at_most_20_statements_a_second(discovery: Discovery) {
