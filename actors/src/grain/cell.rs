@@ -33,7 +33,7 @@ use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
-use self::mailbox::{Purge, WorkBatch, expire};
+use self::mailbox::{CancellationScan, WorkBatch, expire};
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
 use crate::grain::settings::KindSettings;
 use crate::grain::{Grain, GrainContext};
@@ -67,7 +67,7 @@ pub(super) struct Cell<G> {
 
 struct CellState<G> {
     mailbox: VecDeque<Envelope>,
-    purge: Purge,
+    cancellation_scan: CancellationScan,
     /// The starting point of the next task. `None` while a task exists.
     cold: Option<TaskStart<G>>,
     /// The task's waker, once it has been polled.
@@ -106,7 +106,7 @@ impl<G: Grain> Cell<G> {
             work: Mutex::default(),
             inner: Mutex::new(CellState {
                 mailbox: VecDeque::new(),
-                purge: Purge::default(),
+                cancellation_scan: CancellationScan::default(),
                 cold: Some(TaskStart::Activate),
                 waker: None,
                 parked: false,
@@ -211,8 +211,8 @@ impl<G: Grain> Cell<G> {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
 
-        let CellState { mailbox: queue, purge, .. } = &mut *inner;
-        if queue.len() >= limit && !purge.make_room(queue, limit) {
+        let CellState { mailbox: queue, cancellation_scan, .. } = &mut *inner;
+        if queue.len() >= limit && !cancellation_scan.make_room(queue, limit) {
             drop(inner);
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }

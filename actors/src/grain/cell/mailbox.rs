@@ -29,7 +29,7 @@ pub(super) struct WorkBatch {
     pub(super) slice: TimeSlice,
     /// The number of ticks that are known to wait ahead of another message.
     #[cfg(feature = "serde")]
-    pub(super) leading_ticks: u32,
+    leading_ticks: u32,
     /// The number of messages that are known to wait ahead of the first direct call. It is valid only while durable
     /// calls run in a row, since they dequeue nothing but their ticket.
     pub(super) ahead_of_callers: usize,
@@ -82,6 +82,22 @@ impl WorkBatch {
         self.ahead_of_callers < self.queue.len() + mailbox.len()
     }
 
+    /// Called once for each tick. The use of the grain ends when only ticks wait in this batch and in the mailbox.
+    #[cfg(feature = "serde")]
+    pub(super) fn stays_in_use(&mut self, is_in_use: bool, mailbox: &VecDeque<Envelope>) -> bool {
+        // Otherwise each of many timers would search the ticks of all others.
+        if self.leading_ticks > 0 {
+            self.leading_ticks -= 1;
+            return is_in_use;
+        }
+        if !is_in_use {
+            return false;
+        }
+        let other = self.queue.iter().chain(mailbox).position(|message| !message.is_tick());
+        self.leading_ticks = other.and_then(|position| position.try_into().ok()).unwrap_or(0);
+        other.is_some()
+    }
+
     /// The deadline of the running turn's caller, if it is local.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadline.filter(|_| self.caller.is_local()).map(|deadline| deadline.end)
@@ -118,12 +134,12 @@ pub(super) fn expire(queue: &mut VecDeque<Envelope>, now: Instant, expired: &mut
 /// A cancellation does not notify the cell, so it has to be searched for. The oldest calls, which time out first, are
 /// checked each time. One behind them may keep its place for a few more rejections.
 #[derive(Default)]
-pub(super) struct Purge {
+pub(super) struct CancellationScan {
     /// The number of rejections until the next search of the whole mailbox.
     rejections_left: u32,
 }
 
-impl Purge {
+impl CancellationScan {
     /// Returns whether the mailbox is now below its limit.
     #[cold]
     pub(super) fn make_room(&mut self, mailbox: &mut VecDeque<Envelope>, limit: usize) -> bool {

@@ -361,6 +361,25 @@ fn search_for_callers_visits_each_message_once() {
     assert_eq!([(); 2].map(|()| work.has_waiting_caller(&mailbox)), [true; 2]);
 }
 
+#[cfg(feature = "serde")]
+#[test]
+fn search_for_ticks_visits_each_message_once() {
+    let message = |name: &str| Envelope::new(name.into(), Payload::default());
+    let tick = || message(crate::call::reserved::TICK);
+    let mut work = WorkBatch::default();
+    work.queue.extend([tick(), tick()]);
+    let mut mailbox = VecDeque::from([message("a")]);
+    assert!(work.stays_in_use(true, &mailbox));
+
+    // Only a second visit would notice this.
+    mailbox[0] = tick();
+    while work.queue.pop_front().is_some() {
+        assert!(work.stays_in_use(true, &mailbox));
+    }
+
+    assert!(!work.stays_in_use(true, &mailbox), "the search resumes after the known ticks");
+}
+
 #[tokio::test]
 async fn panic_is_answered_and_ends_the_activation() {
     let mut fixture = Fixture::cold(settings()).await;

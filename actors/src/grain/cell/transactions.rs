@@ -172,14 +172,7 @@ impl<G: Grain> Cell<G> {
         let mut work = lock(&self.work);
         let work = work.get_or_insert_default();
         let mut inner = self.lock();
-        // Otherwise each of many timers would search the ticks of all others.
-        if work.leading_ticks > 0 {
-            work.leading_ticks -= 1;
-        } else if inner.is_in_use {
-            let other = work.queue.iter().chain(&inner.mailbox).position(|message| !message.is_tick());
-            work.leading_ticks = other.and_then(|position| position.try_into().ok()).unwrap_or(0);
-            inner.is_in_use = other.is_some();
-        }
+        inner.is_in_use = work.stays_in_use(inner.is_in_use, &inner.mailbox);
     }
 
     async fn handle_series(&self, driver: &Arc<Driver>) -> InternalStep {

@@ -103,7 +103,7 @@ fn steps_of_one_job() {
 }
 
 #[test]
-fn starts_and_changes_beside_sleeping_jobs() {
+fn starts_and_changes_alongside_sleeping_jobs() {
     assert_linear(Kind::of::<Workshop>, 50, async |member, size| {
         let workshop = workshop(member);
         for _ in 0..size {
@@ -115,7 +115,7 @@ fn starts_and_changes_beside_sleeping_jobs() {
 }
 
 #[test]
-fn steps_beside_waiting_jobs() {
+fn steps_alongside_waiting_jobs() {
     assert_linear(Kind::of::<Workshop>, 50, async |member, size| {
         CHECKS.store(0, Ordering::Relaxed);
         let workshop = workshop(member);

@@ -62,8 +62,9 @@ async fn subscribe_rooms(member: &Member, count: usize) {
     until_handled(count).await;
 }
 
+/// The search for ticks allocates nothing, so `search_for_ticks_visits_each_message_once` checks it instead.
 #[test]
-fn timers_of_one_grain() {
+fn allocations_for_timers_of_one_grain() {
     assert_linear(Kind::of::<Room>, 200, async |member, size| {
         room(member, 0).start_timers(size).await.unwrap();
         until_handled(3 * size).await;
@@ -79,8 +80,9 @@ fn streams_with_presence_of_one_grain() {
     });
 }
 
+/// It does not check the time to remove a stream from its feed, which allocates nothing.
 #[test]
-fn streams_of_one_topic() {
+fn allocations_for_streams_of_one_topic() {
     assert_linear(Kind::of::<Room>, 200, async |member, size| {
         let context = member.context();
         let topic = NEWS;

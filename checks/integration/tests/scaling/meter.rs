@@ -22,6 +22,8 @@ const MAX_GROWTH: usize = 13;
 /// A commit takes time, so that turns overlap with it as they do on a database.
 const COMMIT_LATENCY: Duration = Duration::from_millis(5);
 
+/// Scenarios run one at a time, because the counters are global.
+static RUNNING: Mutex<()> = Mutex::new(());
 static OPERATIONS: AtomicUsize = AtomicUsize::new(0);
 static HANDLED: AtomicUsize = AtomicUsize::new(0);
 
@@ -78,17 +80,8 @@ impl Member {
 /// Fails if ten times the size costs much more than ten times as much. Returns the cost of the larger size.
 #[track_caller]
 pub(crate) fn assert_linear(kind: fn() -> Kind, size: usize, scenario: impl AsyncFn(&mut Member, usize)) -> Cost {
-    static RUNNING: Mutex<()> = Mutex::new(());
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    let [small, large] = [size, 10 * size].map(|size| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
-        runtime.block_on(async {
-            let mut member = Member::start(kind()).await;
-            member.end_setup();
-            scenario(&mut member, size).await;
-            member.cost()
-        })
-    });
+    let [small, large] = [size, 10 * size].map(|size| measure(kind(), async |member| scenario(member, size).await));
 
     println!("{size}: {small:?}; {}: {large:?}", 10 * size);
     assert!(large.allocations <= MAX_GROWTH * small.allocations, "allocations");
@@ -96,6 +89,12 @@ pub(crate) fn assert_linear(kind: fn() -> Kind, size: usize, scenario: impl Asyn
     // A round of the sweeper may fall into only one of the runs.
     assert!(large.operations <= MAX_GROWTH * small.operations + 100, "storage operations");
     large
+}
+
+/// Runs a scenario whose cost does not matter.
+pub(crate) fn run(kind: fn() -> Kind, scenario: impl AsyncFnOnce(&mut Member)) {
+    let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    measure(kind(), scenario);
 }
 
 /// Counts a piece of work for which no caller waits.
@@ -106,4 +105,14 @@ pub(crate) fn count_handled() {
 pub(crate) async fn until_handled(count: usize) {
     let is_done = async || HANDLED.load(Ordering::Relaxed) >= count;
     Wait::up_to(TIMEOUT).every(COMMIT_LATENCY).until("the work is handled", is_done).await;
+}
+
+fn measure(kind: Kind, scenario: impl AsyncFnOnce(&mut Member)) -> Cost {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let mut member = Member::start(kind).await;
+        member.end_setup();
+        scenario(&mut member).await;
+        member.cost()
+    })
 }

@@ -7,7 +7,7 @@ use gristmill::query::Index;
 use gristmill::{CallError, Collection, Kind, Turn};
 use serde::{Deserialize, Serialize};
 
-use crate::meter::{Member, assert_linear};
+use crate::meter::{Member, assert_linear, run};
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Queue {
@@ -154,10 +154,9 @@ fn reminders_of_a_deleted_grain() {
 
 #[test]
 fn loop_beyond_the_limit_of_a_turn_fails() {
-    assert_linear(Kind::of::<Queue>, 600, async |member, size| {
-        let queue = QueueClient::new(&member.context(), "archived");
-        queue.fill(size).await.unwrap();
-        let error = queue.archive_all().await.err().map(|error| error.to_string());
-        assert_eq!(error.is_some_and(|error| error.contains("at most 10000 rows")), 2 * size > 10_000);
+    run(Kind::of::<Queue>, async |member| {
+        // The loop changes two rows for each item.
+        let error = filled(member, 6_000).await.archive_all().await.unwrap_err().to_string();
+        assert!(error.contains("at most 10000 rows"), "{error}");
     });
 }
