@@ -32,7 +32,8 @@ use crate::sync::lock;
 
 const HEDGE_DELAY: Duration = Duration::from_millis(200);
 
-/// Further callers wait to be queued.
+/// The capacity of the channel to the task, and of the task's own queue, from which it forms batches. At most twice
+/// this number of requests are therefore queued. Further callers wait to be queued.
 const MAX_QUEUED: usize = 64;
 
 type Response = Result<Option<Record>, StorageError>;

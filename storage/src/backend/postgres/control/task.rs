@@ -51,6 +51,18 @@ pub(super) struct ControlTask {
     refused_until: Instant,
 }
 
+/// Requests that are served together.
+struct Batch {
+    operation: BatchOperation,
+    /// One for each result, in the same order.
+    callers: Vec<oneshot::Sender<Reply>>,
+}
+
+enum BatchOperation {
+    Loads(Vec<ClusterIdentity>),
+    Commit(Commit),
+}
+
 impl Operation {
     pub(super) const fn writes(&self) -> bool {
         matches!(self, Self::Commit(_))
@@ -58,6 +70,12 @@ impl Operation {
 
     const fn loaded_key(&self) -> Option<&ClusterIdentity> {
         if let Self::Load(key) = self { Some(key) } else { None }
+    }
+}
+
+impl BatchOperation {
+    const fn writes(&self) -> bool {
+        matches!(self, Self::Commit(_))
     }
 }
 
@@ -83,8 +101,7 @@ impl ControlTask {
             }
             waiting.retain(|request: &ControlRequest| !request.caller.is_closed());
 
-            let batch = self.next_batch(&mut waiting);
-            if !batch.is_empty() {
+            if let Some(batch) = self.next_batch(&mut waiting) {
                 self.answer(batch).await;
                 continue;
             }
@@ -97,17 +114,22 @@ impl ControlTask {
     }
 
     /// Takes one operation, or consecutive loads. On Citus, those may be in different shards.
-    fn next_batch(&self, waiting: &mut VecDeque<ControlRequest>) -> Vec<ControlRequest> {
-        let loads = match &*self.tables {
-            Tables::Single(_) => waiting.iter().take_while(|request| !request.operation.writes()).count(),
-            Tables::Citus(_) => 0,
+    fn next_batch(&self, waiting: &mut VecDeque<ControlRequest>) -> Option<Batch> {
+        let first = waiting.pop_front()?;
+        let mut callers = vec![first.caller];
+        let mut keys = match first.operation {
+            Operation::Commit(commit) => return Some(Batch { operation: BatchOperation::Commit(commit), callers }),
+            Operation::Load(key) => vec![key],
         };
-        waiting.drain(..loads.max(1).min(waiting.len())).collect()
+        if matches!(*self.tables, Tables::Single(_)) {
+            keys.extend(waiting.iter().map_while(|request| request.operation.loaded_key()).cloned());
+            callers.extend(waiting.drain(..keys.len() - 1).map(|request| request.caller));
+        }
+        Some(Batch { operation: BatchOperation::Loads(keys), callers })
     }
 
-    async fn answer(&mut self, batch: Vec<ControlRequest>) {
-        let (operations, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(|it| (it.operation, it.caller)).unzip();
-        let replies = match self.serve(&operations).await {
+    async fn answer(&mut self, Batch { operation, callers }: Batch) {
+        let replies = match self.serve(&operation).await {
             Ok(records) => records.into_iter().map(Reply::Done).collect(),
             Err(reply) => vec![reply; callers.len()],
         };
@@ -116,12 +138,12 @@ impl ControlTask {
         }
     }
 
-    async fn serve(&mut self, batch: &[Operation]) -> Result<Vec<Option<Record>>, Reply> {
+    async fn serve(&mut self, operation: &BatchOperation) -> Result<Vec<Option<Record>>, Reply> {
         let connection = self.connect().await?;
-        let response = self.perform(batch, connection.lease.session()).await;
+        let response = self.perform(operation, connection.lease.session()).await;
         let response = check_replicated(&connection.lease).and(response);
         if response.as_ref().is_err_and(|failure| failure.closes_connection) {
-            self.reservation.abandon(connection, batch.iter().any(Operation::writes));
+            self.reservation.abandon(connection, operation.writes());
         } else {
             self.connection = Some(connection);
         }
@@ -157,28 +179,33 @@ impl ControlTask {
         }
     }
 
-    async fn perform(&self, batch: &[Operation], session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
+    async fn perform(&self, operation: &BatchOperation, session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
         let abandoned = &self.reservation.abandoned;
         abandoned.check(session).await.map_err(Failure::before_changes)?;
         session.configure().await?;
         // Otherwise each attempt would leave another process on the server.
-        let still_running = if batch.iter().any(Operation::writes) { abandoned.writers() } else { abandoned.readers() };
+        let still_running = if operation.writes() { abandoned.writers() } else { abandoned.readers() };
         if still_running > 0 {
             let text = "an earlier statement got no response: it waits for a lock, a worker or a synchronous standby";
             return Err(Failure { fault: Fault::Retryable(text.into()), closes_connection: false });
         }
 
-        match (&*self.tables, batch) {
-            (Tables::Single(single), [Operation::Commit(it)]) => {
-                single.commit_on(it, session).await.map(|()| vec![None])
+        match (&*self.tables, operation) {
+            (Tables::Single(single), BatchOperation::Commit(commit)) => {
+                single.commit_on(commit, session).await.map(|()| vec![None])
             }
-            (Tables::Citus(citus), [Operation::Commit(it)]) => citus.commit_on(it, session).await.map(|()| vec![None]),
-            (Tables::Citus(_), [Operation::Load(key)]) => {
-                Ok(vec![with_timeout(READ_TIMEOUT, citus::load_without_lock(key, session)).await??])
+            (Tables::Citus(citus), BatchOperation::Commit(commit)) => {
+                citus.commit_on(commit, session).await.map(|()| vec![None])
             }
-            (_, loads) => {
-                let keys: Vec<_> = loads.iter().filter_map(Operation::loaded_key).cloned().collect();
-                with_timeout(READ_TIMEOUT, single::load_from_primary(&keys, session)).await?
+            (Tables::Single(_), BatchOperation::Loads(keys)) => {
+                with_timeout(READ_TIMEOUT, single::load_from_primary(keys, session)).await?
+            }
+            (Tables::Citus(_), BatchOperation::Loads(keys)) => {
+                let mut records = Vec::new();
+                for key in keys {
+                    records.push(with_timeout(READ_TIMEOUT, citus::load_without_lock(key, session)).await??);
+                }
+                Ok(records)
             }
         }
     }
