@@ -18,7 +18,7 @@ use gristmill_core::transaction::{Job, Request, Response, Sweep, Sweeper, Upkeep
 use gristmill_storage::internal::{milliseconds, random, random_range};
 use tokio::time::sleep;
 
-use self::requests::{NoTransactions, Performer, Urgency};
+use self::requests::{MachineKind, NoTransactions, RequestExecutor};
 use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
@@ -32,24 +32,26 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
-    let performer = Performer::new(&cluster, &storage);
-    let perform = async |Step { machine, urgency, requests }| (machine, performer.perform(requests, urgency).await);
+    let executor = RequestExecutor::new(&cluster, &storage);
+    let execute = async |Step { machine, kind, requests }| (machine, executor.execute(requests, kind).await);
     let mut slots = Slots { cluster: &cluster, machines: BTreeMap::new(), busy: BTreeSet::new() };
     let mut in_flight = FuturesUnordered::new();
     loop {
         let mut next_round = pin!(sleep(random_range(ROUND_INTERVAL * 3 / 4..=ROUND_INTERVAL)));
         for machine in slots.begin_round() {
-            in_flight.extend(slots.advance(machine, Some(Response::Tick(storage.append_horizon()))).map(&perform));
+            in_flight.extend(slots.advance(machine, Response::Tick(storage.append_horizon())).map(&execute));
         }
 
         while !in_flight.is_empty() {
             let (machine, response) = tokio::select! {
                 biased;
                 () = &mut next_round => break,
-                Some(performed) = in_flight.next() => performed,
+                Some(executed) = in_flight.next() => executed,
             };
             match response {
-                Ok(response) => in_flight.extend(slots.advance(machine, response).map(&perform)),
+                Ok(Some(response)) => in_flight.extend(slots.advance(machine, response).map(&execute)),
+                // The machine has requested only wakes, so its tick has ended.
+                Ok(None) => slots.mark_idle(machine),
                 Err(NoTransactions) => {
                     lock(&cluster.instance().telemetry.durable_calls).slots = CountedCalls::ALL_SLOTS;
                     return;
@@ -83,7 +85,7 @@ struct MachineId {
 /// What a machine has requested after one input.
 struct Step {
     machine: MachineId,
-    urgency: Urgency,
+    kind: MachineKind,
     requests: Vec<Request>,
 }
 
@@ -108,17 +110,17 @@ impl Slots<'_> {
     }
 
     /// Passes an input to a machine. Returns `None` once its tick has ended.
-    fn advance(&mut self, id: MachineId, input: Option<Response>) -> Option<Step> {
-        self.busy.remove(&id);
+    fn advance(&mut self, id: MachineId, input: Response) -> Option<Step> {
+        self.mark_idle(id);
         let mut out = Outbox::new();
-        let urgency = match self.machines.get_mut(&id.slot)?.get_mut(id.position)? {
+        let kind = match self.machines.get_mut(&id.slot)?.get_mut(id.position)? {
             Machine::Sweeper(sweep, sweeper) => {
-                sweeper.handle(wall_clock(), input?, &mut out);
-                Urgency::Sweep(*sweep)
+                sweeper.handle(wall_clock(), input, &mut out);
+                MachineKind::Sweeper(*sweep)
             }
             Machine::Calls(upkeep) | Machine::Answers(upkeep) => {
-                upkeep.handle(wall_clock(), input?, &mut out);
-                Urgency::Upkeep
+                upkeep.handle(wall_clock(), input, &mut out);
+                MachineKind::Upkeep
             }
         };
         for event in out.drain_events() {
@@ -130,7 +132,11 @@ impl Slots<'_> {
             return None;
         }
         self.busy.insert(id);
-        Some(Step { machine: id, urgency, requests })
+        Some(Step { machine: id, kind, requests })
+    }
+
+    fn mark_idle(&mut self, id: MachineId) {
+        self.busy.remove(&id);
     }
 
     fn publish(&self) {

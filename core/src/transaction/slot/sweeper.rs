@@ -1,9 +1,14 @@
 //! Wakes the grains of a slot that have pending durable calls, because a wake was lost or a scheduled call is due.
 //!
-//! The sweeper modifies no calls, so two sweepers of one slot are harmless. Its work per tick is bounded regardless of
-//! the backlog: one cursor moves through the inboxes and one through the overdue `D` rows, and both wrap around. A
-//! third cursor reads each `D` row once when it becomes due, so that a backlog does not delay newly due calls.
-//! While the backend has an old snapshot, the first two start from what [`SlotTracker`] remembers.
+//! A sweeper modifies no calls, so it is harmless if two members sweep one slot. Each sweeper performs one [`Sweep`],
+//! and its work per tick is bounded regardless of the backlog:
+//!
+//! - [`Sweep::Inboxes`] moves a cursor through the inboxes.
+//! - [`Sweep::Schedule`] moves a cursor through the overdue `D` rows. A second cursor reads each `D` row once when it
+//!   becomes due, so that a backlog does not delay newly due calls.
+//!
+//! The cursors through the inboxes and the overdue rows wrap around. While the backend has an old snapshot, they start
+//! from what the sweeper's [`SlotTracker`] remembers.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Performs the requests of the machines of all slots, concurrently.
+//! Executes the requests of the machines of all slots, concurrently.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,17 +28,17 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The number of stalled scans that are repeated at a time.
 const MAX_STALLED_SCANS: usize = 2;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Urgency {
-    /// Calls wait for it.
-    Sweep(Sweep),
+/// The kind of machine that has made a request.
+#[derive(Clone, Copy)]
+pub(super) enum MachineKind {
+    Sweeper(Sweep),
     Upkeep,
 }
 
 /// The storage backend does not support transactions.
 pub(super) struct NoTransactions;
 
-pub(super) struct Performer<'a> {
+pub(super) struct RequestExecutor<'a> {
     storage: &'a Store,
     wakes: Mutex<Wakes<'a>>,
     large_operations: Semaphore,
@@ -46,7 +46,7 @@ pub(super) struct Performer<'a> {
     is_failing: AtomicBool,
 }
 
-impl<'a> Performer<'a> {
+impl<'a> RequestExecutor<'a> {
     pub(super) fn new(cluster: &'a ClusterContext, storage: &'a Store) -> Self {
         Self {
             storage,
@@ -57,11 +57,11 @@ impl<'a> Performer<'a> {
         }
     }
 
-    /// Performs the requests that follow from one input. At most one of them has a response.
-    pub(super) async fn perform(
+    /// Executes the requests that follow from one input. At most one of them has a response; a wake has none.
+    pub(super) async fn execute(
         &self,
         requests: Vec<Request>,
-        urgency: Urgency,
+        kind: MachineKind,
     ) -> Result<Option<Response>, NoTransactions> {
         let mut response = None;
         for request in requests {
@@ -70,7 +70,7 @@ impl<'a> Performer<'a> {
                     self.wakes.lock().await.send(grain, due).await;
                     continue;
                 }
-                Request::Scan(ranges, limit) => self.scan(ranges, limit, urgency).await.map(Response::Scanned),
+                Request::Scan(ranges, limit) => self.scan(ranges, limit, kind).await.map(Response::Scanned),
                 Request::ScanIndex(scan) => {
                     let rows = self.limit_if_stalled(|| self.storage.scan_index(&scan)).await;
                     rows.map(|rows| rows.map_or(Response::NoIndex, Response::Scanned))
@@ -86,21 +86,25 @@ impl<'a> Performer<'a> {
         Ok(response)
     }
 
-    async fn scan(&self, ranges: Vec<Range<Bytes>>, limit: usize, urgency: Urgency) -> Result<Rows, StorageError> {
-        // The rows of a schedule's index are tiny, whereas those of an inbox contain their messages.
-        if urgency == Urgency::Sweep(Sweep::Schedule)
-            || urgency == Urgency::Sweep(Sweep::Inboxes) && limit <= PROBE_ROWS
-        {
-            return self.limit_if_stalled(|| self.storage.first_rows_of_each(ranges.clone(), limit)).await;
-        }
-        if urgency == Urgency::Upkeep
-            && let [range] = &*ranges
-        {
-            let rows = self.limit_if_stalled(|| self.storage.first_rows(range.clone(), limit.min(PROBE_ROWS))).await?;
-            if rows.len() < PROBE_ROWS {
-                return Ok(rows);
+    async fn scan(&self, ranges: Vec<Range<Bytes>>, limit: usize, kind: MachineKind) -> Result<Rows, StorageError> {
+        match (kind, ranges.as_slice()) {
+            // The rows of a schedule's index are tiny, whereas those of an inbox contain their messages.
+            (MachineKind::Sweeper(Sweep::Schedule), _) => self.small_scan(&ranges, limit).await,
+            (MachineKind::Sweeper(Sweep::Inboxes), _) if limit <= PROBE_ROWS => self.small_scan(&ranges, limit).await,
+            (MachineKind::Upkeep, [range]) => {
+                let probe = || self.storage.first_rows(range.clone(), limit.min(PROBE_ROWS));
+                let rows = self.limit_if_stalled(probe).await?;
+                if rows.len() < PROBE_ROWS { Ok(rows) } else { self.large_scan(ranges, limit).await }
             }
+            (MachineKind::Sweeper(Sweep::Inboxes) | MachineKind::Upkeep, _) => self.large_scan(ranges, limit).await,
         }
+    }
+
+    async fn small_scan(&self, ranges: &[Range<Bytes>], limit: usize) -> Result<Rows, StorageError> {
+        self.limit_if_stalled(|| self.storage.first_rows_of_each(ranges.to_vec(), limit)).await
+    }
+
+    async fn large_scan(&self, ranges: Vec<Range<Bytes>>, limit: usize) -> Result<Rows, StorageError> {
         let _permit = self.large_operations.acquire().await;
         self.storage.first_rows_of_each(ranges, limit).await
     }
