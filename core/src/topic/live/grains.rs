@@ -62,9 +62,24 @@ struct SubscribedGrain {
     /// It has subscribed again since its delivery began.
     #[prost(bool, tag = "6")]
     is_renewed: bool,
-    /// The stored topic has removed it, so it gets no message until this number of lists have been read.
-    #[prost(uint32, tag = "7")]
-    awaited_lists: u32,
+    /// After the stored topic has removed the grain, it gets no message until this list has been read.
+    #[prost(enumeration = "AwaitedList", tag = "7")]
+    awaited_list: i32,
+}
+
+/// The list that shows whether a removed grain has subscribed again.
+///
+/// Each list that is read advances the state: `AfterNext`, `Next`, `Nothing`. A restarted read turns `AfterNext` into
+/// `Next`. A new subscription, or a read that is given up, leads to `Nothing`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+enum AwaitedList {
+    /// The grain gets its messages.
+    Nothing = 0,
+    /// The next list that arrives.
+    Next = 1,
+    /// The one after it, because the read in flight began before the removal.
+    AfterNext = 2,
 }
 
 impl Grains {
@@ -94,7 +109,7 @@ impl Grains {
         // Before the first list, the grain may be an earlier subscriber for which messages are waiting.
         let start = self.loading_from.filter(|_| !self.was_loaded).unwrap_or(buffer.last());
         let grain = self.by_key.entry(key).or_insert_with(|| SubscribedGrain::new(subscription.clone(), start));
-        grain.awaited_lists = 0;
+        grain.set_awaited_list(AwaitedList::Nothing);
         if grain.subscription.replace(subscription).is_none() {
             grain.cursor.skip_to(buffer.last());
         }
@@ -123,7 +138,7 @@ impl Grains {
         self.outdate();
         let Some(grain) = self.by_key.get_mut(&key_of(grain)).filter(|grain| grain.unconfirmed == 0) else { return };
         // A list that is being read may still have the grain.
-        grain.awaited_lists = if self.loading_from.is_some() { 2 } else { 1 };
+        grain.set_awaited_list(if self.loading_from.is_some() { AwaitedList::AfterNext } else { AwaitedList::Next });
         if grain.needs_list(buffer) {
             self.load_if_outdated(buffer, work);
         }
@@ -148,7 +163,9 @@ impl Grains {
         }
         for grain in self.by_key.values_mut() {
             grain.is_newer_than_list = grain.unconfirmed > 0;
-            grain.awaited_lists = grain.awaited_lists.min(1);
+            if grain.awaited_list() == AwaitedList::AfterNext {
+                grain.set_awaited_list(AwaitedList::Next);
+            }
         }
         self.lease = LEASE_TICKS;
         work.loads_subscribers = true;
@@ -209,7 +226,7 @@ impl Grains {
         }
         if self.loading_from.is_none() {
             self.remove_ended();
-            if self.by_key.values().any(|grain| grain.awaited_lists > 0) {
+            if self.by_key.values().any(SubscribedGrain::awaits_list) {
                 self.load_if_outdated(buffer, work);
             }
         } else if !self.was_loaded {
@@ -231,21 +248,24 @@ impl Grains {
             if !grain.is_newer_than_list && !listed.contains(key) {
                 grain.subscription = None;
             }
-            grain.awaited_lists = grain.awaited_lists.saturating_sub(1);
+            grain.set_awaited_list(match grain.awaited_list() {
+                AwaitedList::AfterNext => AwaitedList::Next,
+                AwaitedList::Next | AwaitedList::Nothing => AwaitedList::Nothing,
+            });
         }
     }
 
     fn continue_without_list(&mut self) {
         self.outdate();
         for grain in self.by_key.values_mut() {
-            grain.awaited_lists = 0;
+            grain.set_awaited_list(AwaitedList::Nothing);
         }
     }
 
     /// Returns whether another grain fits. If one that has left was subscribed after all, the next list adds it.
     fn make_room(&mut self) -> bool {
         if self.by_key.len() >= MAX_SUBSCRIBERS {
-            let has_left = |grain: &SubscribedGrain| grain.subscription.is_none() || grain.awaited_lists > 0;
+            let has_left = |grain: &SubscribedGrain| grain.subscription.is_none() || grain.awaits_list();
             self.by_key.retain(|_, grain| !has_left(grain) || grain.cursor.is_busy());
         }
         self.by_key.len() < MAX_SUBSCRIBERS
@@ -265,12 +285,16 @@ impl SubscribedGrain {
         Self { subscription: Some(subscription), cursor: Cursor::new(position), ..Self::default() }
     }
 
+    fn awaits_list(&self) -> bool {
+        self.awaited_list() != AwaitedList::Nothing
+    }
+
     fn needs_list(&self, buffer: &Buffer) -> bool {
-        self.awaited_lists > 0 && self.subscription.is_some() && self.cursor.position < buffer.last()
+        self.awaits_list() && self.subscription.is_some() && self.cursor.position < buffer.last()
     }
 
     fn dispatch(&mut self, key: &str, max_window: u32, buffer: &Buffer, work: &mut Work) {
-        if let Some(subscription) = self.subscription.as_ref().filter(|_| self.awaited_lists == 0) {
+        if let Some(subscription) = self.subscription.as_ref().filter(|_| !self.awaits_list()) {
             let window = self.cursor.window.min(max_window);
             self.cursor.dispatch(&Recipient { key, subscription: Some(subscription), window }, buffer, work);
         }

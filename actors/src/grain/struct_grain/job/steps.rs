@@ -174,7 +174,8 @@ impl<G: GrainState> Job<G> {
 
     /// Waits for a duration, counted from the first attempt that has reached this step.
     pub async fn sleep(&self, name: &str, duration: Duration) {
-        self.wait(name, duration, None::<fn(&G) -> Option<()>>).await;
+        let no_condition: Option<fn(&G) -> Option<()>> = None;
+        self.wait(name, duration, no_condition).await;
     }
 
     /// Declares that the steps, updates and waits whose names match were removed on purpose, as in
@@ -249,7 +250,7 @@ impl<G: GrainState> Job<G> {
         let mut end: Option<u64> = self.recorded(&deadline).await;
         loop {
             // Another wait of this job must not make it look idle until a later deadline.
-            let checking = self.run.wait(Wait { end: 0, revision: 0 });
+            let checking = self.run.wait(Wait::CHECKING);
             let snapshot = driver.readable_snapshot().await;
             drop(checking);
             let Ok(current) = Current::<G>::of(snapshot.as_ref()) else { return self.halt(None, None).await };
@@ -264,10 +265,10 @@ impl<G: GrainState> Job<G> {
             match end {
                 Some(end) if end <= now => return None,
                 Some(end) => {
-                    let _waiting = self.run.wait(Wait { end, revision: revision.unwrap_or(u64::MAX) });
+                    let _waiting = self.run.wait(Wait { end, revision });
                     tokio::select! {
                         biased;
-                        _ = Current::<G>::after(driver, revision.unwrap_or_default()), if revision.is_some() => {}
+                        () = self.await_change(revision) => {}
                         () = self.run.woken.notified() => {}
                         () = sleep(Duration::from_millis(end - now)) => {}
                     }
@@ -311,9 +312,15 @@ impl<G: GrainState> Job<G> {
         (step, named)
     }
 
+    /// Waits until the state no longer has this revision. Without a revision, it never returns.
+    async fn await_change(&self, revision: Option<u64>) {
+        let Some(revision) = revision else { return pending().await };
+        Current::<G>::after(&self.view.0.scope.driver, revision).await;
+    }
+
     /// Lets the open waits see the stored state first. Otherwise a step would be retried after it has lost its race.
     async fn yield_to_waits(&self, name: &str) {
-        let checking = self.run.wait(Wait { end: 0, revision: 0 });
+        let checking = self.run.wait(Wait::CHECKING);
         self.view.0.scope.driver.readable_snapshot().await;
         drop(checking);
         self.run.ready_after_waits(name).await;

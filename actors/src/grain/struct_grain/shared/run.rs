@@ -90,8 +90,8 @@ pub(crate) struct RunState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wait {
     pub(crate) end: u64,
-    /// The revision of the state that it has seen; `u64::MAX` if it does not depend on the state.
-    pub(crate) revision: u64,
+    /// The revision of the state that it has seen; `None` if it does not depend on the state.
+    pub(crate) revision: Option<u64>,
 }
 
 /// Shows that an attempt has got past the failures of earlier ones.
@@ -130,6 +130,16 @@ pub(crate) struct Named<'a, G> {
 pub(crate) struct Waiting<'a, G> {
     run: &'a Run<G>,
     wait: Wait,
+}
+
+impl Wait {
+    /// A wait that is still reading the state. Its deadline has passed, and it has seen no change yet.
+    pub(crate) const CHECKING: Self = Self { end: 0, revision: Some(0) };
+
+    /// The first deadline and the oldest revision of the two.
+    fn earliest(self, other: Self) -> Self {
+        Self { end: self.end.min(other.end), revision: self.revision.into_iter().chain(other.revision).min() }
+    }
 }
 
 impl<G> Run<G> {
@@ -257,10 +267,8 @@ impl<G> Run<G> {
     /// Called whenever the function yields. Returns `true` if the attempt has halted and no step is running.
     pub(crate) fn yielded(&self) -> bool {
         let mut state = self.lock();
-        let earliest =
-            |one: Wait, other: Wait| Wait { end: one.end.min(other.end), revision: one.revision.min(other.revision) };
         let is_idle = state.busy == 0 && !self.is_halted() && !state.journal.order.has_waiting_steps();
-        state.idle = if is_idle { state.waits.iter().copied().reduce(earliest) } else { None };
+        state.idle = if is_idle { state.waits.iter().copied().reduce(Wait::earliest) } else { None };
         if state.idle.is_some_and(|wait| wait.end > 0) {
             self.reach(Milestone::Waiting);
         }
@@ -320,7 +328,7 @@ impl<G> Run<G> {
 
     /// The first deadline, if the function only waits and has seen this revision of the state.
     pub(crate) fn waits_until(&self, revision: u64) -> Option<u64> {
-        self.lock().idle.filter(|wait| wait.revision >= revision).map(|wait| wait.end)
+        self.lock().idle.filter(|wait| wait.revision.is_none_or(|seen| seen >= revision)).map(|wait| wait.end)
     }
 }
 
