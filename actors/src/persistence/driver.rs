@@ -67,8 +67,10 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Mirrors whether there are earlier commits or a postponed hook, so that most turns begin without the lock.
     may_delay_turn: AtomicBool,
-    /// The activation may be stale, so no read and no step of a job may begin. Like the next flags, it is not a part of
-    /// [`StructGrain`], which most calls then need not load into the cache.
+    /// The activation may be stale, so no read and no step of a job may begin.
+    ///
+    /// Only struct grains use this flag and the next two. They are stored here so that most calls avoid a cache miss on
+    /// the boxed [`StructGrain`].
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
     is_discarded: AtomicBool,
     /// Set after [`StructGrain::ended`].

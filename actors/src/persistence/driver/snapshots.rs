@@ -17,10 +17,12 @@ use crate::call::json;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
 
-/// The turns that may leave the snapshot for which a task waits.
+/// What a task watches for changes. It determines which turns wake the task.
 #[derive(Clone, Copy)]
 pub(crate) enum Watched {
+    /// The job table, which any turn may change.
     Jobs,
+    /// The grain's state. A turn that [keeps the state](super::OpenTurn::keeps_state) does not wake the task.
     State,
 }
 

@@ -104,12 +104,13 @@ impl Published {
         Admission::Run(self.into_handler_call(grain))
     }
 
-    /// Whether the grain can [admit](Self::admit) the message without reading its position. `highest` is the highest
-    /// position or number that this activation has seen since it has last found the grain subscribed.
+    /// Whether the grain can [admit](Self::admit) the message without reading its stored position. `highest` is the
+    /// highest position or message number that this activation has seen since it last found the grain subscribed.
     ///
-    /// The first message of a delivery needs only an upper bound of the position. Others than the grain move the
-    /// position only past a deferred message, and a first attempt that has not failed here is deferred only when it is
-    /// old.
+    /// The first message of a delivery is new if its number is above the position, so an upper bound of the position is
+    /// enough. `highest` is such a bound unless another writer has moved the position, which happens only for a
+    /// deferred message. A first attempt that has not failed in this activation is deferred only once it is old, so the
+    /// message must be recent.
     #[must_use]
     pub fn is_new_after(&self, highest: u64, now: u64) -> bool {
         let is_recent = now.abs_diff(self.entry.published) < SILENCE_TIMEOUT / 2;

@@ -18,8 +18,8 @@ pub(super) const BATCH_WEIGHT: usize = 1 << 12;
 /// The time after which a sender that waits for a connection or a response no longer holds up the queue.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Each part of the round-trip time that is this long allows one more batch in flight. A distant database then gets no
-/// more transactions per second than a near one, and a request need not wait for the round trip of another.
+/// One batch may be in flight for each 400 µs of round-trip time. A request to a distant database then need not wait
+/// for the response to another, and that database gets no more transactions per second than a near one.
 const ROUND_TRIP_PER_BATCH: Duration = Duration::from_micros(400);
 const MAX_OVERLAPPING: usize = 8;
 
