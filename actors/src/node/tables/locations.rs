@@ -4,6 +4,7 @@
 //! the cache therefore cannot overtake one-way messages that another member is forwarding.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
@@ -119,11 +120,11 @@ impl CacheEntry {
         self.cached.is_none() && self.recipients().is_empty()
     }
 
-    /// Invalidates the cached PID if `condition` holds for it, and returns whether it did.
-    fn invalidate_if(&mut self, condition: impl FnOnce(&Pid) -> bool) -> bool {
-        let Some(cached) = self.cached.take_if(|cached| condition(&cached.pid)) else { return false };
+    /// Invalidates the cached PID if `condition` holds for it, and returns it.
+    fn invalidate_if(&mut self, condition: impl FnOnce(&Pid) -> bool) -> Option<Arc<CachedPid>> {
+        let cached = self.cached.take_if(|cached| condition(&cached.pid))?;
         cached.state.store(INVALIDATED, Ordering::Relaxed);
-        true
+        Some(cached)
     }
 
     fn add_recipient(&mut self, pid: &Pid, sequence: u64) {
@@ -144,6 +145,30 @@ impl CacheEntry {
 impl Drop for CacheEntry {
     fn drop(&mut self) {
         self.invalidate_if(|_| true);
+    }
+}
+
+/// The activations that were removed from the cache, each with its identity if no entry needs that any more.
+pub(crate) struct Forgotten(Vec<(Arc<CachedPid>, Option<Arc<ClusterIdentity>>)>);
+
+impl Forgotten {
+    const FREED_AT_ONCE: usize = 256;
+
+    pub(crate) const fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Frees the memory, in a task unless it is little. Freeing hundreds of thousands of entries at once would block a
+    /// thread for a second, most of it in the allocator.
+    pub(crate) fn free_gradually(mut self) {
+        if self.len() > Self::FREED_AT_ONCE {
+            tokio::spawn(async move {
+                while !self.0.is_empty() {
+                    self.0.truncate(self.len().saturating_sub(Self::FREED_AT_ONCE));
+                    tokio::task::yield_now().await;
+                }
+            });
+        }
     }
 }
 
@@ -246,20 +271,24 @@ impl PidCache {
         self.retain(|entry| {
             let is_cached = entry.cached.is_some();
             let Some(recipients) = &mut entry.recipients else { return is_cached };
-            let was_stale = std::mem::replace(&mut recipients.is_stale, !is_cached);
+            let was_stale = mem::replace(&mut recipients.is_stale, !is_cached);
             is_cached || !was_stale
         });
     }
 
-    /// Invalidates all activations on a member, and returns their number.
-    pub(crate) fn forget_member(&self, member: MemberId) -> usize {
+    /// Invalidates all activations on a member. Their memory is freed with the result.
+    pub(crate) fn forget_member(&self, member: MemberId) -> Forgotten {
         let is_there = |pid: &Pid| matches!(pid, Pid::Remote { endpoint, .. } if endpoint.peer() == member);
-        let mut forgotten = 0;
+        let placeholder = Arc::new(ClusterIdentity::default());
+        let mut forgotten = Vec::new();
         self.retain(|entry| {
-            forgotten += usize::from(entry.invalidate_if(is_there));
+            if let Some(cached) = entry.invalidate_if(is_there) {
+                let identity = entry.is_empty().then(|| mem::replace(&mut entry.identity, Arc::clone(&placeholder)));
+                forgotten.push((cached, identity));
+            }
             !entry.is_empty()
         });
-        forgotten
+        Forgotten(forgotten)
     }
 
     pub(crate) fn clear(&self) {
@@ -318,6 +347,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn entries_of_a_member_are_freed_in_steps() {
+        let node = test_node::alone();
+        let grains: Vec<_> =
+            (0..2_000).map(|name| Arc::new(ClusterIdentity::new("account", name.to_string()))).collect();
+        for grain in &grains {
+            node.pids.insert(Arc::clone(grain), pid(&node, 2));
+        }
+        let held = || grains.iter().filter(|grain| Arc::strong_count(grain) > 1).count();
+
+        node.pids.forget_member(MemberId::new(2)).free_gradually();
+        assert!(grains.iter().all(|grain| node.pids.get(grain.stable_hash(), grain).is_none()));
+        let mut remaining = vec![held()];
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+            remaining.push(held());
+        }
+        remaining.dedup();
+        assert!(remaining.len() > 4 && remaining.ends_with(&[0]), "{remaining:?}");
+    }
+
+    #[tokio::test]
     async fn message_sent_during_a_flush_needs_another() {
         let node = test_node::alone();
         let grain = Arc::new(ClusterIdentity::new("account", "alice"));
@@ -350,7 +400,7 @@ mod tests {
         pids.insert(Arc::clone(&grain), old.clone());
         pids.add_recipient(grain.stable_hash(), &grain, &old);
         (0..3).for_each(|_| pids.sweep());
-        assert_eq!(pids.forget_member(MemberId::new(2)), 1);
+        assert_eq!(pids.forget_member(MemberId::new(2)).len(), 1);
         pids.sweep();
         assert_eq!(pids.recipients(&grain), [MemberId::new(2)]);
         pids.sweep();

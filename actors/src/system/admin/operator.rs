@@ -15,8 +15,8 @@ use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};
 /// Matches the default termination grace period of a Kubernetes pod.
 const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 
-/// A conservative estimate of the deactivation rate of idle grains; `docs/performance.md` has the measurement.
-const GRAINS_PER_SECOND: f64 = 100_000.0;
+/// The deactivation rate of idle stored grains on one core; `docs/performance.md` has the measurement.
+const GRAINS_PER_SECOND: f64 = 25_000.0;
 
 /// How often the topology is polled for a member that is expected to rejoin.
 const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);

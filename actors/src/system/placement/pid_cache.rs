@@ -101,7 +101,9 @@ impl PidCacheState {
         self.step(myself, Input::TopologyChanged(rendezvous));
 
         for member in before.members().iter().filter(|member| now.member(member.id).is_none()) {
-            let entries = self.node.pids.forget_member(member.id);
+            let forgotten = self.node.pids.forget_member(member.id);
+            let entries = forgotten.len();
+            forgotten.free_gradually();
             self.node.telemetry.event(ClusterEvent::PidCacheCleared { member: member.id, entries });
         }
 

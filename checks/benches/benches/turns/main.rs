@@ -12,7 +12,7 @@
 //! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000), `TRAITS` (0) |
 //! | `topic` | a durable topic, compared with an outbox table | `REPS` (5), `SUBSCRIBERS` (1,100,10000), `DELIVERIES` (50000), `POOLS` (4,12,40) |
 //! | `distance` | the comparison with plain SQL, with a delay before the database | `REPS` (5), `LOOP_MS` (2000), `DISTANCES_MS` (1,5), `RATE` (1000) |
-//! | `restart` | a rolling restart with a million active grains | `REPS` (1), `LOOP_MS` (2000), `GRAINS` (1000000), `MEMBERS` (3), `RATE` (2000), `GRACE_S` (8) |
+//! | `restart` | a rolling restart with a million active grains | `REPS` (1), `LOOP_MS` (2000), `GRAINS` (1000000), `MEMBERS` (3), `RATE` (2000), `GRACE_S` (60) |
 //! | `members` | the database cost of 1 to 20 members, and of a pooler | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
 //! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `CALLERS` (100), `REPS` (5), `LOOP_MS` (2000) |
 //! | `backlog` | 100,000 durable calls to one grain | `REPS` (5) |

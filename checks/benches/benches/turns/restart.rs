@@ -107,7 +107,7 @@ async fn replace(old: Vec<OtherProcess>, database: &Database) -> Vec<OtherProces
 
 /// Does not block this thread, which generates the load.
 async fn start_member(database: &Database) -> OtherProcess {
-    let role = Role::Host { url: database.url.clone(), grace: Duration::from_secs(setting("GRACE_S", 8)) };
+    let role = Role::Host { url: database.url.clone(), grace: Duration::from_secs(setting("GRACE_S", 60)) };
     let member = spawn_blocking(move || role.start()).await.unwrap();
     assert!(!member.said.is_empty(), "a member has not started");
     member
