@@ -29,10 +29,12 @@ pub(super) struct Announcement {
     pub(super) clock: ActivationEpoch,
 }
 
-/// Sends each announcement without a delay, together with those that are already waiting.
+/// Sends each announcement together with those that are waiting by then.
 pub(super) async fn announce(node: Arc<Node>, mut waiting: mpsc::Receiver<Announcement>) {
     let limit = BATCH_BYTES.min(node.peers.local().config().frame_limit / 4);
     while let Some(first) = waiting.recv().await {
+        // The end of a grain wakes this task ahead of all others, so each batch would have one entry.
+        tokio::task::yield_now().await;
         let mut bytes = first.deactivation.max_encoded_len();
         let mut clock = first.clock;
         let mut batch = vec![first.deactivation];

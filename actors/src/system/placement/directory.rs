@@ -1,9 +1,11 @@
 //! Keeps the [`Activations`] behind a lock, and performs their effects.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use fnv::FnvHashMap;
@@ -559,10 +561,24 @@ fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationRea
     if drain_some() {
         runtime.spawn(async move {
             while drain_some() {
-                tokio::task::yield_now().await;
+                yield_to_queued_tasks().await;
             }
         });
     }
+}
+
+/// Puts this task at the back of its worker's run queue. Tokio's `yield_now` resumes after at most 61 other tasks, so
+/// the tasks of the drained grains would pile up, and delay the placement actor and every call by seconds.
+async fn yield_to_queued_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Also finds a member that is leaving.

@@ -113,3 +113,25 @@ async fn timers_arrive_in_the_order_of_decision() {
     assert!(first.epoch < second.epoch, "{first:?}, {second:?}");
     assert!(second.after < first.after, "{first:?}, {second:?}");
 }
+
+#[tokio::test]
+async fn drained_grains_do_not_pile_up_in_the_run_queue() {
+    const GRAINS: usize = 20 * DRAIN_BATCH;
+    let fixture = DirectoryFixture::with([("moves", false), ("stays", false)]).await;
+    let DirectoryFixture { node, directory, .. } = &fixture;
+    directory.step(node, fixture.topology(1, &["moves", "stays"], &[]));
+    for name in 0..GRAINS {
+        let identity = Arc::new(ClusterIdentity::new("moves", name.to_string()));
+        directory.locate(node, identity, false).1.await.unwrap().unwrap();
+    }
+
+    directory.step(node, fixture.topology(2, &["stays"], &["moves"]));
+    let mut most_drained_during_a_task = 0;
+    while !node.activations.is_empty() {
+        let before = node.activations.len();
+        let observer = Arc::clone(node);
+        let after = tokio::spawn(async move { observer.activations.len() }).await.unwrap();
+        most_drained_during_a_task = most_drained_during_a_task.max(before - after);
+    }
+    assert!(most_drained_during_a_task <= 2 * DRAIN_BATCH, "a task has waited for {most_drained_during_a_task} grains");
+}
