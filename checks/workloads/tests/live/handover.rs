@@ -112,7 +112,8 @@ impl Resident {
 
 #[tokio::test(start_paused = true)]
 async fn called_grain_overtakes_the_others_of_a_leaving_member() {
-    const GRAINS: usize = 6_000;
+    // A batch of grains is drained between any two messages, so a few thousand depart during the handover of one.
+    const GRAINS: usize = 16_000;
 
     let departures = watch::Sender::new(0);
     let kind = Kind::with::<Resident>(Departures(departures.clone()));
