@@ -11,6 +11,14 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "self.announce_handover(node, activation, identity);",
         replacement: "if !$ON { $0 }",
     },
+    // A grain that a call waits for is drained in the order of its age.
+    Defect {
+        name: "NoDrainRequest",
+        rule: "handover::called_grain_overtakes_the_others_of_a_leaving_member",
+        file: "actors/src/system/placement/directory.rs",
+        text: "self.request_drain(node, member, hash, activation)",
+        replacement: "if !$ON { $0 }",
+    },
     // Topics and singletons wait behind all older grains.
     Defect {
         name: "DrainInOrderOfAge",
