@@ -77,7 +77,8 @@ impl Chart {
     fn axis(&mut self) {
         self.y += ROW + 4.0;
         for ratio in (self.lowest..=self.highest).map(|power| 2_f64.powi(power)) {
-            self.text(self.x(ratio), r#" text-anchor="middle""#, &format!("{ratio}×"));
+            let label = if ratio < 1.0 { format!("1/{}", ratio.recip()) } else { format!("{ratio}×") };
+            self.text(self.x(ratio), r#" text-anchor="middle""#, &label);
         }
         self.y += ROW;
         let legend = "median throughput relative to the baseline; ◆ is the goal";
