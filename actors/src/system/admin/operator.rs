@@ -15,7 +15,7 @@ use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};
 /// Matches the default termination grace period of a Kubernetes pod.
 const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 
-/// The deactivation rate of idle stored grains on one core; `docs/performance.md` has the measurement.
+/// The deactivation rate of idle stored grains on one core; see `docs/internals/optimizations.md`.
 const GRAINS_PER_SECOND: f64 = 25_000.0;
 
 /// How often the topology is polled for a member that is expected to rejoin.
