@@ -138,14 +138,14 @@ fn regaining() -> DirectoryNode {
 }
 
 #[test]
-fn local_request_starts_the_timeout_of_a_grain_that_has_moved_back() {
+fn local_request_starts_the_timeout_of_a_returned_grain() {
     let mut node = regaining();
     node.output(request(LAST, &identity(LAST - 1)));
     assert!(node.elapse(500).contains(&stop(LAST)));
 }
 
 #[test]
-fn requested_deactivation_does_not_wait_for_its_place_in_the_queue() {
+fn requested_deactivation_starts_the_timeout_of_a_queued_grain() {
     let mut node = regaining();
     node.output(InternalInput::DeactivateOnRequest(activation(LAST)));
     assert!(node.elapse(500).contains(&stop(LAST)));
