@@ -15,8 +15,8 @@ use crate::member::KindName;
 use crate::placement::{DeactivationReason, Unresolved};
 use crate::time::Timestamp;
 
-/// When many grains move at once, each further batch of this size gets one more second before it is stopped. Two busy
-/// cores drain several times as many in a second.
+/// When many grains move at once, each further batch of this size gets one more second before it is stopped. It is the
+/// rate of a member on a saturated machine: see the rolling restart in `docs/performance.md`.
 pub(super) const DRAINS_PER_SECOND: usize = 10_000;
 
 impl Activations {
