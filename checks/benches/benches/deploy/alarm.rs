@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use gristmill::{Call, ClusterContext, Grain, GrainContext, GrainError, Kind, Reply};
 
-use crate::client::Report;
-use crate::{TIMEOUT, now};
+use crate::node::{TIMEOUT, now};
+use crate::report::Report;
+use crate::version::PROTOCOL;
 
 pub(crate) const FOLDER: &str = "reminders";
 
@@ -33,7 +34,7 @@ pub(crate) async fn set(context: ClusterContext, directory: PathBuf, client: u64
         std::fs::write(&file, "").unwrap();
         let alarm = context.grain(("alarm", (report.reminders % ALARMS).to_string()));
         if let Err(error) = alarm.request::<_, ()>(name.clone()).await {
-            report.fail(name, began, &error);
+            report.fail(PROTOCOL, name, began, &error);
             drop(std::fs::remove_file(file));
         }
         report.reminders += 1;

@@ -24,60 +24,33 @@
 
 mod alarm;
 mod client;
+mod files;
 mod member;
+mod node;
 mod offer;
+mod report;
 mod structs;
 mod version;
 
 use std::collections::VecDeque;
-use std::fmt::Display;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use gristmill::{ClusterConfig, ClusterConfigBuilder};
 use gristmill_benches::{OtherProcess, argument, run, say, setting, wanted};
 use prost::Message;
 
-use crate::client::{Answer, Report, Unanswered};
-// Includes `Folder`, which the PostgreSQL test server expects at the crate root.
-use crate::version::*;
+use crate::client::GRAINS;
+use crate::files::{DATABASE, KEYED, STRUCTS};
+use crate::member::longest_drain;
+use crate::node::now;
+use crate::report::{Answer, Report, Unanswered, row};
+use crate::version::{PROTOCOL, audit, database};
 
 const MEMBERS: usize = 5;
-const GRAINS: usize = 1_000;
 const CALLERS: usize = 64;
-const CLUSTER: &str = "bench";
 /// The protocol of 0.1.0.
 const OLD: u32 = 4;
-/// The file with the URL of PostgreSQL, if that is the storage backend.
-const DATABASE: &str = "database";
-/// The file whose presence makes clients pay with idempotency keys.
-const KEYED: &str = "keyed";
-/// The file whose presence adds the load of [`structs`].
-const STRUCTS: &str = "structs";
-/// Generous, because a slow call on a busy machine is not a failure.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The longest time that a grain takes to save its state.
-fn longest_drain() -> Duration {
-    Duration::from_millis(setting("DRAIN_MS", 2_000))
-}
-
-/// Returns microseconds on a clock that all processes of the machine share.
-fn now() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros() as u64
-}
-
-fn config(seeds: &[&str]) -> ClusterConfigBuilder {
-    ClusterConfig::builder(CLUSTER)
-        .secret("known to all nodes of this benchmark")
-        .seeds(seeds.iter().copied())
-        .request_timeout(TIMEOUT)
-}
-
-async fn end_of_input() {
-    tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await.unwrap().unwrap();
-}
 
 /// Builds of this program.
 fn programs() -> Vec<String> {
@@ -236,10 +209,6 @@ fn calls_during<T>(
     assert!(report.unanswered.len() <= CALLERS.max(report.answered as usize / 1_000), "{case}: too many got no answer");
     assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");
     (report, changed)
-}
-
-fn row(case: &str, what: &str, found: impl Display, target: impl Display) {
-    println!("| {case} | {what} | {found} | {target} |");
 }
 
 fn quantile(times: &mut [f64], part: f64) -> f64 {

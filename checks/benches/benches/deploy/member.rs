@@ -1,8 +1,7 @@
 //! A member, and the grains that it hosts.
 
-use std::fmt::Display;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,9 +9,11 @@ use gristmill::{
     Call, ClusterActor, DeactivationReason, Grain, GrainContext, GrainError, Kind, PostgresStorage, RedbStorage, Reply,
     Shutdown, State,
 };
-use gristmill_benches::say;
+use gristmill_benches::{say, setting};
 
-use crate::{DATABASE, STRUCTS, alarm, config, end_of_input, longest_drain, now, structs, version};
+use crate::files::{DATABASE, STRUCTS, append};
+use crate::node::{config, end_of_input, now};
+use crate::{alarm, structs, version};
 
 /// One in this many grains persists each increment in the shared storage backend. The others save their sum when they
 /// deactivate.
@@ -53,9 +54,9 @@ impl Counter {
     }
 }
 
-pub(crate) fn append(file: &Path, line: impl Display) {
-    // Write the line in one call, so that the lines of two processes do not interleave.
-    File::options().append(true).create(true).open(file).unwrap().write_all(format!("{line}\n").as_bytes()).unwrap();
+/// The longest time that a grain takes to save its state.
+pub(crate) fn longest_drain() -> Duration {
+    Duration::from_millis(setting("DRAIN_MS", 2_000))
 }
 
 /// Counts the activations that started before the previous activation of the same grain had stopped.

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use prost::Message;
 
-use crate::{CLUSTER, TIMEOUT};
+use crate::node::{CLUSTER, TIMEOUT};
 
 /// Returns the newest protocol of the member, and whether it continues with TLS.
 pub(crate) fn offer(address: &str) -> (u32, bool) {

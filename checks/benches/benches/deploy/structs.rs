@@ -17,9 +17,9 @@ use gristmill::{ClusterActor, ClusterContext, Kind, Shutdown, Turn};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::client::Report;
-use crate::member::append;
-use crate::{TIMEOUT, config, row};
+use crate::files::append;
+use crate::node::{TIMEOUT, config};
+use crate::report::{Report, row};
 
 pub(crate) const IS_SUPPORTED: bool = true;
 

@@ -19,9 +19,9 @@ use gristmill::{
 use gristmill_support::postgres::Server;
 use tokio::time::{sleep, timeout};
 
-use crate::client::Report;
-use crate::member::append;
-use crate::{TIMEOUT, config, end_of_input, row};
+use crate::files::append;
+use crate::node::{TIMEOUT, config, end_of_input};
+use crate::report::{Report, row};
 
 /// The newest protocol that this build must offer.
 pub(crate) const PROTOCOL: u32 = 5;

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use gristmill::{ClusterContext, Kind};
 
-use crate::client::Report;
+use crate::report::Report;
 
 pub(crate) const IS_SUPPORTED: bool = false;
 

@@ -7,7 +7,8 @@ use std::sync::atomic::AtomicBool;
 
 use gristmill::{ClusterContext, GrainError, Kind};
 
-use crate::client::Report;
+use crate::node::end_of_input;
+use crate::report::Report;
 
 pub(crate) const PROTOCOL: u32 = 4;
 
@@ -20,7 +21,7 @@ pub(crate) fn kinds() -> Vec<Kind> {
 }
 
 pub(crate) async fn pay(_: &Path, _: &ClusterContext) {
-    crate::end_of_input().await;
+    end_of_input().await;
 }
 
 pub(crate) async fn pay_with_keys(_: ClusterContext, _: PathBuf, _: usize, _: Arc<AtomicBool>) -> Report {

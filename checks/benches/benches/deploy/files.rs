@@ -1,0 +1,18 @@
+//! The files through which the processes of a run communicate.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+/// The file with the URL of PostgreSQL, if that is the storage backend.
+pub(crate) const DATABASE: &str = "database";
+/// The file whose presence makes clients pay with idempotency keys.
+pub(crate) const KEYED: &str = "keyed";
+/// The file whose presence adds the load of `structs.rs`.
+pub(crate) const STRUCTS: &str = "structs";
+
+pub(crate) fn append(file: &Path, line: impl Display) {
+    // Write the line in one call, so that the lines of two processes do not interleave.
+    File::options().append(true).create(true).open(file).unwrap().write_all(format!("{line}\n").as_bytes()).unwrap();
+}
