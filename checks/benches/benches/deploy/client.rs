@@ -9,12 +9,12 @@ use gristmill::{ClusterActor, ClusterContext, GrainRef, RequestError, Shutdown, 
 use gristmill_benches::{say, setting};
 use prost::Message;
 
-use crate::files::{KEYED, STRUCTS};
+use crate::files::{KEYED, LIVE, STRUCTS};
 use crate::member::Counted;
 use crate::node::{TIMEOUT, config, end_of_input, now};
 use crate::report::{Answer, Report};
 use crate::version::PROTOCOL;
-use crate::{alarm, structs, version};
+use crate::{alarm, live, structs, version};
 
 pub(crate) const GRAINS: usize = 1_000;
 
@@ -137,6 +137,9 @@ pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers
     }
     if directory.join(STRUCTS).exists() {
         tasks.push(tokio::spawn(structs::order(context.clone(), directory.to_owned(), Arc::clone(&stopped))));
+    }
+    if directory.join(LIVE).exists() {
+        tasks.extend(live::spawn(&context, number, &stopped));
     }
     tasks.extend((client..callers).step_by(clients).map(|caller| {
         let grains = (caller..GRAINS).step_by(callers);

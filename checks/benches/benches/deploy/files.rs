@@ -11,6 +11,8 @@ pub(crate) const DATABASE: &str = "database";
 pub(crate) const KEYED: &str = "keyed";
 /// The file whose presence adds the load of `structs.rs`.
 pub(crate) const STRUCTS: &str = "structs";
+/// The file whose presence adds the load of `live.rs`.
+pub(crate) const LIVE: &str = "live";
 
 pub(crate) fn append(file: &Path, line: impl Display) {
     // Write the line in one call, so that the lines of two processes do not interleave.

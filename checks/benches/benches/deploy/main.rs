@@ -20,11 +20,13 @@
 //! program, too, so code that needs more than 0.1.0 belongs in [`version`].
 //!
 //! If all builds have struct grains, the clients also start jobs, which publish to a durable topic: see [`structs`].
+//! From 0.1.3 on, the run also checks write-behind, live topics, singletons and recurring calls: see [`live`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
 mod client;
 mod files;
+mod live;
 mod member;
 mod node;
 mod offer;
@@ -34,14 +36,14 @@ mod version;
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gristmill_benches::{OtherProcess, argument, run, say, setting, wanted};
 use prost::Message;
 
 use crate::client::GRAINS;
-use crate::files::{DATABASE, KEYED, STRUCTS};
+use crate::files::{DATABASE, KEYED, LIVE, STRUCTS};
 use crate::member::longest_drain;
 use crate::node::now;
 use crate::report::{Answer, Report, Unanswered, row};
@@ -62,8 +64,8 @@ fn protocol(program: &str) -> u32 {
     OtherProcess::start_build(program, "protocol").said.parse().unwrap()
 }
 
-fn has_structs(program: &str) -> bool {
-    OtherProcess::start_build(program, "structs").said.parse().unwrap()
+fn supports(program: &str, load: &str) -> bool {
+    OtherProcess::start_build(program, load).said.parse().unwrap()
 }
 
 /// The processes of a cluster, oldest first.
@@ -91,6 +93,9 @@ impl Members {
     fn end(&mut self, oldest: OtherProcess) {
         oldest.end();
         self.ended.push(now());
+        if self.directory.join(LIVE).exists() {
+            live::await_singletons(&self.directory);
+        }
     }
 
     /// Returns the protocols of the client and of the member that exited closest to this failure, if one did within 2
@@ -154,8 +159,10 @@ fn calls_during<T>(
     if is_keyed {
         std::fs::write(directory.join(KEYED), "").unwrap();
     }
-    if is_keyed && programs.iter().all(|program| has_structs(program)) {
-        std::fs::write(directory.join(STRUCTS), "").unwrap();
+    for load in [STRUCTS, LIVE] {
+        if is_keyed && programs.iter().all(|program| supports(program, load)) {
+            std::fs::write(directory.join(load), "").unwrap();
+        }
     }
     let mut members = Members { directory: directory.clone(), programs: programs.clone(), processes, started, ended };
     (0..MEMBERS).for_each(|index| members.start(&listen(index)));
@@ -172,7 +179,11 @@ fn calls_during<T>(
         report.add(Report::decode(&*written).unwrap());
     }
     let missed = alarm::missed(&directory);
-    let audit_errors = url.map_or(0, |url| members.audit(case, url));
+    let mut audit_errors = 0;
+    if directory.join(LIVE).exists() {
+        audit_errors += audit_live(case, &directory, &report, programs.len());
+    }
+    audit_errors += url.map_or(0, |url| members.audit(case, url));
     let excused = [(OLD, OLD), (OLD, PROTOCOL), (PROTOCOL, OLD)];
     let is_excused = |call: &Unanswered| members.between(call).is_some_and(|pair| excused.contains(&pair));
     report.failed.extend(report.unanswered.extract_if(.., |call| !is_excused(call)).map(|call| call.what));
@@ -209,6 +220,18 @@ fn calls_during<T>(
     assert!(report.unanswered.len() <= CALLERS.max(report.answered as usize / 1_000), "{case}: too many got no answer");
     assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");
     (report, changed)
+}
+
+/// Prints the results of the load of [`live`], and returns the number of errors.
+fn audit_live(case: &str, directory: &Path, report: &Report, builds: usize) -> u64 {
+    row(case, "write-behind changes, each with a live message", report.written_behind, "");
+    row(case, "runs of series", report.series_runs, "");
+    row(case, "lost, duplicated or reordered changes, live messages and runs", report.violations.len(), "0");
+    for violation in report.violations.iter().take(10) {
+        println!("{violation}");
+    }
+    assert!(report.written_behind > 0, "{case}: no change was written behind");
+    report.violations.len() as u64 + live::audit_singletons(case, directory, builds)
 }
 
 fn quantile(times: &mut [f64], part: f64) -> f64 {
@@ -318,7 +341,8 @@ fn main() {
                     member::run(directory.as_ref(), "127.0.0.1:0", false, seeds).await
                 }
                 ["protocol"] => say(PROTOCOL),
-                ["structs"] => say(structs::IS_SUPPORTED),
+                [STRUCTS] => say(structs::IS_SUPPORTED),
+                [LIVE] => say(live::IS_SUPPORTED),
                 [directory, "client", client, clients, callers, ref seeds @ ..] => {
                     client::run(directory.as_ref(), number(client), number(clients), number(callers), seeds).await;
                 }

@@ -11,9 +11,9 @@ use gristmill::{
 };
 use gristmill_benches::{say, setting};
 
-use crate::files::{DATABASE, STRUCTS, append};
+use crate::files::{DATABASE, LIVE, STRUCTS, append};
 use crate::node::{config, end_of_input, now};
-use crate::{alarm, structs, version};
+use crate::{alarm, live, structs, version};
 
 /// One in this many grains persists each increment in the shared storage backend. The others save their sum when they
 /// deactivate.
@@ -147,6 +147,9 @@ pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&st
     };
     if directory.join(STRUCTS).exists() {
         config = structs::kinds(directory).into_iter().fold(config, |config, kind| config.kind(kind));
+    }
+    if directory.join(LIVE).exists() {
+        config = live::kinds(directory).into_iter().fold(config, |config, kind| config.kind(kind));
     }
     // The restarts also turn the witness on and off, if the builds differ in having it.
     if uses_witness(listen) {

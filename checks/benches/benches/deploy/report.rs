@@ -73,6 +73,13 @@ pub(crate) struct Report {
     /// Calls that were repeated with their idempotency key and got the same answer.
     #[prost(uint64, tag = "12")]
     pub(crate) repeated: u64,
+    #[prost(uint64, tag = "13")]
+    pub(crate) written_behind: u64,
+    #[prost(uint64, tag = "14")]
+    pub(crate) series_runs: u64,
+    /// The broken guarantees of write-behind, live topics and series.
+    #[prost(string, repeated, tag = "15")]
+    pub(crate) violations: Vec<String>,
 }
 
 impl Report {
@@ -100,6 +107,9 @@ impl Report {
         self.reminders += other.reminders;
         self.unsure += other.unsure;
         self.repeated += other.repeated;
+        self.written_behind += other.written_behind;
+        self.series_runs += other.series_runs;
+        self.violations.extend(other.violations);
     }
 
     pub(crate) fn note(&mut self, answer: Answer) {

@@ -1,0 +1,28 @@
+//! Replaces `live.rs` in the builds before 0.1.3, which lack its features.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use gristmill::{ClusterContext, Kind};
+use tokio::task::JoinHandle;
+
+use crate::report::Report;
+
+pub(crate) const IS_SUPPORTED: bool = false;
+
+pub(crate) fn kinds(_: &Path) -> Vec<Kind> {
+    unreachable!("this build has no live grains")
+}
+
+pub(crate) fn spawn(_: &ClusterContext, _: u64, _: &Arc<AtomicBool>) -> Vec<JoinHandle<Report>> {
+    unreachable!("this build has no live grains")
+}
+
+pub(crate) fn await_singletons(_: &Path) {
+    unreachable!("this build has no singletons")
+}
+
+pub(crate) fn audit_singletons(_: &str, _: &Path, _: usize) -> u64 {
+    unreachable!("this build has no singletons")
+}
