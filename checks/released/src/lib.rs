@@ -133,3 +133,21 @@ mod pages_0_1_2 {
     #[doc = include_str!("../0.1.2/docs/macro.md")]
     struct Macro;
 }
+
+#[cfg(doctest)]
+mod pages_0_1_3 {
+    #[doc = include_str!("../0.1.3/docs/guide/grpc.md")]
+    struct Grpc;
+    #[doc = include_str!("../0.1.3/docs/guide/live.md")]
+    struct Live;
+    #[doc = include_str!("../0.1.3/docs/guide/placement.md")]
+    struct Placement;
+    #[doc = include_str!("../0.1.3/docs/guide/scheduling.md")]
+    struct Scheduling;
+    #[doc = include_str!("../0.1.3/docs/guide/streams.md")]
+    struct Streams;
+    #[doc = include_str!("../0.1.3/docs/guide/topics.md")]
+    struct Topics;
+    #[doc = include_str!("../0.1.3/docs/guide/transactions.md")]
+    struct Transactions;
+}
