@@ -48,7 +48,6 @@ mod message;
 mod node;
 mod processes;
 pub mod provider;
-pub mod simulation;
 pub mod storage;
 #[cfg(feature = "simulate")]
 #[doc(hidden)]
@@ -63,6 +62,8 @@ pub use cluster::{TestCluster, TestClusterBuilder};
 #[cfg(feature = "contract")]
 pub use contract::{ContractCheck, assert_contract};
 pub use grain::{Probe, TestGrain};
+#[doc(inline)]
+pub use gristmill_simulator as simulation;
 pub use message::{Add, Fail, Forward, Panic, Said, Say, Stop, Total, Wait};
 pub use node::TestNode;
 pub use processes::ProcessCluster;

@@ -44,7 +44,7 @@ fn every_planted_defect_is_found() {
 
 #[test]
 fn every_rule_has_a_defect() {
-    let module = include_str!("../../../../testkit/src/simulation/transactions.rs");
+    let module = include_str!("../../../../simulator/src/transactions.rs");
     let rules = module.lines().filter_map(|line| line.strip_prefix("//! | ")?.split(' ').next()).skip(2);
     assert_eq!(rules.collect::<BTreeSet<_>>(), Defect::PLANTED.iter().map(|(_, rule)| *rule).collect());
 }

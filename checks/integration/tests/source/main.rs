@@ -16,6 +16,7 @@ use syn::Attribute;
 const LIBRARIES: &[&str] = &[
     "messages",
     "core",
+    "simulator",
     "transport",
     "storage",
     "macros",

@@ -27,7 +27,7 @@ fn package_of(file: &Path, schema: &[SourceFile]) -> String {
 
 /// The files that may declare prost types. The messages of the test kit are those of its sample grains.
 fn library_files() -> Vec<SourceFile> {
-    let libraries = LIBRARIES.iter().filter(|name| **name != "testkit");
+    let libraries = LIBRARIES.iter().filter(|name| !["simulator", "testkit"].contains(name));
     let files = libraries.flat_map(|name| read_files(format!("{name}/src"), "rs"));
     let is_test = |file: &SourceFile| file.path.with_extension("").iter().any(|part| part == "tests");
     files.filter(|file| file.text.contains("prost") && !is_test(file)).collect()
