@@ -3,10 +3,10 @@
 //! The [`actor`] drives [`gristmill_core::topic::live`]. Messages reach it through the [`outbox`] of their node, and
 //! leave it in a [`delivery`] to a grain, or through the feed of a node with streams.
 //!
-//! It has the identity of the untyped topic through which older versions reach the streams, and serves their requests
-//! too. So a topic has one order, whichever version hosts it.
+//! [`compat`] lets it share a cluster with members of version 0.1.2.
 
 mod actor;
+pub(super) mod compat;
 mod delivery;
 #[cfg(feature = "serde")]
 mod feed;
@@ -15,6 +15,8 @@ pub(super) mod protocol;
 #[cfg(feature = "serde")]
 pub(super) mod reader;
 pub(super) mod sender;
+#[cfg(feature = "serde")]
+mod sink;
 mod sleepers;
 pub(super) mod subscribers;
 

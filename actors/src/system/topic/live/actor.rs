@@ -5,30 +5,25 @@ use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use gristmill_core::request::NotDeliveredReason;
-use gristmill_core::topic::live::{Batch, LiveTopic, Publication, Read, TICK};
+use gristmill_core::topic::live::{Batch, LiveTopic, Read, TICK};
 use gristmill_core::topic::log::Subscription;
-use gristmill_core::topic::{PublishReceipt, Subscriber};
-use gristmill_messages::cluster::{
-    PubSubBatchTransport, PublicationsResponse, PublishResponse, SubscribeResponse, UnsubscribeResponse,
-};
 use gristmill_messages::{MemberId, TopologyVersion};
 use gristmill_storage::internal::random;
-use prost::Message;
+use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::protocol::{CLOSE, DELETED, PUBLISH, READ, REMOVE, REPORT, STORED, SUBSCRIBE, name_of};
+use super::protocol::{CLOSE, DELETED, PUBLISH, READ, REMOVE, REPORT, STORED, SUBSCRIBE, decode_copy, name_of};
 use super::sleepers::Sleepers;
-use super::{delivery, subscribers};
-use crate::call::{Call, ErrorCode, GrainError, Reply};
+use super::{compat, delivery, subscribers};
+use crate::call::{Call, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall};
 use crate::node::Block;
 use crate::node::topics::work::{TopicWork, WorkGuard};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
 use crate::system::topic::protocol::max_call_bytes;
-use crate::system::topic::untyped::{TopicRequest, subscribed_members};
+use crate::system::topic::untyped::TopicRequest;
 use crate::system::topic::{CONFIG, handover};
 
 /// The number of ticks without a call after which an idle topic is deactivated.
@@ -87,12 +82,10 @@ impl Actor for LiveActor {
         context: Arc<GrainContext>,
     ) -> Result<LiveState, ActorProcessingErr> {
         let (snapshot, members) =
-            tokio::join!(handover::take(&context, SNAPSHOT_TIMEOUT), subscribed_members(&context));
+            tokio::join!(handover::take(&context, SNAPSHOT_TIMEOUT), compat::subscribed_members(&context));
         let mut topic = snapshot.map_or_else(|| LiveTopic::new(random()), LiveTopic::restore);
         for member in members {
-            if let Subscriber::Member(member) = member {
-                topic.subscribe_node(member.to_string());
-            }
+            topic.subscribe_node(member);
         }
 
         let mut ticks = Timer::default();
@@ -193,43 +186,9 @@ impl LiveState {
             REMOVE => self.topic.remove_grain(&call.decode_unnamed()?),
             STORED => self.topic.subscription_stored(&call.decode_unnamed()?),
             DELETED => self.topic.subscription_deleted(&call.decode_unnamed()?),
-            _ => return self.apply_untyped(TopicRequest::read(call)?),
+            _ => return compat::serve(&mut self.topic, TopicRequest::read(call)?),
         }
         Reply::empty()
-    }
-
-    fn apply_untyped(&mut self, request: TopicRequest) -> Result<Reply, GrainError> {
-        let receipt = PublishResponse::from(&PublishReceipt::default());
-        match request {
-            TopicRequest::Subscribe(Subscriber::Member(node)) => {
-                self.topic.subscribe_node(node.to_string());
-                Reply::message(&SubscribeResponse {})
-            }
-            TopicRequest::Unsubscribe(Subscriber::Member(node)) => {
-                self.topic.unsubscribe_node(&node.to_string());
-                Reply::message(&UnsubscribeResponse {})
-            }
-            TopicRequest::Subscribe(Subscriber::Grain(_)) | TopicRequest::Unsubscribe(Subscriber::Grain(_)) => {
-                Err(GrainError::new(ErrorCode::InvalidArgument, "this name is reserved for a typed topic"))
-            }
-            TopicRequest::Publish(batch) => {
-                self.append_untyped(&batch)?;
-                Reply::message(&receipt)
-            }
-            TopicRequest::PublishMany(batches) => {
-                for batch in batches {
-                    self.append_untyped(&batch)?;
-                }
-                Reply::message(&PublicationsResponse { last: Some(receipt), taken: Vec::new() })
-            }
-        }
-    }
-
-    fn append_untyped(&mut self, batch: &[u8]) -> Result<(), GrainError> {
-        let PubSubBatchTransport { envelopes, .. } = decode_copy(batch)?;
-        let publication = |json| Publication { json, context: Bytes::new(), is_for_streams_only: true };
-        self.topic.append(envelopes.into_iter().map(|envelope| publication(envelope.message_data)).collect());
-        Ok(())
     }
 
     fn tick(&mut self) {
@@ -279,10 +238,4 @@ impl LiveState {
             self.context.spawn(async move { drop(myself.cast(LiveMessage::Loaded(loading.await, work))) });
         }
     }
-}
-
-/// Copies the data, so that a message in memory does not keep the buffer of a connection alive.
-fn decode_copy<M: Message + Default>(data: &[u8]) -> Result<M, GrainError> {
-    M::decode(Bytes::copy_from_slice(data))
-        .map_err(|error| GrainError::new(ErrorCode::InvalidArgument, error.to_string()))
 }

@@ -3,18 +3,17 @@
 
 use gristmill_core::topic::live::{Delivery, Loss};
 use gristmill_core::topic::log::Outcome;
-use gristmill_core::topic::{DeliveryStatus, Subscriber};
 use gristmill_messages::logging;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
+use super::compat;
 use super::protocol::{self, REPORT};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::work::TopicWork;
 use crate::system::topic::handlers::{DELIVERY_TIMEOUT, call_handlers};
-use crate::system::topic::protocol::{json_batch, typed};
-use crate::system::topic::untyped;
+use crate::system::topic::protocol::typed;
 use crate::telemetry::warn_throttled;
 
 pub(super) fn spawn(cluster: ClusterContext, topic: String, delivery: Delivery) {
@@ -56,22 +55,6 @@ async fn send(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Vec
         Some(subscription) => {
             call_handlers(cluster, &subscription.grain, &delivery.calls(&typed(topic), subscription)).await
         }
-        None => vec![send_to_node(cluster, topic, delivery).await; delivery.messages.len()],
-    }
-}
-
-async fn send_to_node(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Outcome {
-    let Ok(node) = delivery.node().parse() else { return Outcome::Unreached("an invalid node id".into()) };
-    // A client connects only once it has noticed the move.
-    if !untyped::is_reachable(cluster, node) {
-        return Outcome::Early;
-    }
-
-    let batch = vec![json_batch(delivery.messages.iter().map(|message| &message.json)).into()];
-    let accepted = untyped::deliver(cluster, &Subscriber::Member(node), &protocol::grain(topic).identity, batch).await;
-    match accepted.status {
-        DeliveryStatus::Delivered => Outcome::Handled,
-        DeliveryStatus::NoLongerReachable => Outcome::Early,
-        status => Outcome::Unanswered(format!("{status:?}")),
+        None => vec![compat::deliver(cluster, topic, delivery).await; delivery.messages.len()],
     }
 }

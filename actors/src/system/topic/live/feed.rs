@@ -14,22 +14,19 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::protocol::{self, CLOSE, READ, is_from_older_member};
+use super::compat::fallback::Fallback;
+use super::protocol::{self, CLOSE, READ};
+use super::sink::Sink;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::LIVE_TOPICS;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::feed::Feed;
 use crate::request::GrainRef;
-use crate::system::topic::untyped::{Receiver, log_missed};
 
 /// The topic answers a read at its next tick at the latest.
 const READ_TIMEOUT: Duration = TICK.saturating_mul(2);
 
 const BACKOFF: Duration = Duration::from_millis(50);
-
-/// How often a quiet feed checks whether an older member still hosts its topic.
-const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The streams of grains may take three quarters of a window, and long polls half of the rest.
 const WINDOW_PER_LONG_POLL: usize = 8;
@@ -38,14 +35,10 @@ const WINDOW_PER_LONG_POLL: usize = 8;
 pub(super) struct FeedTask {
     /// The instance whose table has the feed.
     node: Arc<Node>,
-    topic: String,
     grain: GrainRef,
-    feed: Arc<Feed>,
+    sink: Sink,
     read: Read,
-    /// Set while an older member hosts the topic.
-    untyped: Option<Receiver>,
-    /// The misses of that subscription that were passed on.
-    untyped_missed: u64,
+    fallback: Fallback,
 }
 
 /// An entry in the table of sleeping feeds.
@@ -59,13 +52,14 @@ impl FeedTask {
     pub(super) fn new(node: Arc<Node>, topic: &str, feed: Arc<Feed>) -> Self {
         let grain = ClusterContext::new(Arc::clone(&node)).grain(protocol::grain(topic)).idempotent();
         let read = Read { reader: random(), ..Read::default() };
-        Self { node, topic: topic.into(), grain, feed, read, untyped: None, untyped_missed: 0 }
+        let sink = Sink { cluster: grain.cluster().clone(), topic: topic.into(), feed };
+        Self { node, grain, sink, read, fallback: Fallback::default() }
     }
 
     pub(super) async fn run(mut self) {
-        let unused = self.feed.unused.clone();
+        let unused = self.sink.feed.unused.clone();
         if unused.run_until_cancelled(self.read_in_each_instance()).await.is_none() {
-            self.untyped = None;
+            self.fallback.unsubscribe();
             // Otherwise the lease expires.
             let close = self.grain.request_encoded(CLOSE, self.read.reader.encode_to_vec().into());
             self.grain.cluster().node().end_of_streams.run_until_cancelled(close).await;
@@ -89,7 +83,7 @@ impl FeedTask {
         loop {
             let result = self.read_next().await;
             let has_failed = result.is_err();
-            let is_first = self.feed.opened.set(result).is_ok();
+            let is_first = self.sink.feed.opened.set(result).is_ok();
             if has_failed && is_first {
                 return;
             }
@@ -100,9 +94,8 @@ impl FeedTask {
     }
 
     async fn read_next(&mut self) -> Result<(), RequestError> {
-        let owner = || self.grain.cluster().node().owner(self.grain.identity());
-        if self.untyped.is_some() && !owner().is_some_and(|owner| owner.kinds.contains(LIVE_TOPICS)) {
-            return self.read_untyped().await;
+        if self.fallback.is_needed(&self.grain) {
+            return self.fallback.read(&self.sink).await;
         }
 
         let node = Arc::clone(self.grain.cluster().node());
@@ -124,14 +117,13 @@ impl FeedTask {
     }
 
     async fn read_once(&mut self) -> Result<(), RequestError> {
-        self.read.replaces = self.untyped.is_some().then(|| self.grain.cluster().id().to_string());
-        let limit = if self.feed.opened.initialized() { READ_TIMEOUT } else { self.node.config.request_timeout };
+        self.read.replaces = self.fallback.is_subscribed().then(|| self.grain.cluster().id().to_string());
+        let limit = if self.sink.feed.opened.initialized() { READ_TIMEOUT } else { self.node.config.request_timeout };
         let reply = self.grain.clone().deadline(limit).request_encoded(READ, self.read.encode_to_vec().into()).await;
-        self.forward_untyped(Vec::new());
+        self.fallback.forward(Vec::new(), &self.sink);
         match reply {
             Ok(reply) => self.forward(&reply.data),
-            Err(error) if is_from_older_member(&error) && self.untyped.is_none() => self.subscribe_untyped().await,
-            Err(error) => Err(error),
+            Err(error) => self.fallback.recover(error, &mut self.read, &self.sink).await,
         }
     }
 
@@ -139,65 +131,20 @@ impl FeedTask {
         // A copy, so that a message in memory does not keep the buffer of a connection alive.
         let Messages { position, messages, missed } = Messages::decode(Bytes::copy_from_slice(reply))
             .map_err(|error| RequestError::UnexpectedReply { expected: READ.into(), problem: error.to_string() })?;
-        if self.untyped.take().is_some() {
-            self.miss(1, "an older member, which reports no losses, has hosted the topic");
-        }
-        self.miss(missed, "a member has failed, all have stopped, or this node or a publisher could not keep up");
+        self.fallback.end(&self.sink);
+        self.sink.miss(missed, "a member has failed, all have stopped, or this node or a publisher could not keep up");
         self.read.advance(position);
-        self.push(messages);
+        self.sink.push(messages);
         Ok(())
-    }
-
-    async fn subscribe_untyped(&mut self) -> Result<(), RequestError> {
-        self.untyped = Some(Receiver::subscribe(self.grain.cluster(), self.grain.identity().identity.clone()).await?);
-        self.untyped_missed = 0;
-        if !self.read.positions.is_empty() {
-            self.read.positions.clear();
-            self.miss(1, "the topic has moved to an older member");
-        }
-        Ok(())
-    }
-
-    async fn read_untyped(&mut self) -> Result<(), RequestError> {
-        if let Some(untyped) = &mut self.untyped
-            && let Ok(first) = timeout(UPGRADE_INTERVAL, untyped.messages.recv()).await
-        {
-            self.forward_untyped(vec![first.ok_or(RequestError::NotRunning)?.data]);
-        }
-        Ok(())
-    }
-
-    /// Passes on these messages, and all that the untyped subscription has buffered.
-    fn forward_untyped(&mut self, mut messages: Vec<Bytes>) {
-        let Some(untyped) = &mut self.untyped else { return };
-        while let Ok(message) = untyped.messages.try_recv() {
-            messages.push(message.data);
-        }
-        let missed = untyped.missed() - self.untyped_missed;
-        self.untyped_missed += missed;
-        self.feed.record_missed(missed);
-        self.push(messages);
-    }
-
-    fn push(&self, messages: Vec<Bytes>) {
-        let dropped = self.feed.push(messages);
-        log_missed(self.grain.cluster().node(), &self.topic, dropped, "its reader is too slow");
-    }
-
-    fn miss(&self, count: u64, cause: &str) {
-        if count > 0 {
-            self.feed.record_missed(count);
-            log_missed(self.grain.cluster().node(), &self.topic, count, cause);
-        }
     }
 }
 
 impl Drop for FeedTask {
     fn drop(&mut self) {
-        self.node.topics.feeds.remove_if(&self.topic, |_, feed| Arc::ptr_eq(feed, &self.feed));
+        self.node.topics.feeds.remove_if(&self.sink.topic, |_, feed| Arc::ptr_eq(feed, &self.sink.feed));
         // Fails if it has been opened.
-        drop(self.feed.opened.set(Err(RequestError::NotRunning)));
-        self.feed.close();
+        drop(self.sink.feed.opened.set(Err(RequestError::NotRunning)));
+        self.sink.feed.close();
     }
 }
 

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use gristmill_core::topic::live::Publication;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
+use super::compat;
 use super::sender::{BACKOFF, Sender, lost_with_member};
 use crate::call::request_error::RequestError;
 use crate::grain::GrainContext;
@@ -20,17 +21,12 @@ use crate::node::context::ClusterContext;
 use crate::node::topics::outbox::{Outbox, Queue, Queued, STALL_TIMEOUT, Source};
 use crate::node::topics::work::{TopicWork, WorkGuard};
 use crate::persistence::{CommitStatus, OpenTurn};
-use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 use crate::system::topic::protocol::max_call_bytes;
 use crate::telemetry::warn_throttled;
 
 /// How long an empty queue is kept. It is well within the time for which the topic remembers a publisher.
 const LINGER: Duration = Duration::from_secs(10);
-
-/// The head start of a message that goes through the stored topic.
-#[cfg(feature = "serde")]
-const UPGRADE_PAUSE: Duration = Duration::from_millis(500);
 
 /// A reader takes the batches of this many publishers at once, so that it keeps up with them.
 const BATCHES_PER_READ: usize = 8;
@@ -61,14 +57,6 @@ struct SendTask {
     has_queue: bool,
 }
 
-/// Delays the direct messages, so that at the end of an upgrade they do not overtake one in the stored topic's inbox.
-#[cfg(feature = "serde")]
-pub(crate) fn pause(node: &Node, topic: &str) {
-    if super::protocol::is_valid_name(topic) {
-        *lock(&node.topics.outbox.paused_until) = Some(deadline_in(UPGRADE_PAUSE));
-    }
-}
-
 impl Route {
     pub(crate) fn push(self, node: &Arc<Node>, topic: &str, message: Publication, source: Source) {
         let deadline = deadline_in(node.config.request_timeout);
@@ -90,13 +78,6 @@ impl Route {
             CommitStatus::Confirmed => self.push(&node, &topic, message, source),
             CommitStatus::InDoubt => self.change_queue(&node, &topic, |queue| queue.lost += 1),
         });
-    }
-
-    pub(crate) async fn resumed(self, node: &Node) {
-        let paused_until = *lock(&self.outbox(node).paused_until);
-        if let Some(end) = paused_until.filter(|end| *end > Instant::now()) {
-            sleep_until(end).await;
-        }
     }
 
     fn change_queue(self, node: &Arc<Node>, topic: &str, change: impl FnOnce(&mut Queue)) {
@@ -142,7 +123,7 @@ impl SendTask {
 
     async fn run(mut self, changed: Arc<Notify>) {
         while self.has_queue {
-            self.route.resumed(&self.node).await;
+            compat::resumed(self.route.outbox(&self.node)).await;
             self.refill();
             if !self.batch.is_empty() || self.has_unreported_loss {
                 self.send().await;

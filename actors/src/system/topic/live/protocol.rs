@@ -1,18 +1,14 @@
-//! The identity and the methods of a live topic, and when they may be used.
+//! The identity and the methods of a live topic.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use gristmill_core::Member;
 use gristmill_core::topic::live::Context;
 use gristmill_messages::ClusterIdentity;
-use prost::Message as _;
+use prost::Message;
 
-use crate::call::ErrorCode;
-use crate::call::request_error::RequestError;
-use crate::call::reserved::{LIVE_TOPIC_PREFIX, LIVE_TOPICS, TOPIC_KIND};
-use crate::node::Node;
+use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND};
+use crate::call::{ErrorCode, GrainError};
 
 /// Takes a `Batch`, and returns the number of messages that it has dropped.
 pub(super) const PUBLISH: &str = "publish";
@@ -43,29 +39,12 @@ pub(super) fn is_valid_name(topic: &str) -> bool {
     TOPIC_KIND.len() + LIVE_TOPIC_PREFIX.len() + topic.len() <= ClusterIdentity::MAX_BYTES && !topic.contains('\0')
 }
 
-/// Whether messages may bypass the stored topic. That one also reports an invalid name.
-pub(crate) fn is_supported(node: &Node, topic: &str) -> bool {
-    if !is_valid_name(topic) {
-        return false;
-    }
-    let view = node.view.load();
-    let hash = view.topology().hash().get();
-    if node.topics.supported_in.load(Ordering::Relaxed) == hash {
-        return true;
-    }
-    let is_older = |member: &Member| member.kinds.contains(TOPIC_KIND) && !member.kinds.contains(LIVE_TOPICS);
-    if view.topology().members().iter().any(is_older) {
-        return false;
-    }
-    node.topics.supported_in.store(hash, Ordering::Relaxed);
-    true
-}
-
-/// Whether a member that does not know these methods has answered.
-pub(super) fn is_from_older_member(error: &RequestError) -> bool {
-    matches!(error, RequestError::Rejected(error) if error.code == ErrorCode::Unimplemented)
-}
-
 pub(crate) fn encode_context(metadata: BTreeMap<String, String>, trace: String) -> Bytes {
     Context { metadata, trace }.encode_to_vec().into()
+}
+
+/// Copies the data, so that a message in memory does not keep the buffer of a connection alive.
+pub(super) fn decode_copy<M: Message + Default>(data: &[u8]) -> Result<M, GrainError> {
+    M::decode(Bytes::copy_from_slice(data))
+        .map_err(|error| GrainError::new(ErrorCode::InvalidArgument, error.to_string()))
 }

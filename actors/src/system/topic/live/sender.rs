@@ -3,23 +3,18 @@
 use std::time::Duration;
 
 use gristmill_core::topic::live::{Publication, Publisher, TICK};
-use gristmill_core::topic::log::Publish;
 use gristmill_storage::internal::random;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
-use super::protocol::{self, PUBLISH, is_from_older_member};
+use super::compat;
+use super::protocol::{self, PUBLISH};
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
 use crate::runtime::timer::deadline_in;
-use crate::system::topic::protocol::{enqueue, json_batch};
-use crate::system::topic::untyped;
 
 pub(super) const BACKOFF: Duration = Duration::from_millis(50);
-
-/// The number of messages in a batch for an older member. They must fit into the buffer of a stream.
-const OLDER_BATCH: usize = 256;
 
 /// Less than the time for which a topic remembers a silent publisher.
 const REGISTRATION_LIFETIME: Duration = TICK.saturating_mul(4);
@@ -61,8 +56,8 @@ impl Sender {
                 Ok(reply) => return Ok(reply.data.decode::<u32>().unwrap_or_default() as usize),
                 Err(error) => error,
             };
-            if is_from_older_member(&error) {
-                return self.send_to_older_member(&batch.messages).await;
+            if compat::is_from_older_member(&error) {
+                return compat::publish(&self.grain, &mut self.publisher, &batch.messages).await;
             }
             if !error.may_have_run() {
                 let is_unknown = self.publisher.is_in_doubt() && error != RequestError::NotRunning;
@@ -80,28 +75,6 @@ impl Sender {
             sleep(BACKOFF).await;
             batch = self.publisher.batch(batch.messages);
         }
-    }
-
-    /// The topic has moved in a rollback while these messages were queued. They lose their metadata.
-    async fn send_to_older_member(&mut self, messages: &[Publication]) -> Result<usize, RequestError> {
-        if self.publisher.is_in_doubt() {
-            return Ok(messages.len());
-        }
-        self.publisher.unanswered(messages.len());
-
-        let cluster = self.grain.cluster();
-        let identity = self.grain.identity();
-        let runs = messages.chunk_by(|one, next| one.is_for_streams_only == next.is_for_streams_only);
-        for batch in runs.flat_map(|run| run.chunks(OLDER_BATCH)) {
-            let json = batch.iter().map(|message| &message.json);
-            if batch.iter().all(|message| message.is_for_streams_only) {
-                untyped::publisher::publish(cluster, identity.identity.clone(), json_batch(json)).await?;
-            } else {
-                let request = Publish { messages: json.cloned().collect(), is_durable: false };
-                enqueue(cluster, protocol::name_of(identity).unwrap_or_default(), &request, random()).await?;
-            }
-        }
-        Ok(0)
     }
 }
 

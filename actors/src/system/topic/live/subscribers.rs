@@ -12,9 +12,11 @@ use prost::Message;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::protocol::{self, DELETED, STORED, is_from_older_member};
+use super::compat::is_from_older_member;
+use super::protocol::{self, DELETED, STORED};
+use crate::call::GrainError;
+#[cfg(feature = "serde")]
 use crate::call::request_error::RequestError;
-use crate::call::{ErrorCode, GrainError};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::system::topic::protocol::{SUBSCRIBE, SUBSCRIPTIONS, SubscriptionChange, typed};
@@ -92,7 +94,7 @@ async fn ask_stored_topic(cluster: &ClusterContext, topic: ClusterIdentity) -> R
         return Ok(Vec::new());
     }
     match cluster.grain(topic).idempotent().request_encoded(SUBSCRIPTIONS, Bytes::new()).await {
-        Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => Ok(Vec::new()),
+        Err(error) if is_from_older_member(&error) => Ok(Vec::new()),
         reply => Ok(reply?.data.decode::<Subscriptions>().map_err(GrainError::internal)?.subscriptions),
     }
 }

@@ -21,7 +21,7 @@ use crate::call::json::Value;
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::runtime::timer::deadline_in;
-use crate::system::topic::live::outbox::Route;
+use crate::system::topic::live::compat;
 use crate::system::topic::live::sender::{Sender, lost_with_member};
 use crate::telemetry::warn_throttled;
 
@@ -294,7 +294,7 @@ async fn send_live(
     policy: OnFailure,
 ) -> Result<(), RequestError> {
     let node = cluster.node();
-    Route::Direct.resumed(node).await;
+    compat::resumed(&node.topics.outbox).await;
     let messages = messages.into_iter().map(|json| Publication { json, ..Publication::default() }).collect();
     let in_doubt = sender.send(messages, deadline_in(node.config.request_timeout)).await?;
     // No retry can help, and the readers are told. It is as if the topic had failed just after its answer.

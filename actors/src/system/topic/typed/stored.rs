@@ -26,8 +26,9 @@ use crate::persistence::effects::wake;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 use crate::system::topic::CONFIG;
+use crate::system::topic::live::compat::is_supported;
 use crate::system::topic::live::outbox::Route;
-use crate::system::topic::live::protocol::{encode_context, is_supported};
+use crate::system::topic::live::protocol::encode_context;
 use crate::system::topic::live::subscribers;
 use crate::system::topic::protocol::{
     ENQUEUE, FULL, PUBLISH, SUBSCRIBE, SUBSCRIBERS, SUBSCRIPTIONS, SubscriptionChange, UNSUBSCRIBE,

@@ -29,8 +29,9 @@ use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::outbox::Source;
 use crate::request;
-use crate::system::topic::live::outbox::{self, Route};
-use crate::system::topic::live::protocol::{encode_context, is_supported};
+use crate::system::topic::live::compat::{is_supported, pause_outbox};
+use crate::system::topic::live::outbox::Route;
+use crate::system::topic::live::protocol::encode_context;
 use crate::system::topic::live::reader::Reader;
 use crate::system::topic::live::subscribers;
 use crate::system::topic::protocol::{self, PUBLISH, SubscriptionChange, UNSUBSCRIBE, enqueue};
@@ -185,7 +186,7 @@ impl<M> Topic<M> {
     ) -> Result<(), RequestError> {
         let result = enqueue(cluster, &self.name, &Publish { messages, is_durable: self.is_durable }, key).await;
         if !self.is_durable {
-            outbox::pause(cluster.node(), &self.name);
+            pause_outbox(cluster.node(), &self.name);
         }
         result
     }
@@ -252,7 +253,7 @@ impl<G> Turn<G> {
             return;
         }
         if !topic.is_durable {
-            outbox::pause(node, &topic.name);
+            pause_outbox(node, &topic.name);
         }
         let request = |message| Publish { messages: vec![message], is_durable: topic.is_durable };
         self.send(self.call(topic, PUBLISH, encode(message).map(request)));
