@@ -10,6 +10,7 @@ pub(super) mod compat;
 mod delivery;
 #[cfg(feature = "serde")]
 mod feed;
+mod input;
 pub(super) mod outbox;
 pub(super) mod protocol;
 #[cfg(feature = "serde")]

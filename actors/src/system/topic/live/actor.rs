@@ -6,24 +6,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::request::NotDeliveredReason;
-use gristmill_core::topic::live::{Batch, LiveTopic, Read, TICK};
+use gristmill_core::topic::live::{LiveTopic, Read, TICK};
 use gristmill_core::topic::log::Subscription;
 use gristmill_messages::{MemberId, TopologyVersion};
 use gristmill_storage::internal::random;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::protocol::{CLOSE, DELETED, PUBLISH, READ, REMOVE, REPORT, STORED, SUBSCRIBE, decode_copy, name_of};
+use super::input::Input;
+use super::protocol::name_of;
 use super::sleepers::Sleepers;
 use super::{compat, delivery, subscribers};
-use crate::call::{Call, GrainError, Reply};
+use crate::call::{Call, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall};
 use crate::node::Block;
 use crate::node::topics::work::{TopicWork, WorkGuard};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
 use crate::system::topic::protocol::max_call_bytes;
-use crate::system::topic::untyped::TopicRequest;
 use crate::system::topic::{CONFIG, handover};
 
 /// The number of ticks without a call after which an idle topic is deactivated.
@@ -155,40 +155,40 @@ impl LiveState {
 
     fn handle_call(&mut self, myself: &ActorRef<LiveMessage>, call: &Call<'_>, answer: Answer) {
         self.idle_ticks = 0;
-        if call.name() != READ {
-            let result = self.apply(call);
-            // Before the answer, so that a shutdown sees no gap between two deliveries.
-            self.perform_work(myself);
-            answer.send(result);
-            self.answer_reads();
-            return;
-        }
-        match call.decode_unnamed() {
-            Ok(_) if self.reads.len() >= CONFIG.max_subscribers => answer.refuse(NotDeliveredReason::Overloaded),
-            Ok(read) => self.answer_or_keep(WaitingRead { read, answer, is_due: false }),
-            Err(error) => answer.send(Err(error.into())),
+        match Input::decode(call) {
+            Ok(input) => self.handle_input(myself, input, answer),
+            Err(error) => answer.send(Err(error)),
         }
     }
 
-    fn apply(&mut self, call: &Call<'_>) -> Result<Reply, GrainError> {
-        match call.name() {
-            PUBLISH => {
-                let batch: Batch = decode_copy(&call.data())?;
-                return Reply::message(&self.topic.publish(batch));
-            }
-            CLOSE => {
-                let reader = call.decode_unnamed()?;
+    fn handle_input(&mut self, myself: &ActorRef<LiveMessage>, input: Input, answer: Answer) {
+        let mut reply = Reply::empty();
+        match input {
+            Input::Read(read) => return self.read(read, answer),
+            Input::Publish(batch) => reply = Reply::message(&self.topic.publish(batch)),
+            Input::Close { reader } => {
                 self.reads.remove(&reader);
                 self.topic.remove_reader(reader);
             }
-            REPORT => self.topic.report(&call.decode_unnamed()?),
-            SUBSCRIBE => self.topic.subscribe_grain(call.decode_unnamed()?),
-            REMOVE => self.topic.remove_grain(&call.decode_unnamed()?),
-            STORED => self.topic.subscription_stored(&call.decode_unnamed()?),
-            DELETED => self.topic.subscription_deleted(&call.decode_unnamed()?),
-            _ => return compat::serve(&mut self.topic, TopicRequest::read(call)?),
+            Input::Report(report) => self.topic.report(&report),
+            Input::Subscribe(subscription) => self.topic.subscribe_grain(subscription),
+            Input::Remove(grain) => self.topic.remove_grain(&grain),
+            Input::ConfirmStored(grain) => self.topic.subscription_stored(&grain),
+            Input::ConfirmDeleted(grain) => self.topic.subscription_deleted(&grain),
+            Input::ServeUntyped(request) => reply = compat::serve(&mut self.topic, request),
         }
-        Reply::empty()
+        // Before the answer, so that a shutdown sees no gap between two deliveries.
+        self.perform_work(myself);
+        answer.send(reply);
+        self.answer_reads();
+    }
+
+    fn read(&mut self, read: Read, answer: Answer) {
+        if self.reads.len() >= CONFIG.max_subscribers {
+            answer.refuse(NotDeliveredReason::Overloaded);
+        } else {
+            self.answer_or_keep(WaitingRead { read, answer, is_due: false });
+        }
     }
 
     fn tick(&mut self) {
