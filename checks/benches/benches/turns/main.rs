@@ -45,7 +45,7 @@ mod usage;
 
 use std::sync::LazyLock;
 
-use gristmill_benches::{argument, setting};
+use gristmill_benches::{argument, run, setting};
 use gristmill_support::postgres;
 
 use crate::role::Role;
@@ -55,7 +55,7 @@ static ACCOUNTS: LazyLock<i64> = LazyLock::new(|| setting("GRAINS", 10_000).try_
 
 fn main() {
     if let Some(argument) = argument() {
-        return Role::serve(&argument);
+        return serve(&argument);
     }
     if postgres::programs().is_none() {
         return println!("skipped: PostgreSQL is not installed (apt-get install postgresql)");
@@ -73,6 +73,26 @@ fn main() {
             _ => comparison::run().await,
         }
     });
+}
+
+/// Runs in a child process, until the parent kills it or exits.
+fn serve(argument: &str) {
+    let role = serde_json::from_str(argument).expect("the argument is a role: select measurements with ONLY");
+    // A host shuts down gracefully instead.
+    if !matches!(role, Role::Host { .. }) {
+        std::thread::spawn(|| {
+            std::io::stdin().lines().for_each(drop);
+            std::process::exit(0);
+        });
+    }
+    match role {
+        Role::Plain { url, arrivals, connections } => run(plain::serve(url, arrivals, connections)),
+        Role::Member { url, arrivals, settings } => run(member::serve(url, arrivals, settings)),
+        Role::Topic { url } => run(topic::member::serve(url)),
+        Role::Outbox { url, connections } => run(topic::outbox::serve(url, connections)),
+        Role::Proxy { port, delay } => proxy::serve(port, delay),
+        Role::Host { url, grace } => run(restart::member::serve(url, grace)),
+    }
 }
 
 /// Reads numbers that are separated by commas from an environment variable.

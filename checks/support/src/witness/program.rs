@@ -160,7 +160,7 @@ impl Program {
             ["flush"] => drop(self.in_flight.write().await),
             ["ready"] => self.context.health()?,
             ["slow-sql"] => stress::run_slow_sql(&self.context),
-            ["insert-orders"] => stress::insert_orders(&self.context),
+            ["insert-orders"] => stress::insert_orders(&self.context, DEADLINE),
             ["block", seconds] => stress::block_workers(&self.context, seconds.parse()?),
             ["pause"] => {
                 Command::new("kill").args(["-STOP", &process::id().to_string()]).status()?;

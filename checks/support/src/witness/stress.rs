@@ -14,8 +14,6 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::{interval, sleep};
 
-use super::program::DEADLINE;
-
 pub(crate) const SCHEMA: &str = "CREATE TABLE orders (name TEXT); CREATE TABLE reports (name TEXT)";
 
 const BUSY_TASKS: usize = 100;
@@ -71,12 +69,12 @@ pub(crate) fn run_slow_sql(context: &ClusterContext) {
 }
 
 /// Imports a batch of orders. Meanwhile it inserts 25 orders per second, and counts them as often.
-pub(crate) fn insert_orders(context: &ClusterContext) {
+pub(crate) fn insert_orders(context: &ClusterContext, import_deadline: Duration) {
     const INSERT: &str = "INSERT INTO orders VALUES ($1)";
     const COUNT: &str = "SELECT count(*) FROM orders";
     for number in 0..CLERKS {
         let clerk = ClerkClient::new(context, format!("importer-{number}-{}", context.address()));
-        tokio::spawn(async move { drop(clerk.run_statement(INSERT.into()).deadline(DEADLINE).await) });
+        tokio::spawn(async move { drop(clerk.run_statement(INSERT.into()).deadline(import_deadline).await) });
     }
     call_clerks(context, "auditor", 25, |clerk| async move { drop(clerk.run_query(COUNT.into()).await) });
     call_clerks(context, "seller", 25, |clerk| async move {
