@@ -1,17 +1,19 @@
 //! Checks the imports of the library crates: no cycle among sibling modules at any depth, no import through the crate
-//! root, and only downward imports between the layers of `gristmill`.
+//! root, and only downward imports between the layers of `gristmill`. The rule on cycles also applies to the benchmarks
+//! and to `checks/support`.
 //!
 //! A module may use the items that its ancestors define. Unit tests and documentation links are exempt. Only paths are
 //! checked, so a call of a method that a higher layer adds to a shared type goes unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::read_to_string;
+use std::path::Path;
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{Item, UseTree};
 
-use crate::{LIBRARIES, is_test_only, repository};
+use crate::{LIBRARIES, is_test_only, read_files, repository};
 
 /// The layers of `gristmill`, lowest first.
 const LAYERS: &[&str] =
@@ -28,9 +30,13 @@ struct Crate {
 
 impl Crate {
     fn read(name: &str) -> Self {
-        let sources = repository().join(name).join("src");
+        Self::read_root(&Path::new(name).join("src/lib.rs"))
+    }
+
+    fn read_root(root: &Path) -> Self {
+        let root = repository().join(root);
         Self::parse(&|module| {
-            let file = sources.join(if module.is_empty() { "lib".into() } else { module.join("/") } + ".rs");
+            let file = if module.is_empty() { root.clone() } else { root.with_file_name(module.join("/") + ".rs") };
             read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
         })
     }
@@ -104,7 +110,12 @@ impl Crate {
     }
 
     fn violations(&self) -> Vec<String> {
-        let (mut edges, through_root) = self.imports();
+        let (_, through_root) = self.imports();
+        [self.cycles(), through_root].concat()
+    }
+
+    fn cycles(&self) -> Vec<String> {
+        let (mut edges, _) = self.imports();
         // After sources and sinks are removed, the remaining modules lie on or between cycles.
         loop {
             let before = edges.clone();
@@ -113,7 +124,7 @@ impl Crate {
                 break;
             }
         }
-        edges.iter().map(|(from, to)| format!("cycle: {from} imports {to}")).chain(through_root).collect()
+        edges.iter().map(|(from, to)| format!("cycle: {from} imports {to}")).collect()
     }
 }
 
@@ -165,6 +176,20 @@ fn no_library_crate_has_an_import_cycle() {
         |name| Crate::read(name).violations().into_iter().map(move |violation| format!("{name}: {violation}"));
     let violations: Vec<_> = LIBRARIES.iter().copied().flat_map(in_crate).collect();
     assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn no_benchmark_or_support_module_is_in_a_cycle() {
+    let files = ["checks/benches", "checks/support"].into_iter().flat_map(|folder| read_files(folder, "rs"));
+    let roots: Vec<_> =
+        files.map(|file| file.path).filter(|path| path.ends_with("main.rs") || path.ends_with("lib.rs")).collect();
+    assert!(roots.iter().any(|root| root.ends_with("turns/main.rs")), "{roots:?}");
+
+    let mut cycles = Vec::new();
+    for root in roots {
+        cycles.extend(Crate::read_root(&root).cycles().iter().map(|cycle| format!("{}: {cycle}", root.display())));
+    }
+    assert!(cycles.is_empty(), "{cycles:#?}");
 }
 
 #[test]
