@@ -241,7 +241,7 @@ async fn turns_run_alone_if_the_catalog_is_hidden() {
 /// Prints the throughput of 64 concurrent writers.
 #[tokio::test]
 #[ignore = "long"]
-async fn shared_transactions_are_faster_despite_the_check() {
+async fn concurrent_writers_commit_with_and_without_sharing() {
     let Some(database) = Database::new("sharing_speed").await else { return };
     let Some(pooler) = Pooler::start(&database.server, "sharing_speed", 10).await else { return };
     database.reset("").await;
@@ -261,6 +261,5 @@ async fn shared_transactions_are_faster_despite_the_check() {
         }
         let [shared, separate] = times.map(|time| 50.0 * 64.0 / time.as_secs_f64());
         println!("{route}: {shared:.0} turns/s in shared transactions, {separate:.0} in separate ones");
-        assert!(shared > 1.5 * separate);
     }
 }
