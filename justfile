@@ -15,14 +15,15 @@ fix:
 test *arguments='--workspace':
     cargo test {{ arguments }}
 
-# The long run: random seeds for the given number of minutes, and real processes for as long again.
-explore minutes='60':
-    .ci/explore {{ minutes }}
+# The long run, or parts of it: `just explore 10 simulator`, `just explore --list`.
+explore *arguments:
+    .ci/explore {{ arguments }}
 
 # Runs rolling upgrades and rollbacks from each released version, for the given number of seconds each.
 upgrade seconds='3600':
     .ci/update {{ seconds }}
     WITNESS=stop-first .ci/update {{ seconds }}
+    .ci/update --from 0.1.2 {{ seconds }}
     .ci/update --from 0.1.1 {{ seconds }}
     .ci/update --from 0.1.0 {{ seconds }}
 

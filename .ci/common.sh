@@ -1,9 +1,9 @@
 # shellcheck shell=bash
 # Helpers for the scripts in this directory.
 
-# Where `.ci/setup` installs mdbook, lychee and d2, which Debian lacks.
+# Where `.ci/setup` installs the tools from conda-forge, which Debian lacks.
 # shellcheck disable=SC2034 # used by the scripts that source this file
-BOOK_TOOLS=$(realpath -m "${CARGO_TARGET_DIR:-target}/book-tools")
+CONDA_TOOLS=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools")
 
 fail() {
     echo "error: $*" >&2
@@ -18,6 +18,21 @@ skip() {
 
 # has_run_tests LOG: whether a test has passed. `cargo test` also succeeds if all are ignored or filtered out.
 has_run_tests() { grep -q '^test result: ok. [1-9]' "$1"; }
+
+# ignored_tests REASON: prints the names of the tests with this reason in `#[ignore]`. Fails if there is none, because
+# an empty filter selects all tests.
+#
+# The test harness cannot select tests by their reason, and --list omits it. With --bench it runs no test, and prints
+# `test NAME ... ignored, REASON`.
+ignored_tests() {
+    local ignored
+    ignored=$(cargo test --locked --quiet --workspace --tests -- --bench --format pretty | grep ' ignored, ') ||
+        fail "the tests cannot be listed"
+    if grep -vE ' ignored, (drill|long|needs .*|writes the stored data)$' <<<"$ignored" >&2; then
+        fail "nothing runs these tests: CONTRIBUTING.md lists the reasons for #[ignore]"
+    fi
+    grep " ignored, $1\$" <<<"$ignored" | cut -d ' ' -f 2 || fail "no test is ignored with the reason $1"
+}
 
 # Prints the paths of the libraries that the tests link. A full run saves them, because cargo's lock is taken later.
 built_libraries() {

@@ -1,0 +1,40 @@
+# Calls the scripts in .ci/, which CONTRIBUTING.md describes. actionlint checks this file, but it has not run on GitHub.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 3 * * 1"
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - ${{ github.event_name == 'schedule' && '.ci/explore 10' || '.ci/run' }}
+          - .ci/run advisories
+    runs-on: ubuntu-24.04
+    container:
+      # .ci/setup needs root on Debian. Some tests create network namespaces and mount file systems.
+      image: rust:1.95-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The upgrade and the semver check build released commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      # The checkout belongs to the runner's user.
+      - run: chown -R root .
+      - run: rustup component add clippy rustfmt
+      - run: .ci/setup
+      - run: ${{ matrix.command }}
