@@ -20,3 +20,6 @@ mod assistant;
 mod grains;
 #[path = "assistant/fakes.rs"]
 mod services;
+
+#[path = "tutorial/tests/simulation.rs"]
+mod tutorial;

@@ -1,4 +1,4 @@
-//! The messages between nodes, and newtypes for the ids in them. `tests/generated.rs` generates the messages from
+//! The messages between nodes, and newtypes for the ids in them. `tests/wire/generated.rs` generates the messages from
 //! `proto/`.
 //!
 //! A message from a peer is used only after a `TryFrom` of this crate or of `gristmill-core` has validated it.
