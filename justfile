@@ -11,7 +11,7 @@ fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# Runs the tests without the drills (`just check drills`), or some: `just test -p gristmill-core`.
+# Runs the tests without the drills (`just check drills`), or some: `just test -p gristmill-core-unit`.
 test *arguments='--workspace':
     cargo test {{ arguments }}
 
