@@ -102,7 +102,7 @@ fn idle_streams_of_one_grain_cost_under_10_kb_each() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn idle_streams_of_many_grains_cost_under_10_kb_each() {
     alone(async |context| check_idle_streams(context, STREAMS).await);
 }

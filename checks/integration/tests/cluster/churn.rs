@@ -168,7 +168,7 @@ async fn members_start_at_once_on_a_slow_witness() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn three_members_are_replaced_at_a_time() {
     for has_witness in [true, false] {
         let site = Site::new(has_witness, Timing::lan(), 10);

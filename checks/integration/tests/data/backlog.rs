@@ -62,7 +62,7 @@ impl Cart for Items {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn live_saves_overtake_a_backlog_on_postgres() {
     let Some(server) = Server::shared().await else { return };
     // No pooler: the backend's own connections are the limit.

@@ -222,14 +222,14 @@ fn the_deployment_of_the_guide_works() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn the_stateful_set_of_the_guide_works() {
     on_platform(include_str!("../../../../docs/operations/kubernetes/statefulset.yaml"), deploy);
 }
 
 /// Each pod's name is published only when the pod is ready, and only then does the next pod start.
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn the_first_pod_starts_before_any_name_exists() {
     let manifest = include_str!("../../../../docs/operations/kubernetes/statefulset.yaml")
         .replace("publishNotReadyAddresses: true", "publishNotReadyAddresses: false")

@@ -181,7 +181,7 @@ fn a_killed_cluster_forms_again() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn new_cluster_survives_a_stalled_member() {
     let [oldest, second, third] = cluster(&["--fast"]);
     settle(&[&oldest, &second, &third]);

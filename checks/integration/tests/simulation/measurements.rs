@@ -36,7 +36,7 @@ fn silent_crash_is_detected_in_time() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn stalled_members_evict_no_healthy_member() {
     let config = SimulationConfig::new(128, 1);
     let found = disturbed(&config, &some(&config, 8, Kind::Stall, Duration::from_secs(16)));
@@ -56,7 +56,7 @@ fn one_half_takes_over_after_the_other_is_fenced() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn new_member_requests_each_confirmation_once() {
     let replace = |host| format!("@{}ms leave n{host}\n@{}ms restart n{host}\n", host * 1000, host * 1000 + 700);
     let schedule = (0..20).map(replace).collect::<String>().parse().unwrap();

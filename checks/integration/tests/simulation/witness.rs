@@ -9,7 +9,7 @@ use gristmill_testkit::simulation::{Fault, Host, Kind};
 const LASTING: Duration = Duration::from_secs(100);
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn random_plans_violate_no_rule() {
     for (family, seed) in Family::ALL.into_iter().flat_map(|family| (0..25).map(move |seed| (family, seed))) {
         assert_eq!(Plan::random(family, seed).run(None).err(), None, "{family:?} {seed}");

@@ -151,7 +151,7 @@ async fn distributed_tables_work_behind_a_pooler() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn queries_wait_for_prepared_transactions() {
     let Some(server) = Server::start_with("citus-prepared", "max_prepared_transactions=1").await else { return };
     let target = Target::own(Arc::new(server), "prepared", true).await;

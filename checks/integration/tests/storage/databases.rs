@@ -289,7 +289,7 @@ async fn saves_resume_after_busy_connections_are_blackholed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn saves_resume_after_idle_connections_are_blackholed() {
     let Some(server) = Server::shared().await else { return };
     let (port, silence) = load_balancer(server.port).await;
@@ -305,7 +305,7 @@ async fn saves_resume_after_idle_connections_are_blackholed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn saves_resume_after_a_partly_sent_statement() {
     const LAST: u8 = 0xfe;
     let Some(server) = Server::shared().await else { return };
@@ -352,7 +352,7 @@ async fn proxy_to(server: u16, own: u16) -> JoinHandle<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn a_save_without_a_caller_outlasts_a_failover() {
     let Some(server) = Server::shared().await else { return };
     let port = free_port();

@@ -179,7 +179,7 @@ async fn killed_process_does_not_affect_other_writers() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn kill_during_creation_leaves_no_partial_file() {
     let folder = Folder::new("created");
     for number in 0..100 {

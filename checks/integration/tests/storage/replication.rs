@@ -124,7 +124,7 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
     let Some(primary) = Server::start("demoted").await else { return };
     let standby = primary.standby().await;
@@ -158,7 +158,7 @@ async fn write_expecting_failure(storage: &PostgresStorage, writer: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn connection_limit_holds_while_the_standby_is_down() {
     const LIMIT: usize = 4;
     let Some(primary) = Server::start("away").await else { return };

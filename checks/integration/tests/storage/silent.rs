@@ -100,7 +100,7 @@ async fn commit_cut_anywhere_releases_its_grains() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn cut_behind_a_pool_and_a_pooler_releases_its_grains() {
     let Some(server) = Server::start("cut-pooled").await else { return };
     server.create("cut_pooled", "").await;
@@ -111,7 +111,7 @@ async fn cut_behind_a_pool_and_a_pooler_releases_its_grains() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn cut_on_citus_releases_its_grains() {
     let Some(server) = Server::start("cut-citus").await else { return };
     let port = server.port;
@@ -121,7 +121,7 @@ async fn cut_on_citus_releases_its_grains() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn cut_load_on_citus_releases_its_grain() {
     let Some(server) = Server::shared().await else { return };
     let target = Target::own(server.clone(), "cut_load", true).await;
@@ -139,7 +139,7 @@ async fn cut_load_on_citus_releases_its_grain() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn server_ends_an_idle_transaction_without_any_member() {
     let Some(server) = Server::shared().await else { return };
     server.create("no_survivor", "").await;
@@ -170,7 +170,7 @@ async fn unread_states_do_not_stay_locked() {
 
 /// A Citus coordinator reports the same wait event while it waits for a worker.
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn script_may_wait_for_longer_than_a_commit() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("waiting_script", "").await;
@@ -222,7 +222,7 @@ impl Report for LargeReport {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn unread_query_ends_after_its_deadline() {
     let Some(server) = Server::shared().await else { return };
     let survivor = connect(&server.create("unread_query", "").await).await;
@@ -248,7 +248,7 @@ async fn unread_query_ends_after_its_deadline() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn silent_connection_of_an_external_pool_is_replaced() {
     let Some(server) = Server::shared().await else { return };
     server.create("silent_pool", "").await;
@@ -276,7 +276,7 @@ async fn only_direct_sessions_get_an_idle_timeout() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn slow_link_and_other_programs_keep_their_locks() {
     let Some(server) = Server::shared().await else { return };
     let other = connect(&server.create("slow_link", "").await).await;
@@ -296,7 +296,7 @@ async fn slow_link_and_other_programs_keep_their_locks() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn busy_runtime_commits() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().event_interval(1).build().unwrap();
     runtime.block_on(async {

@@ -65,7 +65,7 @@ async fn no_sqlstate_of_a_statement_is_an_outage() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn errors_of_a_statement_are_no_outage_on_citus() {
     let Some(server) = Server::shared().await else { return };
     let target = Target::own(server, "citus_errors", true).await;
@@ -79,7 +79,7 @@ async fn errors_of_a_statement_are_no_outage_on_citus() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn statement_that_always_ends_its_session_fails() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "ends_session").await;
@@ -90,7 +90,7 @@ async fn statement_that_always_ends_its_session_fails() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn statements_within_their_timeouts_commit() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "slow_in_total").await;
@@ -98,7 +98,7 @@ async fn statements_within_their_timeouts_commit() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn lock_and_shutdown_do_not_count_against_a_statement() {
     let Some(mut server) = Server::start("shutdown").await else { return };
     let storage = connect(&server, "shutdown").await;

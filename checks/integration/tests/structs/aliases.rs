@@ -184,7 +184,7 @@ async fn canary_leaves_300_grains_and_their_index_correct() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn random_histories_end_with_the_values_set_last() {
     let mut random = StdRng::seed_from_u64(1);
     let mut cluster = builder().start().await;

@@ -37,7 +37,7 @@ fn the_younger_of_two_survives_the_older() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn a_lone_member_is_replaced() {
     on_hosts(3, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -61,7 +61,7 @@ fn a_lone_member_is_replaced() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn two_of_five_survive_the_others() {
     on_hosts(6, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -82,7 +82,7 @@ fn two_of_five_survive_the_others() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn without_a_witness_a_pause_causes_no_stale_read() {
     on_hosts(2, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Seeds(2));

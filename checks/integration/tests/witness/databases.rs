@@ -68,7 +68,7 @@ fn a_restart_and_a_failover_pause_no_member() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn a_crash_during_an_outage_pauses_all_until_it_ends() {
     on_hosts(4, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -101,7 +101,7 @@ fn a_crash_during_an_outage_pauses_all_until_it_ends() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn a_member_without_the_database_hands_over_and_returns() {
     on_hosts(2, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -126,7 +126,7 @@ fn a_member_without_the_database_hands_over_and_returns() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn a_copy_of_the_database_gets_its_own_cluster() {
     on_hosts(7, |lab, database| {
         let production = Deployment::new(lab, &[database], Discovery::Witness);

@@ -33,7 +33,7 @@ fn assert_undisturbed(members: &[&Arc<Replica>]) {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn slow_sql_does_not_let_a_new_node_evict_the_members() {
     on_hosts(3, |lab, database| {
         if let Err(why) = lab.filter(3, &[1, 2], "drop") {
@@ -106,7 +106,7 @@ fn members_under_stress_stay_ready_and_answer() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn blocking_steps_evict_no_member_but_a_hang_does() {
     on_hosts(3, |lab, database| {
         let deployment = with_two_workers(lab, database);

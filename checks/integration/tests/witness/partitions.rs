@@ -47,7 +47,7 @@ fn the_larger_side_survives_a_one_way_partition() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn one_side_survives_a_firewall_that_refuses() {
     with_firewall(4, REFUSE, |lab, deployment| {
         let [first, second, third] = deployment.members([1, 2, 3]);

@@ -30,7 +30,7 @@ fn rolling_restarts_of_one_and_two_fail_no_call() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn a_rolling_restart_of_five_fails_no_call() {
     on_hosts(9, |lab, database| {
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -49,7 +49,7 @@ fn a_rolling_restart_of_five_fails_no_call() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn switching_the_witness_on_and_off_fails_no_call() {
     on_hosts(4, |lab, database| {
         let mut deployment = Deployment::new(lab, &[database], Discovery::Seeds(3));

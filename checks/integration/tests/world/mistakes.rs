@@ -188,7 +188,7 @@ fn finds_a_mistake_in_a_test_with_random_names() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn accepts_the_corrections() {
     simulate(async |world| {
         let shop = Shop::start(world, 3).await;

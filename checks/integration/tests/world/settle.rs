@@ -328,7 +328,7 @@ fn outdated_index_is_awaited() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn no_fault_makes_settle_return_early() {
     for work in [Work::SlowJob, Work::Message, Work::Reminder, Work::SleepingJob(DAY)] {
         World::builder().seeds(4).simulate(async |world| {

@@ -169,7 +169,7 @@ fn only_a_mute_or_deaf_member_dies() {
 
 // proves FT-3, FT-4: fault 5, delay and jitter
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn ten_nodes_agree_on_a_slow_network() {
     scenario(10, async |cluster| {
         let members: Vec<_> = (0..10).collect();

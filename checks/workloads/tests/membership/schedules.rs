@@ -38,7 +38,7 @@ fn all_agree_after_any_faults() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn small_clusters_recover_with_the_defaults() {
     for members in 1..=3 {
         check_seeds(World::builder().without_database(), 3, async |world| {

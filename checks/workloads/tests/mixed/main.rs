@@ -45,7 +45,7 @@ fn mixed_workload_passes_a_few_seeds() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn mixed_workload_passes_many_seeds() {
     run_seeds(seeds_or(36), Repetition::Once);
 }

@@ -250,7 +250,7 @@ macro_rules! columns {
 
             /// A crash would change the status of all other work, so each case has its own world.
             #[test]
-            #[ignore = "drill"]
+            #[ignore = "long"]
             fn work_in_a_crash_backoff_has_its_expected_outcome() {
                 for work in [DurableCall, ScheduledCall, Job, Subscription] {
                     check(Event::$event, |case| case == Case { work, status: CrashBackoff });

@@ -211,7 +211,7 @@ impl Batch {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn jobs_of_a_full_grain_can_start_jobs() {
     for start in [Start::Update, Start::DurableCall, Start::Call] {
         run_once(World::builder(), 0, async |world| {

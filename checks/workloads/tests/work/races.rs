@@ -247,7 +247,7 @@ fn settle_ignores_the_deadline_of_a_loser() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn race_has_one_winner_under_systematic_faults() {
     World::builder().seeds(0).simulate(async |world| drop(winner(world, Race::Pinned, 0).await));
 }

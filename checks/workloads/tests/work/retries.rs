@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use crate::harness::{MINUTE, SECOND, Service, Work, await_workers, distribute, eventually, matrix};
 
 matrix!(
-    #[ignore = "drill"]
+    #[ignore = "long"]
     burst_gets_through_a_small_service
 );
 async fn burst_gets_through_a_small_service(world: &World, work: Work) {

@@ -24,7 +24,7 @@ async fn clearing_a_row_waits_for_its_insert() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn statements_wait_for_prepared_transactions() {
     let Some(server) = Server::start_with("citus-statements", "max_prepared_transactions=1").await else { return };
     let target = Target::own(Arc::new(server), "statements", true).await;

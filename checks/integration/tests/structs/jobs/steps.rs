@@ -254,7 +254,7 @@ async fn a_dead_letter_resumes_after_its_recorded_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn a_job_that_records_too_much_is_a_dead_letter() {
     let (cluster, worker, _) = start(builder()).await;
     for (actions, steps) in [(vec![Action::Large(5 << 20); 2], 2), (vec![Action::Many(10_001)], 10_000)] {

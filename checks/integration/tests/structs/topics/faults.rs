@@ -117,7 +117,7 @@ async fn each_message_is_handled_once_whatever_fails() {
 
 // proves PS-4
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn ten_thousand_subscribers_handle_each_message_once() {
     const READERS: usize = 10_000;
     let (cluster, script) = start(1).await;
