@@ -22,4 +22,5 @@ mod grains;
 mod services;
 
 #[path = "tutorial/tests/simulation.rs"]
+#[rustfmt::skip] // the tutorial has a line width of its own
 mod tutorial;
