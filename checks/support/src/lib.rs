@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![allow(missing_docs, missing_debug_implementations, reason = "this crate is not published")]
 
+#[cfg(feature = "compiler")]
+pub mod compiler;
 pub mod folder;
 pub mod lab;
 #[cfg(feature = "log")]

@@ -4,12 +4,9 @@
 //! and `b`. No other diagnostic may occur. Expect only Gristmill's texts and the user's names, because the compiler's
 //! wording changes. With `--nocapture`, the tests print what a user sees.
 
-mod artifacts;
+use std::{fs, iter};
 
-use std::path::Path;
-use std::process::Command;
-use std::{env, fs, iter};
-
+use gristmill_support::compiler::{arguments, command};
 use serde_json::Value;
 
 #[test]
@@ -73,7 +70,7 @@ fn compile(compiler: &str, file: &str) -> Vec<Diagnostic> {
     let output = command(compiler)
         .args([file, "--edition=2024", "--crate-type=lib", "--emit=metadata", "--error-format=json"])
         .args(["--out-dir", env!("CARGO_TARGET_TMPDIR")])
-        .args(artifacts::arguments(&["futures_util", "gristmill", "serde", "thiserror", "uuid"]))
+        .args(arguments(&["futures_util", "gristmill", "serde", "thiserror", "uuid"]))
         // The paths of the source lines that rustc quotes are relative to the root of the workspace.
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .output()
@@ -106,10 +103,4 @@ fn text(diagnostic: &Value, case: &str) -> String {
 
 fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
-}
-
-/// Prefers the toolchain that has built this test, because no other can read its libraries.
-fn command(program: &str) -> Command {
-    let sibling = Path::new(env!("CARGO")).with_file_name(format!("{program}{}", env::consts::EXE_SUFFIX));
-    if sibling.exists() { Command::new(sibling) } else { Command::new(program) }
 }

@@ -1,4 +1,4 @@
-//! Finds the libraries that this test was built with.
+//! Finds the compiler and the libraries that the running test or benchmark was built with.
 //!
 //! A target directory also has libraries of other versions and feature sets. Cargo records the fingerprint of each
 //! dependency of a test, and that of each library, in files whose paths contain the hash of their artifact.
@@ -6,19 +6,28 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::{env, fs};
 
 use serde_json::Value;
 
-/// Returns the arguments with which rustc finds these dependencies of the test.
-pub(crate) fn arguments(dependencies: &[&str]) -> Vec<OsString> {
+/// Prefers the toolchain that has built this test, because no other can read its libraries.
+pub fn command(program: &str) -> Command {
+    let sibling = Path::new(env!("CARGO")).with_file_name(format!("{program}{}", env::consts::EXE_SUFFIX));
+    if sibling.exists() { Command::new(sibling) } else { Command::new(program) }
+}
+
+/// Returns the arguments with which rustc finds these dependencies of the test. They do not suffice for linking.
+pub fn arguments(dependencies: &[&str]) -> Vec<OsString> {
     let test = env::current_exe().unwrap();
     let profile = test.ancestors().find(|directory| directory.join("build").is_dir()).expect("a target directory");
     let mut files = Vec::new();
     list(profile, &mut files);
     let named = |name: String| files.iter().filter(move |file| file.file_name().is_some_and(|own| own == &*name));
 
-    let record = named(format!("test-integration-test-{}.json", env!("CARGO_CRATE_NAME")))
+    let record = files
+        .iter()
+        .filter(|file| file.extension().is_some_and(|extension| extension == "json"))
         .find(|record| hash(record) == hash(&test))
         .expect("cargo's fingerprint of this test");
     let record: Value = serde_json::from_slice(&fs::read(record).unwrap()).unwrap();
