@@ -29,6 +29,7 @@ pub use self::actor::ClusterState;
 use crate::cluster::config::{ClusterConfig, ConfigError};
 use crate::node::context::ClusterContext;
 use crate::node::{Change, Role};
+use crate::runtime::boxed::{BoxFuture, SyncFuture};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::tasks::TaskPanic;
 use crate::system::provider::ProviderError;
@@ -167,9 +168,16 @@ impl Cluster {
     /// # Errors
     /// Fails if the node had stopped on its own, or did not shut down cleanly.
     pub async fn shutdown(&self, how: Shutdown) -> Result<(), ShutdownError> {
-        // Fails if the node has already stopped.
-        drop(self.actor.call(|reply| ClusterMessage::Shutdown(how, reply), None).await);
-        self.ended().await
+        self.shutdown_boxed(how).await
+    }
+
+    #[inline(never)]
+    fn shutdown_boxed(&self, how: Shutdown) -> SyncFuture<'_, Result<(), ShutdownError>> {
+        Box::pin(async move {
+            // Fails if the node has already stopped.
+            drop(self.actor.call(|reply| ClusterMessage::Shutdown(how, reply), None).await);
+            self.ended().await
+        })
     }
 
     /// Waits until the node has stopped, either after a shutdown or on its own, for example after an eviction. Cancel
@@ -200,20 +208,23 @@ impl ClusterActor {
         Self::start(ClusterArguments::client(config)).await
     }
 
-    async fn start(arguments: ClusterArguments) -> Result<(Cluster, ClusterContext), StartError> {
-        let failed = |reason: String| StartError::Part { part: "cluster", reason };
-        let end = Arc::clone(&arguments.end);
-        let (actor, _) = Actor::spawn(None, Self, arguments).await.map_err(|error| match error {
-            SpawnErr::StartupFailed(cause) => match cause.downcast::<StartError>() {
-                Ok(error) => *error,
-                Err(other) => failed(other.to_string()),
-            },
-            other => failed(other.to_string()),
-        })?;
-        match actor.call(ClusterMessage::Context, None).await {
-            Ok(ractor::rpc::CallResult::Success(context)) => Ok((Cluster { actor, end }, context)),
-            Ok(_) | Err(_) => Err(failed("it stopped during startup".into())),
-        }
+    #[inline(never)]
+    fn start(arguments: ClusterArguments) -> BoxFuture<'static, Result<(Cluster, ClusterContext), StartError>> {
+        Box::pin(async move {
+            let failed = |reason: String| StartError::Part { part: "cluster", reason };
+            let end = Arc::clone(&arguments.end);
+            let (actor, _) = Actor::spawn(None, Self, arguments).await.map_err(|error| match error {
+                SpawnErr::StartupFailed(cause) => match cause.downcast::<StartError>() {
+                    Ok(error) => *error,
+                    Err(other) => failed(other.to_string()),
+                },
+                other => failed(other.to_string()),
+            })?;
+            match actor.call(ClusterMessage::Context, None).await {
+                Ok(ractor::rpc::CallResult::Success(context)) => Ok((Cluster { actor, end }, context)),
+                Ok(_) | Err(_) => Err(failed("it stopped during startup".into())),
+            }
+        })
     }
 }
 

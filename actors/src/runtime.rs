@@ -1,6 +1,7 @@
 //! Layer 1: adapters for Tokio and ractor, independent of clusters and grains.
 
 pub(crate) mod blocking;
+pub(crate) mod boxed;
 #[cfg(feature = "calendar")]
 mod calendar;
 pub(crate) mod clock;

@@ -40,6 +40,7 @@ mod server;
 mod state;
 mod view;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::Router;
@@ -132,11 +133,21 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
-    pub async fn serve(mut self, address: impl AsRef<str>) -> Result<Server, AdminError> {
-        let failed = |source| AdminError::Listen { address: address.as_ref().into(), source };
-        let listener = TcpListener::bind(address.as_ref().trim()).await.map_err(failed)?;
-        self.access.is_local = listener.local_addr().map_err(failed)?.ip().is_loopback();
-        Server::start(listener, self.router()?).map_err(failed)
+    pub async fn serve(self, address: impl AsRef<str>) -> Result<Server, AdminError> {
+        self.serve_boxed(address.as_ref()).await
+    }
+
+    #[inline(never)]
+    fn serve_boxed(
+        mut self,
+        address: &str,
+    ) -> Pin<Box<dyn Future<Output = Result<Server, AdminError>> + Send + Sync + '_>> {
+        Box::pin(async move {
+            let failed = |source| AdminError::Listen { address: address.into(), source };
+            let listener = TcpListener::bind(address.trim()).await.map_err(failed)?;
+            self.access.is_local = listener.local_addr().map_err(failed)?.ip().is_loopback();
+            Server::start(listener, self.router()?).map_err(failed)
+        })
     }
 
     /// Returns the routes for your own axum 0.8 server, to be mounted under any path. They always require

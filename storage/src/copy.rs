@@ -9,7 +9,7 @@ use gristmill_messages::{ClusterIdentity, logging};
 use self::contents::{Comparison, GrainCursor, compare, or_empty, reminders, rows_after};
 use crate::commit::{Commit, RowChange};
 use crate::error::StorageError;
-use crate::grain_storage::GrainStorage;
+use crate::grain_storage::{GrainStorage, StorageFuture};
 
 /// The name prefix of the records that hold index status.
 pub const INDEX_PREFIX: &str = "gristmill/index/";
@@ -27,31 +27,38 @@ pub const INDEX_PREFIX: &str = "gristmill/index/";
 ///
 /// Also fails if either backend fails, or if members change the source or start on the target during the copy.
 pub async fn copy_storage(from: &dyn GrainStorage, to: &dyn GrainStorage) -> Result<u64, StorageError> {
-    target::prepare(from, to).await?;
-    let members = target::registered_members(from).await?;
-    // Copy the sequence first, so that the target never reuses the sequence number of a copied row.
-    let appended = or_empty(from.appended(0).await)?;
-    if appended > 0 {
-        to.appended(appended).await?;
-    }
-    let mut grains = GrainCursor::of(from);
-    let mut copied = 0;
-    while let Some(page) = grains.next_page().await? {
-        copy_grains(from, to, &page).await?;
-        copied += page.len() as u64;
-    }
-    copy_rows(from, to).await?;
-    // Copy these last, so that no index is marked complete before its entries exist.
-    copy_grains(from, to, &grains.progress).await?;
+    copy_storage_boxed(from, to).await
+}
 
-    if target::is_claimed(to).await? {
-        return Err(concurrent_change("a member has started on the target"));
-    }
-    if let Some((_, members)) = members.or(target::registered_members(from).await?) {
-        verify(from, to, appended).await?;
-        logging::warn!("{members} may still be running on the source: its later writes are not in the copy");
-    }
-    Ok(copied)
+#[inline(never)]
+fn copy_storage_boxed<'a>(from: &'a dyn GrainStorage, to: &'a dyn GrainStorage) -> StorageFuture<'a, u64> {
+    Box::pin(async move {
+        target::prepare(from, to).await?;
+        let members = target::registered_members(from).await?;
+        // Copy the sequence first, so that the target never reuses the sequence number of a copied row.
+        let appended = or_empty(from.appended(0).await)?;
+        if appended > 0 {
+            to.appended(appended).await?;
+        }
+        let mut grains = GrainCursor::of(from);
+        let mut copied = 0;
+        while let Some(page) = grains.next_page().await? {
+            copy_grains(from, to, &page).await?;
+            copied += page.len() as u64;
+        }
+        copy_rows(from, to).await?;
+        // Copy these last, so that no index is marked complete before its entries exist.
+        copy_grains(from, to, &grains.progress).await?;
+
+        if target::is_claimed(to).await? {
+            return Err(concurrent_change("a member has started on the target"));
+        }
+        if let Some((_, members)) = members.or(target::registered_members(from).await?) {
+            verify(from, to, appended).await?;
+            logging::warn!("{members} may still be running on the source: its later writes are not in the copy");
+        }
+        Ok(copied)
+    })
 }
 
 async fn copy_grains(

@@ -20,6 +20,7 @@ use crate::cluster::{
 use crate::node::context::ClusterContext;
 use crate::node::settings::OnEviction;
 use crate::node::{Change, JobPhase, Role};
+use crate::runtime::boxed::{BoxFuture, SyncFuture};
 use crate::runtime::control::ControlThread;
 use crate::runtime::tasks::Tasks;
 use crate::system::admin::health::{Health, HealthPhase};
@@ -68,6 +69,7 @@ enum NodePhase {
     Stopped,
 }
 
+// A crate that spawns this actor compiles these methods, so each only awaits a boxed future.
 #[async_trait]
 impl Actor for ClusterActor {
     type Msg = ClusterMessage;
@@ -77,55 +79,9 @@ impl Actor for ClusterActor {
     async fn pre_start(
         &self,
         myself: ActorRef<ClusterMessage>,
-        ClusterArguments { config, role, end }: ClusterArguments,
+        arguments: ClusterArguments,
     ) -> Result<ClusterState, ActorProcessingErr> {
-        let resources = ResourceGuard::acquire(config.name(), myself.get_cell()).await;
-        let events = config.events.for_new_node();
-        let mut config = ClusterConfig { events: events.clone(), resources, ..config };
-        let health = config.health();
-        health.set(HealthPhase::Starting);
-        let failed = |error: StartError| {
-            health.set(HealthPhase::Ended);
-            events.publish_last(ClusterEvent::StartupFailed { reason: error.to_string() });
-            Err(error.into())
-        };
-
-        let control = match start_control_thread(&mut config, role).await {
-            Ok(control) => control,
-            Err(error) => return failed(StartError::Part { part: "control thread", reason: error.to_string() }),
-        };
-        let mut checks = match serve_health_checks(&myself, &config, &control).await {
-            Ok(checks) => checks,
-            Err(error) => return failed(error),
-        };
-        let instance = match Instance::start(&myself, &config, role).await {
-            Ok(instance) => instance,
-            Err(error) => {
-                checks.shutdown().await;
-                return failed(error);
-            }
-        };
-
-        events.publish(ClusterEvent::Started { member: instance.node.me.id });
-        let context = ClusterContext::new(Arc::clone(&instance.node));
-        health.set(HealthPhase::Running(context.clone()));
-        if context.topology().members().iter().map(|member| member.id).eq([context.id()]) {
-            logging::info!("this node found no other member and formed a new cluster");
-        }
-        let state = RootState {
-            phase: NodePhase::Running(Box::new(instance)),
-            next_change: None,
-            context,
-            events,
-            health,
-            checks,
-            _control: control,
-            end,
-            waiting: Vec::new(),
-            on_stop: config.on_stop,
-            _resources: config.resources,
-        };
-        Ok(ClusterState::new(state, myself))
+        ClusterState::start(myself, arguments).await
     }
 
     async fn handle(
@@ -134,26 +90,7 @@ impl Actor for ClusterActor {
         message: ClusterMessage,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
-        let mut state = state.0.lock().await;
-        let Some(state) = &mut *state else { return Ok(()) };
-        match message {
-            ClusterMessage::Context(reply) => {
-                drop(reply.send(ClusterContext::new(Arc::clone(state.context.node()))));
-            }
-            ClusterMessage::Shutdown(how, reply) => {
-                state.waiting.push(reply);
-                state.shut_down(&myself, how, Ok(()));
-            }
-            ClusterMessage::Internal(Internal(signal)) => match signal {
-                NodeSignal::Fenced if state.rejoins() => state.rejoin(myself, RejoinCause::Eviction),
-                NodeSignal::Fenced => state.shut_down(&myself, Shutdown::immediate(), Ok(())),
-                NodeSignal::Change(change) => state.change(myself, change),
-                NodeSignal::Withdraw => state.withdraw(myself),
-                NodeSignal::Rejoined => state.rejoined(myself).await,
-                NodeSignal::Stopped => myself.stop(None),
-                NodeSignal::Panicked(panic) => state.part_failed(&myself, "health checks", panic.to_string()),
-            },
-        }
+        state.handle(myself, message).await;
         Ok(())
     }
 
@@ -162,20 +99,7 @@ impl Actor for ClusterActor {
         myself: ActorRef<ClusterMessage>,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
-        let mut state = state.0.lock().await;
-        let Some(state) = &mut *state else { return Ok(()) };
-        // The actor may have been stopped directly, without a shutdown.
-        state.warn_of_abrupt_stop();
-        state.shut_down(&myself, state.on_stop.unwrap_or(Shutdown::immediate()), Ok(()));
-        let how = match std::mem::replace(&mut state.phase, NodePhase::Stopped) {
-            NodePhase::Stopping(stopped, _drain) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
-            _ => Err(ShutdownError::Aborted),
-        };
-        state.checks.shutdown().await;
-        state.finish(how.clone());
-        for reply in state.waiting.drain(..) {
-            drop(reply.send(how.clone()));
-        }
+        state.stop(myself).await;
         Ok(())
     }
 
@@ -185,17 +109,126 @@ impl Actor for ClusterActor {
         event: SupervisionEvent,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
-        let mut state = state.0.lock().await;
-        let Some(state) = &mut *state else { return Ok(()) };
-        if let (SupervisionEvent::ActorFailed(cell, error), NodePhase::Running(instance)) = (event, &state.phase) {
-            let part = instance.part(&cell).unwrap_or("unknown");
-            state.part_failed(&myself, part, error.to_string());
-        }
+        state.supervise(myself, event).await;
         Ok(())
     }
 }
 
 impl ClusterState {
+    #[inline(never)]
+    fn start(
+        myself: ActorRef<ClusterMessage>,
+        ClusterArguments { config, role, end }: ClusterArguments,
+    ) -> BoxFuture<'static, Result<Self, ActorProcessingErr>> {
+        Box::pin(async move {
+            let resources = ResourceGuard::acquire(config.name(), myself.get_cell()).await;
+            let events = config.events.for_new_node();
+            let mut config = ClusterConfig { events: events.clone(), resources, ..config };
+            let health = config.health();
+            health.set(HealthPhase::Starting);
+            let failed = |error: StartError| {
+                health.set(HealthPhase::Ended);
+                events.publish_last(ClusterEvent::StartupFailed { reason: error.to_string() });
+                Err(error.into())
+            };
+
+            let control = match start_control_thread(&mut config, role).await {
+                Ok(control) => control,
+                Err(error) => return failed(StartError::Part { part: "control thread", reason: error.to_string() }),
+            };
+            let mut checks = match serve_health_checks(&myself, &config, &control).await {
+                Ok(checks) => checks,
+                Err(error) => return failed(error),
+            };
+            let instance = match Instance::start(&myself, &config, role).await {
+                Ok(instance) => instance,
+                Err(error) => {
+                    checks.shutdown().await;
+                    return failed(error);
+                }
+            };
+
+            events.publish(ClusterEvent::Started { member: instance.node.me.id });
+            let context = ClusterContext::new(Arc::clone(&instance.node));
+            health.set(HealthPhase::Running(context.clone()));
+            if context.topology().members().iter().map(|member| member.id).eq([context.id()]) {
+                logging::info!("this node found no other member and formed a new cluster");
+            }
+            let state = RootState {
+                phase: NodePhase::Running(Box::new(instance)),
+                next_change: None,
+                context,
+                events,
+                health,
+                checks,
+                _control: control,
+                end,
+                waiting: Vec::new(),
+                on_stop: config.on_stop,
+                _resources: config.resources,
+            };
+            Ok(Self::new(state, myself))
+        })
+    }
+
+    #[inline(never)]
+    fn handle(&self, myself: ActorRef<ClusterMessage>, message: ClusterMessage) -> SyncFuture<'_, ()> {
+        Box::pin(async move {
+            let mut state = self.0.lock().await;
+            let Some(state) = &mut *state else { return };
+            match message {
+                ClusterMessage::Context(reply) => {
+                    drop(reply.send(ClusterContext::new(Arc::clone(state.context.node()))));
+                }
+                ClusterMessage::Shutdown(how, reply) => {
+                    state.waiting.push(reply);
+                    state.shut_down(&myself, how, Ok(()));
+                }
+                ClusterMessage::Internal(Internal(signal)) => match signal {
+                    NodeSignal::Fenced if state.rejoins() => state.rejoin(myself, RejoinCause::Eviction),
+                    NodeSignal::Fenced => state.shut_down(&myself, Shutdown::immediate(), Ok(())),
+                    NodeSignal::Change(change) => state.change(myself, change),
+                    NodeSignal::Withdraw => state.withdraw(myself),
+                    NodeSignal::Rejoined => state.rejoined(myself).await,
+                    NodeSignal::Stopped => myself.stop(None),
+                    NodeSignal::Panicked(panic) => state.part_failed(&myself, "health checks", panic.to_string()),
+                },
+            }
+        })
+    }
+
+    #[inline(never)]
+    fn stop(&self, myself: ActorRef<ClusterMessage>) -> SyncFuture<'_, ()> {
+        Box::pin(async move {
+            let mut state = self.0.lock().await;
+            let Some(state) = &mut *state else { return };
+            // The actor may have been stopped directly, without a shutdown.
+            state.warn_of_abrupt_stop();
+            state.shut_down(&myself, state.on_stop.unwrap_or(Shutdown::immediate()), Ok(()));
+            let how = match std::mem::replace(&mut state.phase, NodePhase::Stopped) {
+                NodePhase::Stopping(stopped, _drain) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
+                _ => Err(ShutdownError::Aborted),
+            };
+            state.checks.shutdown().await;
+            state.finish(how.clone());
+            for reply in state.waiting.drain(..) {
+                drop(reply.send(how.clone()));
+            }
+        })
+    }
+
+    #[inline(never)]
+    fn supervise(&self, myself: ActorRef<ClusterMessage>, event: SupervisionEvent) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut state = self.0.lock().await;
+            let Some(state) = &mut *state else { return };
+            if let (SupervisionEvent::ActorFailed(cell, error), NodePhase::Running(instance)) = (event, &state.phase) {
+                let part = instance.part(&cell).unwrap_or("unknown");
+                state.part_failed(&myself, part, error.to_string());
+            }
+        })
+    }
+
     /// ractor passes the state of a killed actor to its supervisor, which may keep it while it starts the next node. A
     /// task therefore drops the contents, and so stops the grains, as soon as the actor has ended.
     fn new(state: RootState, root: ActorRef<ClusterMessage>) -> Self {

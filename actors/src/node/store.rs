@@ -42,8 +42,12 @@ macro_rules! forward {
 
 impl Store {
     pub(crate) fn new(backend: impl GrainStorage) -> Self {
+        Self::from_shared(Arc::new(backend))
+    }
+
+    fn from_shared(backend: Arc<dyn GrainStorage>) -> Self {
         Caller::set_default(Running::storage_caller);
-        let shared = Shared { monitor: StorageMonitor::default(), backend: Arc::new(backend) };
+        let shared = Shared { monitor: StorageMonitor::default(), backend };
         Self { shared: Arc::new(shared), caller: None }
     }
 

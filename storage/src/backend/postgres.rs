@@ -193,12 +193,19 @@ impl PostgresStorage {
     /// # Errors
     /// Fails if a statement fails or the script takes more than a minute.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
-        self.database.run(Script::new(statements)).await.map_err(as_failed)?;
-        // The script may have distributed a table.
-        if let Err(error) = self.refresh_placement().await {
-            logging::debug!(%error, "failed to read the placement of the shards; will retry");
-        }
-        Ok(())
+        self.execute_batch_boxed(statements).await
+    }
+
+    #[inline(never)]
+    fn execute_batch_boxed<'a>(&'a self, statements: &'a str) -> StorageFuture<'a, ()> {
+        Box::pin(async move {
+            self.database.run(Script::new(statements)).await.map_err(as_failed)?;
+            // The script may have distributed a table.
+            if let Err(error) = self.refresh_placement().await {
+                logging::debug!(%error, "failed to read the placement of the shards; will retry");
+            }
+            Ok(())
+        })
     }
 
     /// Turns off the warnings about settings under which the server can lose commits. Use it if they do not apply: for
@@ -229,11 +236,14 @@ impl PostgresStorage {
         self
     }
 
-    async fn with(connections: ConnectionPool, distributes: bool) -> Result<Self, StorageError> {
-        let database =
-            Arc::new(Database { connections, check_requested: Arc::default(), round_trip: Default::default() });
-        let engine = Engine::of(&database).await.map_err(as_failed)?;
-        Self::set_up(database, engine.clone(), distributes).await.map_err(|error| engine.explain(as_failed(error)))
+    #[inline(never)]
+    fn with(connections: ConnectionPool, distributes: bool) -> StorageFuture<'static, Self> {
+        Box::pin(async move {
+            let database =
+                Arc::new(Database { connections, check_requested: Arc::default(), round_trip: Default::default() });
+            let engine = Engine::of(&database).await.map_err(as_failed)?;
+            Self::set_up(database, engine.clone(), distributes).await.map_err(|error| engine.explain(as_failed(error)))
+        })
     }
 
     async fn set_up(database: Arc<Database>, engine: Engine, distributes: bool) -> Result<Self, StorageError> {

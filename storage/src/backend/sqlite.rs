@@ -18,6 +18,7 @@ mod writer;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -94,6 +95,9 @@ impl Drop for Threads {
 
 type ReadJob = Box<dyn FnOnce(&Connection) + Send>;
 
+/// Keeps the future of a public function `Sync`, which programs may rely on.
+type SyncFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
+
 impl SqliteStorage {
     /// Opens or creates the file. The first time that it opens a file of version 0.1.1 alone, it adds an index, which
     /// takes a few seconds per million stored replies.
@@ -103,7 +107,11 @@ impl SqliteStorage {
     /// this crate. `:memory:`, an empty path and URIs are rejected: use [`MemoryStorage`](crate::MemoryStorage) or a
     /// temporary file.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
-        let path: Arc<Path> = file_ops::resolve(&path.into())?.into();
+        Self::open_file(&path.into())
+    }
+
+    fn open_file(path: &Path) -> Result<Self, StorageError> {
+        let path: Arc<Path> = file_ops::resolve(path)?.into();
         let writer = connect_writer(&path)?;
 
         let reader = connect_reader(&path)?;
@@ -160,11 +168,18 @@ impl SqliteStorage {
     /// # Errors
     /// Fails if a statement fails or cannot take effect, the script would leave a foreign key violated, or the file
     /// stays locked.
-    #[expect(clippy::disallowed_methods, reason = "a simulation passes its scripts to `in_memory`")]
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
-        let path = Arc::clone(&self.path);
-        let statements = statements.to_owned();
-        spawn_blocking(move || script::run(&path, &statements)).await.map_err(failed)?
+        self.execute_batch_boxed(statements).await
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "a simulation passes its scripts to `in_memory`")]
+    #[inline(never)]
+    fn execute_batch_boxed<'a>(&'a self, statements: &'a str) -> SyncFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let path = Arc::clone(&self.path);
+            let statements = statements.to_owned();
+            spawn_blocking(move || script::run(&path, &statements)).await.map_err(failed)?
+        })
     }
 
     /// Writes a consistent snapshot to a new file with the same permissions. Members keep running during the backup,
@@ -172,11 +187,18 @@ impl SqliteStorage {
     ///
     /// # Errors
     /// Fails if `path` already exists or cannot be written.
-    #[expect(clippy::disallowed_methods, reason = "a simulation has no database file")]
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
-        let from = Arc::clone(&self.path);
-        let to = file_ops::resolve(&path.into())?;
-        spawn_blocking(move || file::copy(&from, &to)).await.map_err(failed)?
+        self.backup_boxed(path.into()).await
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "a simulation has no database file")]
+    #[inline(never)]
+    fn backup_boxed(&self, path: PathBuf) -> SyncFuture<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            let from = Arc::clone(&self.path);
+            let to = file_ops::resolve(&path)?;
+            spawn_blocking(move || file::copy(&from, &to)).await.map_err(failed)?
+        })
     }
 
     async fn read<T: Send + 'static>(
