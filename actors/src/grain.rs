@@ -62,6 +62,7 @@ use crate::call::trace::{CallSpan, Relation, Side};
 use crate::call::{Call, Envelope, GrainError, Reply, Running};
 use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
+use crate::runtime::boxed::BoxFuture;
 use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
 use crate::telemetry::observer;
@@ -265,6 +266,10 @@ impl GrainContext {
     /// Calls from the task inherit no deadline, metadata or trace context. The returned handle can
     /// [abort](AbortHandle::abort) the task.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        self.spawn_boxed(Box::pin(work))
+    }
+
+    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> AbortHandle {
         let mut background = lock(&self.background);
         let runtime = &self.cluster.node().runtime;
         if background.ended {

@@ -16,6 +16,7 @@ mod retry;
 mod send_queue;
 pub(crate) mod stream;
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -43,6 +44,7 @@ use crate::call::{
 };
 use crate::node::context::ClusterContext;
 use crate::node::{CachedPid, Node, Pid};
+use crate::runtime::boxed::SyncFuture;
 use crate::runtime::timer::deadline_in;
 
 impl ClusterContext {
@@ -243,13 +245,10 @@ impl GrainRef {
         let keyed = self.canonical(full_name::<M>(), || into_canonical(&mut message));
         let reply = self.call(keyed.as_deref().unwrap_or(&Typed(full_name::<M>(), &message))).await?;
 
-        let unexpected = |problem| RequestError::UnexpectedReply { expected: full_name::<R>().into(), problem };
-        // A reply that was stored for a typed client has no name.
-        let is_unnamed = || reply.message == UNNAMED_REPLY || reply.message.is_empty() && self.has_key();
-        if reply.message != full_name::<R>() && !is_unnamed() {
-            return Err(unexpected(format!("it is {}", reply.message)));
+        if reply.message != full_name::<R>() {
+            self.check_unnamed(&reply, full_name::<R>())?;
         }
-        reply.data.decode().map_err(|error| unexpected(error.to_string()))
+        reply.data.decode().map_err(|error| unexpected_reply(full_name::<R>(), &error))
     }
 
     /// Like [`request`](Self::request), for an encoded message and its full name. The reply is not decoded.
@@ -267,7 +266,7 @@ impl GrainRef {
     /// The message was not sent. See [`RequestError`].
     pub async fn notify<M: NamedMessage>(&self, mut message: M) -> Result<(), RequestError> {
         match self.canonical(full_name::<M>(), || into_canonical(&mut message)) {
-            Some(keyed) => Box::pin(self.tell(keyed)).await,
+            Some(keyed) => self.tell_keyed(keyed).await,
             None => self.tell(Typed(full_name::<M>(), &message)).await,
         }
     }
@@ -291,20 +290,27 @@ impl GrainRef {
     /// # Errors
     /// [`RequestError::UnknownOutcome`] if the owner did not respond. Retrying is safe.
     pub async fn deactivate(&self) -> Result<(), RequestError> {
-        self.identity.validate()?;
-        let node = self.cluster.node();
-        let parts = node.parts().ok_or(RequestError::NotRunning)?;
-        let owner = node.owner(&self.identity);
-        let owner = owner.ok_or_else(|| RequestError::UnknownKind { kind: self.identity.kind.as_str().into() })?;
-        if owner.id == node.me.id {
-            parts.directory.deactivate(node, &self.identity);
-            return Ok(());
-        }
+        self.deactivate_boxed().await
+    }
 
-        let request = DeactivationRequest { cluster_identity: Some((*self.identity).clone()) };
-        let deadline = deadline_in(self.timeout.unwrap_or(node.config.request_timeout));
-        let asked = node.peers.ask(&owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
-        asked.map_err(|error| RequestError::UnknownOutcome { detail: error.to_string() })
+    #[inline(never)]
+    fn deactivate_boxed(&self) -> SyncFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.identity.validate()?;
+            let node = self.cluster.node();
+            let parts = node.parts().ok_or(RequestError::NotRunning)?;
+            let owner = node.owner(&self.identity);
+            let owner = owner.ok_or_else(|| RequestError::UnknownKind { kind: self.identity.kind.as_str().into() })?;
+            if owner.id == node.me.id {
+                parts.directory.deactivate(node, &self.identity);
+                return Ok(());
+            }
+
+            let request = DeactivationRequest { cluster_identity: Some((*self.identity).clone()) };
+            let deadline = deadline_in(self.timeout.unwrap_or(node.config.request_timeout));
+            let asked = node.peers.ask(&owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
+            asked.map_err(|error| RequestError::UnknownOutcome { detail: error.to_string() })
+        })
     }
 
     pub(crate) const fn cluster(&self) -> &ClusterContext {
@@ -349,7 +355,15 @@ impl GrainRef {
         encode: impl FnOnce() -> Vec<u8>,
     ) -> Option<Box<dyn Outgoing + Send>> {
         self.key.as_ref()?;
-        Some(Box::new(Encoded(SmolStr::new_static(name), encode().into())))
+        Some(Encoded::boxed(name, encode()))
+    }
+
+    /// Accepts a reply that was stored for a typed client, which has no name.
+    fn check_unnamed(&self, reply: &Reply, expected: &str) -> Result<(), RequestError> {
+        if reply.message == UNNAMED_REPLY || reply.message.is_empty() && self.has_key() {
+            return Ok(());
+        }
+        Err(unexpected_reply(expected, &format_args!("it is {}", reply.message)))
     }
 
     fn name(&self) -> &[u8] {
@@ -361,6 +375,12 @@ impl GrainRef {
             return Ok(());
         }
         self.send_one_way(&message).await.map(drop)
+    }
+
+    /// Like [`tell`](Self::tell), for the result of [`canonical`](Self::canonical).
+    #[inline(never)]
+    pub(crate) fn tell_keyed(&self, message: Box<dyn Outgoing + Send>) -> SyncFuture<'_, Result<(), RequestError>> {
+        Box::pin(self.tell(message))
     }
 
     /// Sends a one-way message to a cached activation, if its mailbox or connection has capacity. This path has no
@@ -417,6 +437,11 @@ impl GrainRef {
     fn is_plain(&self) -> bool {
         self.key.is_none() && self.metadata.is_none() && !Running::adds_metadata()
     }
+}
+
+#[cold]
+fn unexpected_reply(expected: &str, problem: &dyn Display) -> RequestError {
+    RequestError::UnexpectedReply { expected: expected.into(), problem: problem.to_string() }
 }
 
 /// Waits until the earlier commits of a grain are stored.

@@ -5,6 +5,7 @@
 pub mod by_type;
 pub mod simulation;
 
+use std::fmt::Display;
 use std::future::pending;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -165,11 +166,10 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     let keyed = grain.canonical(method, || encode_canonical(message));
     let reply = grain.call_method(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
 
-    let unexpected = |problem| RequestError::UnexpectedReply { expected: format!("the result of {method}"), problem };
     if reply.message == STREAM {
-        return Err(unexpected("it returns a stream".into()));
+        return Err(unexpected_result(method, &"it returns a stream"));
     }
-    reply.data.decode().map_err(|error| unexpected(error.to_string()))
+    reply.data.decode().map_err(|error| unexpected_result(method, &error))
 }
 
 /// Calls a streaming method of a grain.
@@ -195,7 +195,12 @@ pub async fn notify<M: GrainMessage>(grain: &GrainRef, method: &'static str, mes
         return pending().await;
     }
     match grain.canonical(method, || encode_canonical(message)) {
-        Some(keyed) => Box::pin(grain.tell(keyed)).await,
+        Some(keyed) => grain.tell_keyed(keyed).await,
         None => grain.tell(Typed(method, message)).await,
     }
+}
+
+#[cold]
+fn unexpected_result(method: &str, problem: &dyn Display) -> RequestError {
+    RequestError::UnexpectedReply { expected: format!("the result of {method}"), problem: problem.to_string() }
 }

@@ -17,6 +17,7 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, Actor
 use smol_str::SmolStr;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tracing::span::EnteredSpan;
 
 use crate::call::outcome::Outcome;
 use crate::call::request_error::RequestError;
@@ -95,19 +96,23 @@ impl Drop for MailboxSlot {
 impl HostedCall {
     /// Opens the message: `handle` reads it, and sends the [`Answer`] or keeps it for later.
     pub fn open<T>(self, handle: impl FnOnce(Call<'_>, Answer) -> T) -> T {
-        let mut this = self;
+        let (envelope, answer, _entered) = self.begin();
+        handle(Call::new(&envelope), answer)
+    }
+
+    fn begin(mut self) -> (Envelope, Answer, Option<Box<EnteredSpan>>) {
         // Only this method and `drop` take the contents.
-        let Some((mut envelope, slot)) = this.0.take() else { unreachable!("a call is opened once") };
+        let Some((mut envelope, slot)) = self.0.take() else { unreachable!("a call is opened once") };
         let method = envelope.message.clone();
         let span = slot.mailbox.context.span(&envelope);
-        let _entered = span.as_deref().map(CallSpan::enter);
+        let entered = span.as_deref().map(CallSpan::enter);
         let reply = envelope.reply.take();
         let begun = slot.mailbox.context.begin_call(Instant::now());
         let answer = Answer { reply, mailbox: Arc::clone(&slot.mailbox), method, begun, span };
         slot.mailbox.context.apply_deferred_stop();
         observer::delivered(&slot.mailbox.context.identity, &envelope);
         drop(slot);
-        handle(Call::new(&envelope), answer)
+        (envelope, answer, entered)
     }
 }
 
@@ -159,12 +164,16 @@ impl Drop for Answer {
 }
 
 /// The handle of a hosted actor. A ractor mailbox is unbounded and has no length, so messages are counted here.
-pub(super) struct HostedHandle<A: Actor> {
-    actor: ActorRef<A::Msg>,
+pub(super) struct HostedHandle {
+    actor: ActorCell,
+    cast: Cast,
     settings: Arc<KindSettings>,
     mailbox: Mailbox,
     idle_sweeps: AtomicU32,
 }
+
+/// Sends a call as a message of the actor's type.
+type Cast = fn(&HostedHandle, HostedCall);
 
 /// The reason why the actor is stopping. Once it is set, no more messages are admitted.
 ///
@@ -201,14 +210,24 @@ impl StopState {
         let _admission = lock(&self.admission);
         *lock(&self.reason) = Some(reason);
     }
+
+    /// Records the failure of a handler, and resumes its panic.
+    fn record(&self, done: std::thread::Result<Result<(), ActorProcessingErr>>) -> Result<(), ActorProcessingErr> {
+        match &done {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) if error.is::<HandlerTimeout>() => self.override_reason(DeactivationReason::Unresponsive),
+            Ok(Err(_)) | Err(_) => self.override_reason(DeactivationReason::Panicked),
+        }
+        done.unwrap_or_else(|panic| resume_unwind(panic))
+    }
 }
 
-impl<A> HostedHandle<A>
-where
-    A: Actor<Arguments = Arc<GrainContext>>,
-    A::Msg: From<HostedCall>,
-{
-    pub(super) fn start(settings: Arc<KindSettings>, context: GrainContext, actor: A) -> Arc<Self> {
+impl HostedHandle {
+    pub(super) fn start<A>(settings: Arc<KindSettings>, context: GrainContext, actor: A) -> Arc<Self>
+    where
+        A: Actor<Arguments = Arc<GrainContext>>,
+        A::Msg: From<HostedCall>,
+    {
         let context = Arc::new(context);
         let ending = Arc::<StopState>::default();
         // The caller may be on another runtime.
@@ -224,13 +243,23 @@ where
             // This fails only if the name is already registered.
             Err(error) => unreachable!("failed to spawn an unnamed actor: {error}"),
         };
+        Self::new(actor.get_cell(), Self::cast_as::<A::Msg>, started, settings, Arc::clone(&context), ending)
+    }
 
-        let unhandled = Unhandled { actor: actor.get_cell(), messages: BTreeMap::new() };
+    fn new(
+        actor: ActorCell,
+        cast: Cast,
+        started: JoinHandle<Result<JoinHandle<()>, SpawnErr>>,
+        settings: Arc<KindSettings>,
+        context: Arc<GrainContext>,
+        ending: Arc<StopState>,
+    ) -> Arc<Self> {
+        let unhandled = Unhandled { actor: actor.clone(), messages: BTreeMap::new() };
         let left = Arc::new(Mutex::new(Some(unhandled)));
         tokio::spawn(report_lifecycle(started, Arc::clone(&context), Arc::clone(&ending), Arc::clone(&left)));
 
         let mailbox = MailboxState { waiting: AtomicUsize::new(0), taken: AtomicU64::new(0), ending, left, context };
-        Arc::new(Self { actor, settings, mailbox: Arc::new(mailbox), idle_sweeps: AtomicU32::new(0) })
+        Arc::new(Self { actor, cast, settings, mailbox: Arc::new(mailbox), idle_sweeps: AtomicU32::new(0) })
     }
 
     /// Enqueues a message unless the mailbox has reached the limit.
@@ -250,20 +279,20 @@ where
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.idle_sweeps.store(0, Ordering::Relaxed);
-        if let Err(returned) = self.actor.cast(A::Msg::from(HostedCall(Some((envelope, slot))))) {
+        (self.cast)(self, HostedCall(Some((envelope, slot))));
+        Ok(())
+    }
+
+    fn cast_as<M: ractor::Message + From<HostedCall>>(&self, call: HostedCall) {
+        if let Err(returned) = self.actor.send_message(M::from(call)) {
             // The actor has stopped by itself. Dropping the message notifies the caller.
             lock(&self.mailbox.ending.reason).get_or_insert(DeactivationReason::Stopped);
             drop(returned);
         }
-        Ok(())
     }
 }
 
-impl<A> ActivationHandle for HostedHandle<A>
-where
-    A: Actor<Arguments = Arc<GrainContext>>,
-    A::Msg: From<HostedCall>,
-{
+impl ActivationHandle for HostedHandle {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         &self.mailbox.context.identity
     }
@@ -416,15 +445,7 @@ impl<A: Actor> GuardedActor<A> {
             // Dropping the handler drops its message, which returns a call to its sender.
             return Ok(());
         }
-        let done = AssertUnwindSafe(turn).catch_unwind().await;
-        match &done {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) if error.is::<HandlerTimeout>() => {
-                self.ending.override_reason(DeactivationReason::Unresponsive)
-            }
-            Ok(Err(_)) | Err(_) => self.ending.override_reason(DeactivationReason::Panicked),
-        }
-        done.unwrap_or_else(|panic| resume_unwind(panic))
+        self.ending.record(AssertUnwindSafe(turn).catch_unwind().await)
     }
 }
 
@@ -475,7 +496,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
     }
 }
 
-impl<A: Actor> fmt::Debug for HostedHandle<A> {
+impl fmt::Debug for HostedHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HostedHandle").field("actor", &self.actor.get_id()).finish_non_exhaustive()
     }

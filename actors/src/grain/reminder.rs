@@ -7,6 +7,7 @@ use gristmill_storage::{Reminder, StorageError};
 
 use super::GrainContext;
 use crate::call::storage_error::after_activation;
+use crate::runtime::boxed::BoxFuture;
 use crate::runtime::clock::{milliseconds, since_1970};
 
 /// The shortest period of a reminder. Members poll for due reminders at this interval.
@@ -71,28 +72,35 @@ impl GrainContext {
         result.map_err(after_activation)
     }
 
-    async fn replace_reminder(&self, method: &str, new: Option<Reminder>) -> Result<(), StorageError> {
-        if new.is_some() {
-            self.check_may_load()?;
-        }
-        let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?;
-        loop {
-            let old =
-                self.stored(storage.reminders(&self.identity).await)?.into_iter().find(|old| old.method == method);
-            match (&old, &new) {
-                (None, None) => return Ok(()),
-                // An existing reminder that is due later than the new one was set by a wrong clock, so it is replaced.
-                (Some(old), Some(new)) if new.period > 0 && new.period == old.period && old.due <= new.due => {
-                    return Ok(());
+    #[inline(never)]
+    fn replace_reminder<'a>(
+        &'a self,
+        method: &'a str,
+        new: Option<Reminder>,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            if new.is_some() {
+                self.check_may_load()?;
+            }
+            let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?;
+            loop {
+                let old =
+                    self.stored(storage.reminders(&self.identity).await)?.into_iter().find(|old| old.method == method);
+                match (&old, &new) {
+                    (None, None) => return Ok(()),
+                    // A reminder that is due later than the new one was set by a wrong clock, so it is replaced.
+                    (Some(old), Some(new)) if new.period > 0 && new.period == old.period && old.due <= new.due => {
+                        return Ok(());
+                    }
+                    _ => {}
                 }
-                _ => {}
+                match storage.replace_reminder(&self.identity, method, old.map(|old| old.version), new.clone()).await {
+                    // A periodic reminder fired in the meantime.
+                    Err(StorageError::StaleWriter) => {}
+                    replaced => return self.stored(replaced),
+                }
             }
-            match storage.replace_reminder(&self.identity, method, old.map(|old| old.version), new.clone()).await {
-                // A periodic reminder fired in the meantime.
-                Err(StorageError::StaleWriter) => {}
-                replaced => return self.stored(replaced),
-            }
-        }
+        })
     }
 }
 

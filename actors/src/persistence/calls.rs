@@ -15,6 +15,7 @@ use gristmill_storage::internal::{from_hex, hex};
 use super::change::change;
 use super::effects::wake;
 use crate::node::context::ClusterContext;
+use crate::runtime::boxed::BoxFuture;
 use crate::runtime::clock::wall_clock;
 
 /// The number of rows that are read at a time, and the maximum number of calls that `refused_calls` returns.
@@ -105,35 +106,42 @@ impl DurableCalls {
     /// # Errors
     /// [`StorageError::Invalid`] if the cursor is invalid; otherwise see [`StorageError`].
     pub async fn page(&self, limit: usize) -> Result<DurableCallPage, StorageError> {
-        let Self { cluster, status, cursor } = self;
-        let limit = limit.max(1);
-        let now = wall_clock();
-        let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
-        let first =
-            from_hex(cursor).ok_or_else(|| StorageError::Invalid("the cursor is not the `next` of a page".into()))?;
-        let first = Bytes::from(first);
-        let tables: &[_] = match status {
-            DurableCallStatus::Refused => &[Table::DeadLetters],
-            DurableCallStatus::Scheduled => &[Table::Schedule],
-            _ => &[Table::Inbox, Table::Schedule],
-        };
+        self.page_boxed(limit).await
+    }
 
-        let mut calls = Vec::new();
-        for Range { start, end } in tables.iter().map(|table| table.all()) {
-            let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
-            while let Some(start) = next {
-                let rows = storage.first_rows(start..end.clone(), SCAN_BATCH).await?;
-                next = rows.get(SCAN_BATCH - 1).map(|(last, _)| keys::after(last));
-                for entry in Entry::all(rows).filter(|entry| entry.status(now) == *status) {
-                    if calls.len() == limit {
-                        return Ok(DurableCallPage { calls, next: Some(hex(&entry.key)) });
+    #[inline(never)]
+    fn page_boxed(&self, limit: usize) -> BoxFuture<'_, Result<DurableCallPage, StorageError>> {
+        Box::pin(async move {
+            let Self { cluster, status, cursor } = self;
+            let limit = limit.max(1);
+            let now = wall_clock();
+            let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
+            let first = from_hex(cursor)
+                .ok_or_else(|| StorageError::Invalid("the cursor is not the `next` of a page".into()))?;
+            let first = Bytes::from(first);
+            let tables: &[_] = match status {
+                DurableCallStatus::Refused => &[Table::DeadLetters],
+                DurableCallStatus::Scheduled => &[Table::Schedule],
+                _ => &[Table::Inbox, Table::Schedule],
+            };
+
+            let mut calls = Vec::new();
+            for Range { start, end } in tables.iter().map(|table| table.all()) {
+                let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
+                while let Some(start) = next {
+                    let rows = storage.first_rows(start..end.clone(), SCAN_BATCH).await?;
+                    next = rows.get(SCAN_BATCH - 1).map(|(last, _)| keys::after(last));
+                    for entry in Entry::all(rows).filter(|entry| entry.status(now) == *status) {
+                        if calls.len() == limit {
+                            return Ok(DurableCallPage { calls, next: Some(hex(&entry.key)) });
+                        }
+                        let item = Item::of_entry(&entry, now);
+                        calls.push(DurableCall { entry, item, status: *status, cluster: cluster.clone() });
                     }
-                    let item = Item::of_entry(&entry, now);
-                    calls.push(DurableCall { entry, item, status: *status, cluster: cluster.clone() });
                 }
             }
-        }
-        Ok(DurableCallPage { calls, next: None })
+            Ok(DurableCallPage { calls, next: None })
+        })
     }
 }
 
@@ -227,10 +235,17 @@ impl DurableCall {
     /// Otherwise see [`StorageError`].
     #[doc(alias = "retry")]
     pub async fn run_now(&self) -> Result<(), StorageError> {
-        self.item.check_retry().map_err(invalid)?;
-        self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: false }).await?;
-        wake(self.cluster.clone(), self.target(), &Due::default()).await;
-        Ok(())
+        self.run_now_boxed().await
+    }
+
+    #[inline(never)]
+    fn run_now_boxed(&self) -> BoxFuture<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            self.item.check_retry().map_err(invalid)?;
+            self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: false }).await?;
+            wake(self.cluster.clone(), self.target(), &Due::default()).await;
+            Ok(())
+        })
     }
 
     /// Discards the call without sending its [fallback](crate::Sent::or). If its grain has already read the call, the
@@ -244,10 +259,13 @@ impl DurableCall {
         self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: true }).await
     }
 
-    async fn execute(&self, command: Command) -> Result<(), StorageError> {
-        let mut count = 0;
-        change(&self.cluster, &command, &mut count).await?;
-        if count == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
+    #[inline(never)]
+    fn execute(&self, command: Command) -> BoxFuture<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            let mut count = 0;
+            change(&self.cluster, &command, &mut count).await?;
+            if count == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
+        })
     }
 }
 

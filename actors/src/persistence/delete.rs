@@ -15,6 +15,7 @@ use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Reply, ReplyTo, Unanswered};
 use crate::node::store::Store;
 use crate::request::GrainRef;
+use crate::runtime::boxed::BoxFuture;
 
 impl GrainRef {
     /// Deletes all stored data of this grain, like [`Turn::delete_grain`](crate::Turn::delete_grain). The deletion is
@@ -26,26 +27,33 @@ impl GrainRef {
     /// # Errors
     /// See [`RequestError`]. It is safe to retry.
     pub async fn delete(&self) -> Result<(), RequestError> {
-        let error = match self.without_key().idempotent().request_encoded(DELETE, Bytes::new()).await {
-            Ok(_) => return Ok(()),
-            Err(error) => error,
-        };
-        let Some(storage) = self.cluster().storage() else { return Err(error) };
-        match &error {
-            RequestError::UnknownKind { .. }
-            | RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), .. } => {
-                self.delete_from(storage).await
+        self.delete_boxed().await
+    }
+
+    #[inline(never)]
+    fn delete_boxed(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            let error = match self.without_key().idempotent().request_encoded(DELETE, Bytes::new()).await {
+                Ok(_) => return Ok(()),
+                Err(error) => error,
+            };
+            let Some(storage) = self.cluster().storage() else { return Err(error) };
+            match &error {
+                RequestError::UnknownKind { .. }
+                | RequestError::NotDelivered {
+                    reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), ..
+                } => self.delete_from(storage).await,
+                // Only an activation can tell which jobs are complete, so a grain with jobs waits for one.
+                RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::Unavailable(_)), .. }
+                    if self.has_no_jobs(&storage).await =>
+                {
+                    self.delete_from(storage).await?;
+                    // The failure may have passed in the meantime.
+                    self.deactivate().await
+                }
+                _ => Err(error),
             }
-            // Only an activation can tell which jobs are complete, so a grain with jobs waits for one.
-            RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::Unavailable(_)), .. }
-                if self.has_no_jobs(&storage).await =>
-            {
-                self.delete_from(storage).await?;
-                // The failure may have passed in the meantime.
-                self.deactivate().await
-            }
-            _ => Err(error),
-        }
+        })
     }
 
     async fn has_no_jobs(&self, storage: &Store) -> bool {

@@ -27,6 +27,7 @@ use crate::call::request_error::RequestError;
 use crate::call::reserved::{SWEEPER_KIND, is_reserved};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
+use crate::runtime::boxed::BoxFuture;
 
 /// The method by which a request is sent to a grain of [`SWEEPER_KIND`].
 pub(crate) const METHOD: &str = "inspect";
@@ -120,15 +121,18 @@ impl Inspector {
         self.ask(Body::Erase(grain)).await.map(drop)
     }
 
-    async fn ask(&self, body: Body) -> Result<InspectResponse, InspectError> {
-        let limit = body.timeout();
-        let request = InspectRequest { body: Some(body) };
-        let mut response = if self.0.reads_storage() {
-            request.answer(&self.0).await
-        } else {
-            self.forward(&request, limit + Duration::from_secs(1)).await?
-        };
-        response.error.take().map_or(Ok(response), Err)
+    #[inline(never)]
+    fn ask(&self, body: Body) -> BoxFuture<'_, Result<InspectResponse, InspectError>> {
+        Box::pin(async move {
+            let limit = body.timeout();
+            let request = InspectRequest { body: Some(body) };
+            let mut response = if self.0.reads_storage() {
+                request.answer(&self.0).await
+            } else {
+                self.forward(&request, limit + Duration::from_secs(1)).await?
+            };
+            response.error.take().map_or(Ok(response), Err)
+        })
     }
 
     async fn forward(&self, request: &InspectRequest, limit: Duration) -> Result<InspectResponse, InspectError> {

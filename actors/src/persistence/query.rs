@@ -19,6 +19,7 @@ use crate::node::context::ClusterContext;
 use crate::node::index::key::{Key, TupleKey, span};
 use crate::node::index::{Index, first_bytes, value_bytes};
 use crate::request::{GrainClient, stored};
+use crate::runtime::boxed::BoxFuture;
 use crate::runtime::timer::deadline_in;
 
 /// The maximum number of grains on a page.
@@ -159,13 +160,8 @@ impl<C: GrainClient, K> Find<C, K> {
     /// # Errors
     /// See [`FindError`]. If the index is incomplete, the query waits for it for as long as a call would.
     pub async fn page(&self, limit: usize) -> Result<Page<C>, FindError> {
-        let after = from_hex(&self.cursor).ok_or(FindError::InvalidCursor)?;
-        if self.request.index.is_none() && (after.contains(&0) || str::from_utf8(&after).is_err()) {
-            return Err(FindError::InvalidCursor);
-        }
-        let limit = Some(limit.clamp(1, MAX_PAGE_SIZE) as u64);
-        let QueryResponse { names, next, .. } =
-            self.execute(&QueryRequest { limit, after, ..self.request.clone() }).await?;
+        let request = self.request.for_page(&self.cursor, limit)?;
+        let QueryResponse { names, next, .. } = request.run(&self.cluster).await?;
         let grains = names.into_iter().map(|name| C::from_grain(self.cluster.grain((C::KIND, name)))).collect();
         Ok(Page { grains, next: next.as_deref().map(hex) })
     }
@@ -175,31 +171,45 @@ impl<C: GrainClient, K> Find<C, K> {
     /// # Errors
     /// As for [`page`](Self::page).
     pub async fn count(&self) -> Result<u64, FindError> {
-        Ok(self.execute(&self.request).await?.count)
+        Ok(self.request.run(&self.cluster).await?.count)
+    }
+}
+
+impl QueryRequest {
+    fn for_page(&self, cursor: &str, limit: usize) -> Result<Self, FindError> {
+        let after = from_hex(cursor).ok_or(FindError::InvalidCursor)?;
+        if self.index.is_none() && (after.contains(&0) || str::from_utf8(&after).is_err()) {
+            return Err(FindError::InvalidCursor);
+        }
+        let limit = Some(limit.clamp(1, MAX_PAGE_SIZE) as u64);
+        Ok(Self { limit, after, ..self.clone() })
     }
 
-    async fn execute(&self, request: &QueryRequest) -> Result<QueryResponse, FindError> {
-        let deadline = Running::deadline().unwrap_or_else(|| deadline_in(self.cluster.node().config.request_timeout));
-        let asked = async {
-            // A grain's query sees the changes of its own earlier turns.
-            if let Some(earlier) = Running::earlier() {
-                stored(earlier).await?;
-            }
-            loop {
-                if let Some(index) = request.index_id().filter(|index| !index.is_known(&self.cluster.topology())) {
-                    return Err(FindError::UnknownIndex(index.to_string()));
+    #[inline(never)]
+    fn run<'a>(&'a self, cluster: &'a ClusterContext) -> BoxFuture<'a, Result<QueryResponse, FindError>> {
+        Box::pin(async move {
+            let deadline = Running::deadline().unwrap_or_else(|| deadline_in(cluster.node().config.request_timeout));
+            let asked = async {
+                // A grain's query sees the changes of its own earlier turns.
+                if let Some(earlier) = Running::earlier() {
+                    stored(earlier).await?;
                 }
-                let found = request.execute(&self.cluster).await?;
-                match found.incomplete {
-                    None => return Ok(found),
-                    Some(why) if Instant::now() + 3 * POLL_INTERVAL >= deadline => {
-                        return Err(FindError::Incomplete(why));
+                loop {
+                    if let Some(index) = self.index_id().filter(|index| !index.is_known(&cluster.topology())) {
+                        return Err(FindError::UnknownIndex(index.to_string()));
                     }
-                    Some(_) => sleep(POLL_INTERVAL).await,
+                    let found = self.execute(cluster).await?;
+                    match found.incomplete {
+                        None => return Ok(found),
+                        Some(why) if Instant::now() + 3 * POLL_INTERVAL >= deadline => {
+                            return Err(FindError::Incomplete(why));
+                        }
+                        Some(_) => sleep(POLL_INTERVAL).await,
+                    }
                 }
-            }
-        };
-        timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(FindError::Failed("timed out".into())))
+            };
+            timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(FindError::Failed("timed out".into())))
+        })
     }
 }
 

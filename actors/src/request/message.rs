@@ -19,8 +19,7 @@ pub(crate) trait Outgoing: Sync {
 
     /// Encodes it with an idempotency key.
     fn keyed(&self, key: String) -> KeyedCall {
-        let message = (&self.encode()).into();
-        KeyedCall { key, method: self.name().into(), message, job_depth: Running::job_depth(), ..KeyedCall::default() }
+        keyed_call(key, self.name(), &self.encode())
     }
 }
 
@@ -57,6 +56,12 @@ impl<M: Message> Outgoing for Typed<'_, M> {
     }
 }
 
+impl Encoded {
+    pub(super) fn boxed(name: &'static str, bytes: Vec<u8>) -> Box<dyn Outgoing + Send> {
+        Box::new(Self(SmolStr::new_static(name), bytes.into()))
+    }
+}
+
 impl Outgoing for Encoded {
     fn name(&self) -> &str {
         &self.0
@@ -82,5 +87,15 @@ impl Outgoing for Box<dyn Outgoing + Send> {
 
     fn encode(&self) -> Payload {
         (**self).encode()
+    }
+}
+
+fn keyed_call(key: String, method: &str, message: &Payload) -> KeyedCall {
+    KeyedCall {
+        key,
+        method: method.into(),
+        message: message.into(),
+        job_depth: Running::job_depth(),
+        ..KeyedCall::default()
     }
 }

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use self::puller::{Pulled, Puller, Reader, interrupted, result_of};
 use super::message::{Encoded, Outgoing};
 use super::{GrainRef, RequestError};
+use crate::runtime::boxed::SyncFuture;
 
 /// The encoded items of a streaming reply, from [`GrainRef::stream_encoded`]. Dropping it ends the stream.
 ///
@@ -45,20 +46,32 @@ impl GrainRef {
         self.open_stream(&Encoded(SmolStr::new(name), Payload::from(data))).await
     }
 
-    pub(crate) async fn open_stream(&self, message: &dyn Outgoing) -> Result<EncodedStream, RequestError> {
-        let puller = Puller::open(self, message).await?;
-        let (reader, stream) = EncodedStream::channel();
-        self.cluster.node().runtime.spawn(puller.run(reader));
-        Ok(stream)
+    #[inline(never)]
+    pub(crate) fn open_stream<'a>(
+        &'a self,
+        message: &'a dyn Outgoing,
+    ) -> SyncFuture<'a, Result<EncodedStream, RequestError>> {
+        Box::pin(async move {
+            let puller = Puller::open(self, message).await?;
+            let (reader, stream) = EncodedStream::channel();
+            self.cluster.node().runtime.spawn(puller.run(reader));
+            Ok(stream)
+        })
     }
 
     /// Like [`open_stream`](Self::open_stream), for a stream that is opened again after transient failures.
     #[cfg(feature = "serde")]
-    pub(crate) async fn follow_stream(&self, message: Box<dyn Outgoing + Send>) -> Result<EncodedStream, RequestError> {
-        let first = Puller::open(self, &*message).await?;
-        let (reader, stream) = EncodedStream::channel();
-        self.cluster.node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
-        Ok(stream)
+    #[inline(never)]
+    pub(crate) fn follow_stream(
+        &self,
+        message: Box<dyn Outgoing + Send>,
+    ) -> SyncFuture<'_, Result<EncodedStream, RequestError>> {
+        Box::pin(async move {
+            let first = Puller::open(self, &*message).await?;
+            let (reader, stream) = EncodedStream::channel();
+            self.cluster.node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
+            Ok(stream)
+        })
     }
 }
 

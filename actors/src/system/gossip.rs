@@ -26,6 +26,7 @@ use crate::call::NamedMessage;
 use crate::call::request_error::NotRunning;
 use crate::node::context::ClusterContext;
 use crate::node::{GossipMessage, Role};
+use crate::runtime::boxed::SyncFuture;
 use crate::system::gossip::keys::grain_counts;
 
 /// Shared values that each member writes and every member reads, by key. Returned by [`ClusterContext::gossip`].
@@ -133,9 +134,16 @@ impl ClusterGossip {
     }
 
     /// Writes any key, including a reserved one.
-    pub(crate) async fn write(&self, key: &str, value: Option<GossipValue>) -> Result<(), GossipError> {
-        let key = GossipKey::new(key);
-        Ok(self.ask(|reply| GossipMessage::Write { key: key.clone(), value: value.clone(), reply }).await??)
+    #[inline(never)]
+    pub(crate) fn write<'a>(
+        &'a self,
+        key: &'a str,
+        value: Option<GossipValue>,
+    ) -> SyncFuture<'a, Result<(), GossipError>> {
+        Box::pin(async move {
+            let key = GossipKey::new(key);
+            Ok(self.ask(|reply| GossipMessage::Write { key: key.clone(), value: value.clone(), reply }).await??)
+        })
     }
 
     pub(super) async fn ask<T>(&self, message: impl Fn(oneshot::Sender<T>) -> GossipMessage) -> Result<T, GossipError> {

@@ -82,17 +82,22 @@ impl<F> fmt::Debug for GrainCall<F> {
 
 impl<F: Future> OutgoingCall for GrainCall<F> {
     fn __capture(self) -> Captured {
-        let before = CAPTURE.replace(Some(None));
+        let mut call = pin!(self);
         // The future stays pending once the call is captured.
-        let _ = pin!(self).poll(&mut Context::from_waker(Waker::noop()));
-        let captured = CAPTURE.replace(before).flatten();
-        let call =
-            captured.unwrap_or_else(|| Err(GrainError::internal("a turn cannot send a call that was already awaited")));
-        Captured { call, hash: StoredCall::hash }
+        Captured::by_polling(&mut |context| drop(call.as_mut().poll(context)))
     }
 }
 
 impl Captured {
+    fn by_polling(poll: &mut dyn FnMut(&mut Context<'_>)) -> Self {
+        let before = CAPTURE.replace(Some(None));
+        poll(&mut Context::from_waker(Waker::noop()));
+        let captured = CAPTURE.replace(before).flatten();
+        let call =
+            captured.unwrap_or_else(|| Err(GrainError::internal("a turn cannot send a call that was already awaited")));
+        Self { call, hash: StoredCall::hash }
+    }
+
     /// Returns the call if it can be stored.
     pub(crate) fn checked(self) -> Result<(StoredCall, Hash), GrainError> {
         let call = self.call?;
@@ -117,11 +122,20 @@ impl Captured {
 /// Captures the call if a turn is asking for it. If this returns `true`, the call must not be sent.
 #[inline]
 pub(crate) fn try_capture<M: Message + Default>(grain: &GrainRef, method: &str, message: &M) -> bool {
-    CAPTURE.with_borrow_mut(|capture| {
-        let Some(slot) = capture else { return false };
-        *slot = Some(stored_call(grain, method, Bytes::from(encode_canonical(message))));
-        true
-    })
+    if !is_capturing() {
+        return false;
+    }
+    capture(grain, method, encode_canonical(message));
+    true
+}
+
+#[inline]
+fn is_capturing() -> bool {
+    CAPTURE.with_borrow(Option::is_some)
+}
+
+fn capture(grain: &GrainRef, method: &str, message: Vec<u8>) {
+    CAPTURE.set(Some(Some(stored_call(grain, method, message.into()))));
 }
 
 /// Creates a durable call with the metadata of the reference, and that of the running grain.

@@ -13,9 +13,10 @@ use prost::Message;
 use crate::call::storage_error::read_error;
 use crate::call::{ErrorCode, GrainError};
 use crate::grain::GrainContext;
-use crate::grain::durable::turn::Turn;
+use crate::grain::durable::turn::{Scope, Turn};
 use crate::node::index::key::{Key, bytes_of, span};
 use crate::persistence::Driver;
+use crate::runtime::boxed::BoxFuture;
 
 /// The maximum size of a row key. Together with the names of the grain and the collection, it must fit in a PostgreSQL
 /// index entry.
@@ -73,14 +74,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
     /// # Errors
     /// As for [`State::load`](crate::State::load), or if the name is empty, contains NUL or is longer than 100 bytes.
     pub async fn open(context: &GrainContext, name: &str) -> Result<Self, StorageError> {
-        if !is_collection_name(name) {
-            let problem = format!("a collection name must have 1 to 100 bytes and no NUL: {name:?}");
-            return Err(StorageError::Invalid(problem));
-        }
-        context.check_may_load()?;
-        let driver = context.driver().ok_or(StorageError::NoStorage)?;
-        let prefix = driver.open_collection(name).await.map_err(read_error)?;
-        Ok(Self { binding: Some(RowsBinding { driver: Arc::clone(driver), prefix }), types: PhantomData })
+        Ok(Self { binding: Some(RowsBinding::open(context, name).await?), types: PhantomData })
     }
 
     /// Inserts a row, replacing any row with this key. The turn fails if the key is longer than about 1,000 bytes.
@@ -141,6 +135,22 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
     }
 }
 
+impl RowsBinding {
+    #[inline(never)]
+    fn open<'a>(context: &'a GrainContext, name: &'a str) -> BoxFuture<'a, Result<Self, StorageError>> {
+        Box::pin(async move {
+            if !is_collection_name(name) {
+                let problem = format!("a collection name must have 1 to 100 bytes and no NUL: {name:?}");
+                return Err(StorageError::Invalid(problem));
+            }
+            context.check_may_load()?;
+            let driver = context.driver().ok_or(StorageError::NoStorage)?;
+            let prefix = driver.open_collection(name).await.map_err(read_error)?;
+            Ok(Self { driver: Arc::clone(driver), prefix })
+        })
+    }
+}
+
 /// Returns `true` for a valid name of a collection: 1 to 100 bytes, and no NUL.
 pub(crate) const fn is_collection_name(name: &str) -> bool {
     let mut rest = name.as_bytes();
@@ -155,19 +165,28 @@ pub(crate) fn change_row<G, K: Key>(turn: &Turn<G>, change: Result<(&Bytes, RowC
     let key = bytes_of(key);
     // Such a row would fail every read of a range that contains it.
     let is_unreadable = matches!(change, Ok((_, RowChange::Set(_)))) && decode_key::<K>(&[], &key).is_err();
+    change_encoded_row(&turn.scope, change, &key, is_unreadable.then_some(type_name::<K>()));
+}
+
+/// `unreadable_type` is the name of the key's type, if that cannot decode the key.
+fn change_encoded_row(
+    turn: &Scope,
+    change: Result<(&Bytes, RowChange), GrainError>,
+    key: &[u8],
+    unreadable_type: Option<&str>,
+) {
     turn.change(|transaction| {
         if key.len() > MAX_ROW_KEY_BYTES {
             let problem = format!("the key of a row has {} bytes; the limit is {MAX_ROW_KEY_BYTES}", key.len());
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         }
-        if is_unreadable {
+        if let Some(name) = unreadable_type {
             return Err(GrainError::internal(format_args!(
-                "the key of a row would not load again: `read_key` of `{}` must read all that `write_key` writes",
-                type_name::<K>()
+                "the key of a row would not load again: `read_key` of `{name}` must read all that `write_key` writes"
             )));
         }
         let (prefix, change) = change?;
-        transaction.change_row([&**prefix, &key].concat().into(), change).map_err(GrainError::internal)
+        transaction.change_row([&**prefix, key].concat().into(), change).map_err(GrainError::internal)
     });
 }
 

@@ -19,6 +19,7 @@ use crate::node::index;
 use crate::node::index::AnyIndex;
 use crate::persistence::Driver;
 use crate::persistence::index_status::outdate_unknown;
+use crate::runtime::boxed::BoxFuture;
 
 /// The persistent state of a trait grain: a prost message that is saved on each change, and loaded by the next
 /// activation on any member.
@@ -104,21 +105,13 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
     /// they do after an overload.
     pub async fn load(context: &GrainContext) -> Result<Self, StorageError> {
         const { assert!(READS >= SCHEMA, "`READS` must be at least `SCHEMA`, as in `State<T, 1, 2>`") }
-        context.check_may_load()?;
-        let driver = Arc::clone(context.driver().ok_or(StorageError::NoStorage)?);
-        if driver.has_state() {
-            return Err(StorageError::LoadedTwice);
-        }
-
-        let mut binding = StateBinding {
-            driver,
-            cluster: context.cluster.clone(),
-            is_saved: false,
-            schema: SCHEMA,
-            limit: context.cluster.instance().config.max_state_size,
-            entries: BTreeSet::new(),
+        let mut binding = StateBinding::new(context, SCHEMA)?;
+        let record = binding.load(type_name::<T>(), READS).await.map_err(changed_nothing)?;
+        let value = match &record {
+            None => T::default(),
+            Some(Record { data, .. }) => T::decode(data.clone()).map_err(StorageError::Malformed)?,
         };
-        let value = binding.load(READS).await.map_err(changed_nothing)?;
+        binding.adopt(record);
         Ok(Self { value, binding: Some(binding) })
     }
 
@@ -141,15 +134,9 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
     /// See [`StorageError`].
     pub async fn save(&mut self, change: impl FnOnce(&mut T)) -> Result<(), StorageError> {
         let binding = self.binding.as_mut().ok_or(StorageError::NotLoaded)?;
-        let is_in_turn = binding.driver.turn(|turn| turn.transaction.touch()).is_some();
-        if is_in_turn {
+        if binding.touch_turn() {
             change(&mut self.value);
-            let record = binding.encode(&self.value);
-            if let Err(error) = &record {
-                binding.driver.turn(|turn| turn.fail(error.clone().into()));
-            }
-            binding.save_with_turn(Some(record?));
-            return Ok(());
+            return binding.save_or_fail_turn(binding.encode(&self.value));
         }
         let mut value = self.value.clone();
         change(&mut value);
@@ -166,20 +153,29 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
     /// See [`StorageError`].
     pub async fn clear(&mut self) -> Result<(), StorageError> {
         let binding = self.binding.as_mut().ok_or(StorageError::NotLoaded)?;
-        let has_rows = binding.driver.has_rows().await.map_err(read_error)?;
-        // Rows need a record, whose version fences stale activations.
-        let record = has_rows.then(|| Record { version: 0, schema: 0, data: Bytes::new() });
-        if binding.driver.turn(|_| ()).is_some() {
-            binding.save_with_turn(record);
-        } else {
-            binding.save(record).await?;
-        }
+        binding.clear().await?;
         self.value = T::default();
         Ok(())
     }
 }
 
 impl StateBinding {
+    fn new(context: &GrainContext, schema: u32) -> Result<Self, StorageError> {
+        context.check_may_load()?;
+        let driver = Arc::clone(context.driver().ok_or(StorageError::NoStorage)?);
+        if driver.has_state() {
+            return Err(StorageError::LoadedTwice);
+        }
+        Ok(Self {
+            driver,
+            cluster: context.cluster.clone(),
+            is_saved: false,
+            schema,
+            limit: context.cluster.instance().config.max_state_size,
+            entries: BTreeSet::new(),
+        })
+    }
+
     fn indexes(&self) -> impl Iterator<Item = &AnyIndex> {
         self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.driver.grain().kind)
     }
@@ -188,22 +184,26 @@ impl StateBinding {
         index::entries(self.indexes(), &self.driver.grain().identity, record)
     }
 
-    async fn load<T: Message + Default>(&mut self, known: u32) -> Result<T, StorageError> {
-        let own = type_name::<T>();
-        if let Some(AnyIndex { id, state, .. }) = self.indexes().find(|index| index.state != own) {
-            return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
-        }
-
-        outdate_unknown(self.cluster.instance(), self.driver.storage()).await?;
-        let record = self.driver.load().await?;
-        let value = match &record {
-            None => T::default(),
-            &Some(Record { schema: stored, .. }) if stored > known => {
-                return Err(StorageError::NewerSchema { stored, known });
+    /// Reads the record of a state whose type has the name `own`.
+    #[inline(never)]
+    fn load(&self, own: &'static str, known: u32) -> BoxFuture<'_, Result<Option<Record>, StorageError>> {
+        Box::pin(async move {
+            if let Some(AnyIndex { id, state, .. }) = self.indexes().find(|index| index.state != own) {
+                return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
             }
-            Some(Record { data, .. }) => T::decode(data.clone()).map_err(StorageError::Malformed)?,
-        };
 
+            outdate_unknown(self.cluster.instance(), self.driver.storage()).await?;
+            match self.driver.load().await? {
+                Some(Record { schema: stored, .. }) if stored > known => {
+                    Err(StorageError::NewerSchema { stored, known })
+                }
+                record => Ok(record),
+            }
+        })
+    }
+
+    /// Completes a load whose record has been decoded.
+    fn adopt(&mut self, record: Option<Record>) {
         self.entries = self.entries_of(record.as_ref());
         self.is_saved = record.as_ref().is_some_and(has_state);
         if let Some(Record { schema, data, .. }) = record {
@@ -211,7 +211,6 @@ impl StateBinding {
             self.limit = self.limit.max(data.len());
         }
         self.driver.set_has_state();
-        Ok(value)
     }
 
     /// Encodes a record. The commit assigns its version.
@@ -221,6 +220,19 @@ impl StateBinding {
             return Err(state_too_large(bytes, self.limit));
         }
         Ok(Record { version: 0, schema: self.schema, data: value.encode_to_vec().into() })
+    }
+
+    /// Marks the running turn as one that changes the state. Returns `false` outside a turn.
+    fn touch_turn(&self) -> bool {
+        self.driver.turn(|turn| turn.transaction.touch()).is_some()
+    }
+
+    fn save_or_fail_turn(&mut self, record: Result<Record, StorageError>) -> Result<(), StorageError> {
+        if let Err(error) = &record {
+            self.driver.turn(|turn| turn.fail(error.clone().into()));
+        }
+        self.save_with_turn(Some(record?));
+        Ok(())
     }
 
     fn save_with_turn(&mut self, record: Option<Record>) {
@@ -239,6 +251,17 @@ impl StateBinding {
         self.entries = entries;
         self.is_saved = is_saved;
         Ok(())
+    }
+
+    async fn clear(&mut self) -> Result<(), StorageError> {
+        let has_rows = self.driver.has_rows().await.map_err(read_error)?;
+        // Rows need a record, whose version fences stale activations.
+        let record = has_rows.then(|| Record { version: 0, schema: 0, data: Bytes::new() });
+        if self.driver.turn(|_| ()).is_some() {
+            self.save_with_turn(record);
+            return Ok(());
+        }
+        self.save(record).await
     }
 }
 

@@ -131,8 +131,7 @@ impl<G> Turn<G> {
     /// The turn fails if it sends more than 1,000 calls, or a call larger than 64 KiB.
     #[doc(alias("durable call", "outbox"))]
     pub fn send<C: OutgoingCall>(&self, call: C) -> Sent<'_> {
-        let checked = call.__capture().checked();
-        self.scope.add(checked.map(|(call, _)| Outgoing::Send(self.scope.sent(call))))
+        self.scope.send(call.__capture())
     }
 
     /// Schedules a call for the given time. It runs at most about a second late. If an equal call (the same grain,
@@ -166,8 +165,7 @@ impl<G> Turn<G> {
     /// Cancels an equal [scheduled](Self::at) or [recurring](Self::every) call of this grain that has no name, and its
     /// equal jobs. If there is none, the miss is logged and counted in the metric `missed_cancellations`.
     pub fn cancel<C: OutgoingCall>(&self, call: C) {
-        let checked = call.__capture().checked();
-        self.scope.add(checked.map(|(call, hash)| Outgoing::Cancel(hash(&call), call.method)));
+        self.scope.cancel(call.__capture());
     }
 
     /// Like [`cancel`](Self::cancel), for the scheduled call and the jobs of this grain that have this
@@ -198,22 +196,7 @@ impl<G> Turn<G> {
     /// [`StorageError::Constraint`]. The change is then undone, and a trait grain is reloaded. The next turn waits for
     /// this commit, so that no other call fails with it.
     pub fn execute(&self, sql: Sql) {
-        let checked = if self.scope.driver.storage().runs_sql() { check_sql(&sql) } else { Err(StorageError::NoSql) };
-        self.change(|transaction| {
-            let bytes = checked?;
-            transaction.execute(sql, bytes).map_err(GrainError::internal)
-        });
-    }
-
-    /// Adds row changes or statements to the transaction. An error fails the turn.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
-        self.scope.driver.turn(|turn| {
-            // The grain's fields may mirror the change, so a rollback must reload the grain.
-            turn.transaction.touch();
-            if let Err(problem) = self.check_may_store().and_then(|()| change(&mut turn.transaction)) {
-                turn.fail(problem);
-            }
-        });
+        self.scope.execute(sql);
     }
 
     /// An id that is the same in every attempt of a durable call, or of a call with an idempotency key. Use it as the
@@ -232,6 +215,33 @@ impl<G> Turn<G> {
 }
 
 impl Scope {
+    pub(crate) fn send(&self, call: Captured) -> Sent<'_> {
+        self.add(call.checked().map(|(call, _)| Outgoing::Send(self.sent(call))))
+    }
+
+    /// Adds row changes or statements to the transaction. An error fails the turn.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
+        self.driver.turn(|turn| {
+            // The grain's fields may mirror the change, so a rollback must reload the grain.
+            turn.transaction.touch();
+            if let Err(problem) = self.context.check_may_store().and_then(|()| change(&mut turn.transaction)) {
+                turn.fail(problem);
+            }
+        });
+    }
+
+    fn cancel(&self, call: Captured) {
+        self.add(call.checked().map(|(call, hash)| Outgoing::Cancel(hash(&call), call.method)));
+    }
+
+    fn execute(&self, sql: Sql) {
+        let checked = if self.driver.storage().runs_sql() { check_sql(&sql) } else { Err(StorageError::NoSql) };
+        self.change(|transaction| {
+            let bytes = checked?;
+            transaction.execute(sql, bytes).map_err(GrainError::internal)
+        });
+    }
+
     /// Adds the sender, the send time and the trace context to a call.
     fn sent(&self, call: StoredCall) -> StoredCall {
         self.traced(StoredCall { sent: wall_clock(), sender: Some(self.context.identity().clone()), ..call })
@@ -272,8 +282,11 @@ impl Sent<'_> {
     /// reason has not been handled within a day. Exactly one of the two calls takes effect.
     #[doc(alias("fallback", "compensation"))]
     pub fn or<C: OutgoingCall>(self, call: C) {
-        let call =
-            call.__capture().checked().and_then(|(call, _)| self.turn.context.check_target(&call).map(|()| call));
+        self.set_fallback(call.__capture());
+    }
+
+    fn set_fallback(self, call: Captured) {
+        let call = call.checked().and_then(|(call, _)| self.turn.context.check_target(&call).map(|()| call));
         self.turn.driver.turn(|turn| match (call, self.position) {
             (Ok(call), Some(position)) => turn.transaction.set_fallback(position, call),
             (Err(problem), _) => turn.fail(problem),

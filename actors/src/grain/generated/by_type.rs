@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 
 use super::unknown;
 use crate::call::reserved::UNNAMED_REPLY;
-use crate::call::{Call, GrainError, Reply, ReplyTo};
+use crate::call::{Call, Envelope, GrainError, Reply, ReplyTo};
 use crate::grain::message_types::MessageTypes;
 pub use crate::grain::message_types::MethodTypes;
 use crate::grain::{Grain, GrainContext, Kind};
@@ -76,14 +76,25 @@ pub fn dispatch<'a, G: Grain>(
     context: &'a GrainContext,
 ) -> BoxFuture<'a, Result<Reply, GrainError>> {
     Box::pin(async move {
-        let methods = MessageTypes(methods);
-        let types = methods.find(call.name()).ok_or_else(|| rejection(methods, &call, context))?;
-
-        let mut renamed = call.envelope().copy_for(ReplyTo::default());
-        renamed.message = SmolStr::new_static(types.method);
-        let reply = grain.receive(Call::new(&renamed), context).await?;
-        Ok(Reply { message: SmolStr::new_static(types.reply.unwrap_or(UNNAMED_REPLY)), ..reply })
+        let (types, renamed) = rename(MessageTypes(methods), &call, context)?;
+        name_reply(types, grain.receive(Call::new(&renamed), context).await)
     })
+}
+
+/// Finds the method that takes the message, and copies the call under its name.
+fn rename(
+    methods: MessageTypes,
+    call: &Call<'_>,
+    context: &GrainContext,
+) -> Result<(&'static MethodTypes, Envelope), GrainError> {
+    let types = methods.find(call.name()).ok_or_else(|| rejection(methods, call, context))?;
+    let mut renamed = call.envelope().copy_for(ReplyTo::default());
+    renamed.message = SmolStr::new_static(types.method);
+    Ok((types, renamed))
+}
+
+fn name_reply(types: &MethodTypes, reply: Result<Reply, GrainError>) -> Result<Reply, GrainError> {
+    Ok(Reply { message: SmolStr::new_static(types.reply.unwrap_or(UNNAMED_REPLY)), ..reply? })
 }
 
 fn rejection(methods: MessageTypes, call: &Call<'_>, context: &GrainContext) -> GrainError {

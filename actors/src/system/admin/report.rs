@@ -33,6 +33,7 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 
 use crate::call::reserved::{DRAINED, is_reserved};
 use crate::node::context::ClusterContext;
+use crate::runtime::boxed::SyncFuture;
 use crate::system::admin::request;
 use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask};
 use crate::telemetry::event::descriptions::translate_from_wire;
@@ -40,7 +41,12 @@ use crate::telemetry::event::descriptions::translate_from_wire;
 impl ClusterContext {
     /// Returns the report of this node, without contacting any other node.
     pub async fn report(&self, wanted: Wanted) -> NodeReport {
-        translated(request::node_report::report(self.node(), wanted).await)
+        self.report_boxed(wanted).await
+    }
+
+    #[inline(never)]
+    fn report_boxed(&self, wanted: Wanted) -> SyncFuture<'_, NodeReport> {
+        Box::pin(async move { translated(request::node_report::report(self.node(), wanted).await) })
     }
 
     /// Requests the report of a member.

@@ -21,6 +21,7 @@ use self::grain_report::GrainReport;
 use self::node_report::{NodeReport, Wanted};
 use crate::node::peers::{ContactError, Endpoint};
 use crate::node::{Node, PeerRequest, refuse_unknown};
+use crate::runtime::boxed::BoxFuture;
 use crate::runtime::timer::deadline_in;
 
 /// The first protocol version that supports [`AdminRequest`].
@@ -101,18 +102,21 @@ pub(crate) fn owner(node: &Node, grain: &ClusterIdentity) -> Result<MemberId, Re
 }
 
 /// Sends a request to a member, which may be this node.
-pub(crate) async fn ask(
+#[inline(never)]
+pub(crate) fn ask(
     node: &Arc<Node>,
     id: MemberId,
     admin_request: AdminRequest,
-) -> Result<AdminResponse, ReportError> {
-    if id == node.me.id {
-        return answer(node, admin_request).await;
-    }
-    let topology = Arc::clone(node.view.load().topology());
-    let member = topology.members().iter().chain(topology.leaving()).find(|member| member.id == id);
-    let endpoint = node.peers.endpoint(id, &member.ok_or(ReportError::NoMember(id))?.address);
-    ask_peer(node, &endpoint, &admin_request).await
+) -> BoxFuture<'_, Result<AdminResponse, ReportError>> {
+    Box::pin(async move {
+        if id == node.me.id {
+            return answer(node, admin_request).await;
+        }
+        let topology = Arc::clone(node.view.load().topology());
+        let member = topology.members().iter().chain(topology.leaving()).find(|member| member.id == id);
+        let endpoint = node.peers.endpoint(id, &member.ok_or(ReportError::NoMember(id))?.address);
+        ask_peer(node, &endpoint, &admin_request).await
+    })
 }
 
 /// Answers a peer in a task. The request holds its inbox slot until then, which bounds the number of these tasks.

@@ -42,6 +42,7 @@ use crate::call::reserved::TOPIC_KIND;
 use crate::grain::local;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
+use crate::runtime::boxed::SyncFuture;
 use crate::telemetry::warn_throttled;
 
 /// How long to wait for a member where an unresponsive one must not delay the outcome.
@@ -93,21 +94,26 @@ impl ClusterContext {
         topic: impl Into<String>,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let topic = topic.into();
-        let grain = grain.into();
-        grain.validate()?;
-        if self.node().config.hosting.is_local(&grain.kind) {
-            return Err(RequestError::Rejected(local::unsupported(&grain.kind, local::SUBSCRIBE)));
-        }
-        if !grains::store(self, &topic, &grain, SubscriptionChange::Subscribe).await? {
-            warn_throttled!(
-                self.node(),
-                topic,
-                %grain,
-                "this subscription will end when the topic moves: to store it, give the members a storage backend"
-            );
-        }
-        self.add_subscriber(&topic, grain_subscriber(grain)).await.map(drop)
+        self.subscribe_grain_boxed(topic.into(), grain.into()).await
+    }
+
+    #[inline(never)]
+    fn subscribe_grain_boxed(&self, topic: String, grain: ClusterIdentity) -> SyncFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            grain.validate()?;
+            if self.node().config.hosting.is_local(&grain.kind) {
+                return Err(RequestError::Rejected(local::unsupported(&grain.kind, local::SUBSCRIBE)));
+            }
+            if !grains::store(self, &topic, &grain, SubscriptionChange::Subscribe).await? {
+                warn_throttled!(
+                    self.node(),
+                    topic,
+                    %grain,
+                    "this subscription will end when the topic moves: to store it, give the members a storage backend"
+                );
+            }
+            self.add_subscriber(&topic, grain_subscriber(grain)).await.map(drop)
+        })
     }
 
     /// Unsubscribes a grain from a topic.
@@ -119,10 +125,19 @@ impl ClusterContext {
         topic: impl Into<String>,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let topic = topic.into();
-        let grain = grain.into();
-        grains::store(self, &topic, &grain, SubscriptionChange::Unsubscribe).await?;
-        self.remove_subscriber(&topic, grain_subscriber(grain)).await
+        self.unsubscribe_grain_boxed(topic.into(), grain.into()).await
+    }
+
+    #[inline(never)]
+    fn unsubscribe_grain_boxed(
+        &self,
+        topic: String,
+        grain: ClusterIdentity,
+    ) -> SyncFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            grains::store(self, &topic, &grain, SubscriptionChange::Unsubscribe).await?;
+            self.remove_subscriber(&topic, grain_subscriber(grain)).await
+        })
     }
 
     /// Publishes a message to every subscriber of a topic on any node, with at-most-once delivery.

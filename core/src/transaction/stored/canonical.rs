@@ -23,13 +23,7 @@ const ORDER_PROBES: usize = 64;
 /// Encodes a message with the entries of its hash maps sorted by key. Without hash maps, the result equals prost's.
 pub fn encode_canonical<M: Message + Default>(message: &M) -> Vec<u8> {
     let mut bytes = message.encode_to_vec();
-    let recode = |probe: &[u8]| M::decode(probe).ok().map(|message| message.encode_to_vec());
-    sort_maps(&mut bytes, |path, [first, second]| {
-        // Keep the order of a `BTreeMap`, because stored ids depend on it.
-        let pair = nest(path, &[first, second]);
-        let once = recode(&pair);
-        is_map(path, first, recode) && (0..ORDER_PROBES).any(|_| recode(&pair) != once)
-    });
+    sort_unordered_maps(&mut bytes, &mut |probe| Some(M::decode(probe).ok()?.encode_to_vec()));
     bytes
 }
 
@@ -40,7 +34,7 @@ pub fn into_canonical<M: Message>(message: &mut M) -> Vec<u8> {
         message.clear();
         message.merge(probe).ok().map(|()| message.encode_to_vec())
     };
-    sort_maps(&mut bytes, |path, [first, _]| is_map(path, first, &mut recode));
+    sort_all_maps(&mut bytes, &mut recode);
     bytes
 }
 
@@ -48,12 +42,30 @@ pub fn into_canonical<M: Message>(message: &mut M) -> Vec<u8> {
 ///
 /// `is_map` receives the path of field numbers to a field that looks like an unsorted map, and two of its entries. It
 /// is called once per path.
-pub fn sort_maps(message: &mut [u8], is_map: impl FnMut(&[u32], [&[u8]; 2]) -> bool) {
-    Sorter { is_map, path: Vec::new(), known: BTreeMap::new() }.sort(message);
+pub fn sort_maps(message: &mut [u8], mut is_map: impl FnMut(&[u32], [&[u8]; 2]) -> bool) {
+    Sorter { is_map: &mut is_map, path: Vec::new(), known: BTreeMap::new() }.sort(message);
 }
 
-struct Sorter<F> {
-    is_map: F,
+/// Decodes bytes as the message's type, and encodes the result.
+type Recode<'a> = dyn FnMut(&[u8]) -> Option<Vec<u8>> + 'a;
+
+type IsMap<'a> = dyn FnMut(&[u32], [&[u8]; 2]) -> bool + 'a;
+
+fn sort_unordered_maps(message: &mut [u8], recode: &mut Recode<'_>) {
+    sort_maps(message, |path, [first, second]| {
+        // Keep the order of a `BTreeMap`, because stored ids depend on it.
+        let pair = nest(path, &[first, second]);
+        let once = recode(&pair);
+        is_map(path, first, recode) && (0..ORDER_PROBES).any(|_| recode(&pair) != once)
+    });
+}
+
+fn sort_all_maps(message: &mut [u8], recode: &mut Recode<'_>) {
+    sort_maps(message, |path, [first, _]| is_map(path, first, recode));
+}
+
+struct Sorter<'a> {
+    is_map: &'a mut IsMap<'a>,
     path: Vec<u32>,
     known: BTreeMap<Vec<u32>, bool>,
 }
@@ -83,7 +95,7 @@ struct MapEntry<'a> {
     field: &'a [u8],
 }
 
-impl<F: FnMut(&[u32], [&[u8]; 2]) -> bool> Sorter<F> {
+impl Sorter<'_> {
     fn sort(&mut self, message: &mut [u8]) {
         // Most strings and byte fields do not parse as messages. For those that do, `is_map` returns false.
         let Some(fields) = fields(message).filter(|_| self.path.len() < MAX_DEPTH) else { return };
@@ -120,7 +132,7 @@ impl<F: FnMut(&[u32], [&[u8]; 2]) -> bool> Sorter<F> {
     }
 }
 
-fn is_map(path: &[u32], entry: &[u8], mut recode: impl FnMut(&[u8]) -> Option<Vec<u8>>) -> bool {
+fn is_map(path: &[u32], entry: &[u8], recode: &mut Recode<'_>) -> bool {
     let once = recode(&nest(path, &[entry])).map(|bytes| bytes.len());
     let twice = recode(&nest(path, &[entry, entry])).map(|bytes| bytes.len());
     once.is_some() && once == twice

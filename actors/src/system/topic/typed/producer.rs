@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout_at};
 
-use super::topic::{Topic, encode};
+use super::topic::{ErasedTopic, Topic, encode};
 use crate::call::json::Value;
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
@@ -120,7 +120,7 @@ impl<M: Value> Producer<M> {
     #[must_use]
     pub fn new(cluster: &ClusterContext, topic: &Topic<M>, config: ProducerConfig) -> Self {
         let (queue, queued) = mpsc::channel(config.capacity);
-        let task = cluster.node().runtime.spawn(run(cluster.clone(), topic.clone(), config, queued));
+        let task = spawn(cluster, &topic.erased, config, queued);
         Self { queue, task, message: PhantomData }
     }
 
@@ -211,14 +211,23 @@ impl Future for PendingMessage {
     }
 }
 
+fn spawn(
+    cluster: &ClusterContext,
+    topic: &ErasedTopic,
+    config: ProducerConfig,
+    queue: mpsc::Receiver<Queued>,
+) -> JoinHandle<Result<(), ProducerError>> {
+    cluster.node().runtime.spawn(run(cluster.clone(), topic.clone(), config, queue))
+}
+
 /// Sends one batch at a time, which keeps them in order.
-async fn run<M>(
+async fn run(
     cluster: ClusterContext,
-    topic: Topic<M>,
+    topic: ErasedTopic,
     config: ProducerConfig,
     mut queue: mpsc::Receiver<Queued>,
 ) -> Result<(), ProducerError> {
-    let mut sender = Sender::new(&cluster, topic.name());
+    let mut sender = Sender::new(&cluster, &topic.name);
     while let Some(first) = queue.recv().await {
         let mut batch = fill_batch(first, &mut queue, &config).await;
         batch.retain(|queued| !queued.is_taken.swap(true, Ordering::Relaxed));
@@ -257,9 +266,9 @@ async fn fill_batch(first: Queued, queue: &mut mpsc::Receiver<Queued>, config: &
     batch
 }
 
-async fn publish<M>(
+async fn publish(
     cluster: &ClusterContext,
-    topic: &Topic<M>,
+    topic: &ErasedTopic,
     sender: &mut Sender,
     batch: &[Queued],
     policy: OnFailure,
@@ -277,7 +286,7 @@ async fn publish<M>(
         };
         let Err(error) = result else { return Ok(()) };
         let is_retried = policy == OnFailure::Retry && !is_permanent(&error);
-        let topic = topic.name();
+        let topic = &*topic.name;
         warn_throttled!(cluster.node(), topic, %error, is_retried, "a producer failed to publish a batch");
         if !is_retried {
             return Err(error);

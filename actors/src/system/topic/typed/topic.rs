@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout};
 use crate::call::json::{self, Value, round_trip};
 use crate::call::request_error::RequestError;
 use crate::call::{DecodeError, GrainError, Running};
-use crate::grain::durable::outgoing::{Captured, MAX_CALL_BYTES, OutgoingCall, stored_call};
-use crate::grain::durable::turn::Turn;
+use crate::grain::durable::outgoing::{Captured, MAX_CALL_BYTES, stored_call};
+use crate::grain::durable::turn::{Scope, Turn};
 use crate::grain::struct_grain::GrainState;
 #[cfg(feature = "contract")]
 use crate::grain::struct_grain::contract::{Declaration, Described, Visitor};
@@ -29,6 +29,7 @@ use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::outbox::Source;
 use crate::request;
+use crate::runtime::boxed::SyncFuture;
 use crate::system::topic::live::compat::{is_supported, pause_outbox};
 use crate::system::topic::live::outbox::Route;
 use crate::system::topic::live::protocol::encode_context;
@@ -78,9 +79,15 @@ const MAX_MESSAGE_BYTES: usize = MAX_CALL_BYTES - 1024;
 /// topic of [`ClusterContext::publish`] with the same name.
 #[doc(alias("pubsub", "event"))]
 pub struct Topic<M> {
-    name: Cow<'static, str>,
-    is_durable: bool,
+    pub(super) erased: ErasedTopic,
     message: PhantomData<fn(M) -> M>,
+}
+
+/// A topic without the type of its messages.
+#[derive(Clone)]
+pub(super) struct ErasedTopic {
+    pub(super) name: Cow<'static, str>,
+    is_durable: bool,
 }
 
 impl<M: Value> Topic<M> {
@@ -93,7 +100,7 @@ impl<M: Value> Topic<M> {
     /// its process eight times.
     #[must_use]
     pub const fn durable(name: &'static str) -> Self {
-        Self { name: Cow::Borrowed(name), is_durable: true, message: PhantomData }
+        Self { erased: ErasedTopic { name: Cow::Borrowed(name), is_durable: true }, message: PhantomData }
     }
 
     /// Declares a topic that keeps messages only in memory. Publishing needs no commit, and continues in an outage.
@@ -102,13 +109,14 @@ impl<M: Value> Topic<M> {
     /// if a member crashes. A graceful deploy loses none. Subscriptions are not lost.
     #[must_use]
     pub const fn at_most_once(name: &'static str) -> Self {
-        Self { name: Cow::Borrowed(name), is_durable: false, message: PhantomData }
+        Self { erased: ErasedTopic { name: Cow::Borrowed(name), is_durable: false }, message: PhantomData }
     }
 
     /// Returns a separate topic of the same kind, such as one for each tenant. Its name is `name/key`.
     #[must_use]
     pub fn with_key(&self, key: impl fmt::Display) -> Self {
-        Self { name: format!("{}/{key}", self.name).into(), ..*self }
+        let name = format!("{}/{key}", self.name()).into();
+        Self { erased: ErasedTopic { name, ..self.erased }, ..*self }
     }
 
     /// Publishes a message from outside a turn, and returns once the topic has accepted it. In a change, use
@@ -121,19 +129,7 @@ impl<M: Value> Topic<M> {
         cluster: &ClusterContext,
         message: &M,
     ) -> impl Future<Output = Result<(), RequestError>> + Send + use<M> {
-        let topic = self.clone();
-        let cluster = cluster.clone();
-        let message = encode(message);
-        // The rare paths are boxed, because a publisher may hold thousands of these futures.
-        async move {
-            if !topic.is_live(cluster.node()) {
-                Box::pin(topic.send(&cluster, vec![message?], random())).await
-            } else if Running::is_grain() {
-                Box::pin(topic.send_live_from_grain(&cluster, message?)).await
-            } else {
-                topic.send_live(&cluster, message?).await
-            }
-        }
+        self.erased.clone().publish(cluster.clone(), encode(message))
     }
 
     /// Returns a stream of the messages that are published from now on. It receives each **at most once**, also if the
@@ -142,7 +138,7 @@ impl<M: Value> Topic<M> {
     /// # Errors
     /// Fails if the topic cannot be reached; see [`RequestError`].
     pub async fn subscribe(&self, cluster: &ClusterContext) -> Result<Subscription<M>, RequestError> {
-        let reader = Reader::subscribe(cluster, &self.name).await?;
+        let reader = self.erased.subscribe(cluster).await?;
         Ok(Subscription { source: subscription::Source::Typed { reader, decode } })
     }
 
@@ -156,12 +152,7 @@ impl<M: Value> Topic<M> {
         cluster: &ClusterContext,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let request = Unsubscribe { grain: grain.into() };
-        cluster.grain(self.grain()).idempotent().request_encoded(UNSUBSCRIBE, request.encode_to_vec().into()).await?;
-        if self.is_live(cluster.node()) {
-            subscribers::remove(cluster, &self.name, &request.grain).await?;
-        }
-        Ok(())
+        self.erased.remove_subscriber(cluster, grain.into()).await
     }
 }
 
@@ -169,7 +160,49 @@ impl<M> Topic<M> {
     /// The name of the topic.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.name
+        &self.erased.name
+    }
+}
+
+impl ErasedTopic {
+    /// The rare paths are boxed, because a publisher may hold thousands of these futures.
+    #[expect(clippy::manual_async_fn, reason = "the future of an `async fn` holds its arguments twice")]
+    fn publish(
+        self,
+        cluster: ClusterContext,
+        json: Result<Bytes, RequestError>,
+    ) -> impl Future<Output = Result<(), RequestError>> {
+        async move {
+            if !self.is_live(cluster.node()) {
+                self.send(&cluster, vec![json?], random()).await
+            } else if Running::is_grain() {
+                self.send_live_from_grain(&cluster, json?).await
+            } else {
+                self.send_live(&cluster, json?).await
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn subscribe<'a>(&'a self, cluster: &'a ClusterContext) -> SyncFuture<'a, Result<Reader, RequestError>> {
+        Box::pin(Reader::subscribe(cluster, &self.name))
+    }
+
+    #[inline(never)]
+    fn remove_subscriber<'a>(
+        &'a self,
+        cluster: &'a ClusterContext,
+        grain: ClusterIdentity,
+    ) -> SyncFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            let request = Unsubscribe { grain };
+            let topic = cluster.grain(self.grain()).idempotent();
+            topic.request_encoded(UNSUBSCRIBE, request.encode_to_vec().into()).await?;
+            if self.is_live(cluster.node()) {
+                subscribers::remove(cluster, &self.name, &request.grain).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Whether messages bypass the stored topic.
@@ -178,17 +211,20 @@ impl<M> Topic<M> {
     }
 
     /// Publishes encoded messages through the stored topic, once for each key.
-    pub(super) async fn send(
-        &self,
-        cluster: &ClusterContext,
+    #[inline(never)]
+    pub(super) fn send<'a>(
+        &'a self,
+        cluster: &'a ClusterContext,
         messages: Vec<Bytes>,
         key: u128,
-    ) -> Result<(), RequestError> {
-        let result = enqueue(cluster, &self.name, &Publish { messages, is_durable: self.is_durable }, key).await;
-        if !self.is_durable {
-            pause_outbox(cluster.node(), &self.name);
-        }
-        result
+    ) -> SyncFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            let result = enqueue(cluster, &self.name, &Publish { messages, is_durable: self.is_durable }, key).await;
+            if !self.is_durable {
+                pause_outbox(cluster.node(), &self.name);
+            }
+            result
+        })
     }
 
     /// Publishes an encoded message through the outbox of the node.
@@ -202,16 +238,23 @@ impl<M> Topic<M> {
     }
 
     /// Like any call of a grain, it follows the grain's earlier commits and inherits its deadline.
-    async fn send_live_from_grain(&self, cluster: &ClusterContext, json: Bytes) -> Result<(), RequestError> {
-        let inherited = Running::deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let after = inherited.unwrap_or(cluster.node().config.request_timeout);
-        let sent = async {
-            if let Some(earlier) = Running::earlier() {
-                request::stored(earlier).await?;
-            }
-            self.send_live(cluster, json).await
-        };
-        timeout(after, sent).await.unwrap_or(Err(RequestError::DeadlineExceeded { after }))
+    #[inline(never)]
+    fn send_live_from_grain<'a>(
+        &'a self,
+        cluster: &'a ClusterContext,
+        json: Bytes,
+    ) -> SyncFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            let inherited = Running::deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            let after = inherited.unwrap_or(cluster.node().config.request_timeout);
+            let sent = async {
+                if let Some(earlier) = Running::earlier() {
+                    request::stored(earlier).await?;
+                }
+                self.send_live(cluster, json).await
+            };
+            timeout(after, sent).await.unwrap_or(Err(RequestError::DeadlineExceeded { after }))
+        })
     }
 
     fn grain(&self) -> ClusterIdentity {
@@ -221,13 +264,13 @@ impl<M> Topic<M> {
 
 impl<M> Clone for Topic<M> {
     fn clone(&self) -> Self {
-        Self { name: self.name.clone(), ..*self }
+        Self { erased: self.erased.clone(), ..*self }
     }
 }
 
 impl<M> fmt::Debug for Topic<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Topic").field("name", &self.name).field("is_durable", &self.is_durable).finish()
+        f.debug_struct("Topic").field("name", &self.name()).field("is_durable", &self.erased.is_durable).finish()
     }
 }
 
@@ -235,7 +278,7 @@ impl<M> fmt::Debug for Topic<M> {
 impl<M: Described> Declaration<Topic<M>> {
     /// Passes the topic to `visitor`.
     pub fn __describe(&self, visitor: &mut impl Visitor) {
-        visitor.topic::<M>(&self.0.name, self.0.is_durable);
+        visitor.topic::<M>(self.0.name(), self.0.erased.is_durable);
     }
 }
 
@@ -247,28 +290,7 @@ impl<G> Turn<G> {
     /// at-most-once topic it needs no commit. The reply waits up to a second for the topic to accept the message,
     /// unless the change is written behind.
     pub fn publish<M: Value>(&self, topic: &Topic<M>, message: &M) {
-        let node = self.cluster().instance();
-        if topic.is_live(node) {
-            self.publish_live(topic.name.clone(), encode(message));
-            return;
-        }
-        if !topic.is_durable {
-            pause_outbox(node, &topic.name);
-        }
-        let request = |message| Publish { messages: vec![message], is_durable: topic.is_durable };
-        self.send(self.call(topic, PUBLISH, encode(message).map(request)));
-    }
-
-    fn publish_live(&self, topic: Cow<'static, str>, json: Result<Bytes, RequestError>) {
-        self.scope.driver.turn(|turn| match json.map(publication) {
-            Ok(message) => Route::Direct.push_after(turn, self, topic, message),
-            Err(error) => turn.fail(GrainError::internal(error)),
-        });
-    }
-
-    fn call<M>(&self, topic: &Topic<M>, method: &str, request: Result<impl Message, RequestError>) -> TopicCall {
-        let call = |request| stored_call(&self.cluster().grain(topic.grain()), method, Bytes::from(request));
-        TopicCall(request.map_err(GrainError::internal).and_then(|request| call(request.encode_to_vec())))
+        self.scope.publish(&topic.erased, encode(message));
     }
 }
 
@@ -282,54 +304,82 @@ impl<G: GrainState> Turn<G> {
     where
         G: Handles<M>,
     {
-        let request = log::Subscription {
-            grain: self.identity().clone(),
-            method: G::METHOD.into(),
-            argument: G::ARGUMENT.into(),
-            ..log::Subscription::default()
-        };
-        if topic.is_live(self.cluster().instance()) {
-            self.announce(topic, &request);
-        } else {
-            self.scope.driver.forget_subscription(&topic.grain());
-        }
-        self.change_subscription(topic, SubscriptionChange::Subscribe, request);
+        self.scope.subscribe(&topic.erased, G::METHOD, G::ARGUMENT);
     }
 
     /// Ends a subscription when this turn commits. The grain handles no further message of the topic, not even one that
     /// was published before.
     pub fn unsubscribe<M>(&self, topic: &Topic<M>) {
-        let request = Unsubscribe { grain: self.identity().clone() };
-        self.scope.driver.forget_subscription(&topic.grain());
+        self.scope.unsubscribe(&topic.erased);
+    }
+}
+
+impl Scope {
+    fn publish(&self, topic: &ErasedTopic, json: Result<Bytes, RequestError>) {
+        let node = self.context.cluster().instance();
+        if topic.is_live(node) {
+            self.publish_live(topic.name.clone(), json);
+            return;
+        }
+        if !topic.is_durable {
+            pause_outbox(node, &topic.name);
+        }
+        let request = |message| Publish { messages: vec![message], is_durable: topic.is_durable };
+        self.send(self.call(topic, PUBLISH, json.map(request)));
+    }
+
+    fn publish_live(&self, topic: Cow<'static, str>, json: Result<Bytes, RequestError>) {
+        self.driver.turn(|turn| match json.map(publication) {
+            Ok(message) => Route::Direct.push_after(turn, &self.context, topic, message),
+            Err(error) => turn.fail(GrainError::internal(error)),
+        });
+    }
+
+    /// A durable call to the grain of a topic.
+    fn call(&self, topic: &ErasedTopic, method: &str, request: Result<impl Message, RequestError>) -> Captured {
+        let call = |request| stored_call(&self.context.cluster().grain(topic.grain()), method, Bytes::from(request));
+        let call = request.map_err(GrainError::internal).and_then(|request| call(request.encode_to_vec()));
+        Captured { call, hash: StoredCall::hash }
+    }
+
+    fn subscribe(&self, topic: &ErasedTopic, method: &str, argument: &str) {
+        let request = log::Subscription {
+            grain: self.context.identity().clone(),
+            method: method.into(),
+            argument: argument.into(),
+            ..log::Subscription::default()
+        };
+        if topic.is_live(self.context.cluster().instance()) {
+            self.announce(topic, &request);
+        } else {
+            self.driver.forget_subscription(&topic.grain());
+        }
+        self.change_subscription(topic, SubscriptionChange::Subscribe, request);
+    }
+
+    fn unsubscribe(&self, topic: &ErasedTopic) {
+        let request = Unsubscribe { grain: self.context.identity().clone() };
+        self.driver.forget_subscription(&topic.grain());
         self.change_subscription(topic, SubscriptionChange::Unsubscribe, request);
     }
 
     /// Messages would overtake the durable call, so the live topic is told before the commit.
-    fn announce<M>(&self, topic: &Topic<M>, subscription: &log::Subscription) {
-        let announcement = subscribers::announce(self.cluster(), &topic.name, subscription);
-        self.scope.driver.turn(|turn| turn.add_announcement(announcement));
+    fn announce(&self, topic: &ErasedTopic, subscription: &log::Subscription) {
+        let announcement = subscribers::announce(self.context.cluster(), &topic.name, subscription);
+        self.driver.turn(|turn| turn.add_announcement(announcement));
 
-        let cache = self.scope.driver.subscriptions();
+        let cache = self.driver.subscriptions();
         let topic = topic.grain().identity;
         if let Some(update) = cache.begin_commit(&topic) {
-            self.scope.driver.turn(|turn| turn.after_commit(move || cache.finish(&topic, update, Some(true))));
+            self.driver.turn(|turn| turn.after_commit(move || cache.finish(&topic, update, Some(true))));
         }
     }
 
-    fn change_subscription<M>(&self, topic: &Topic<M>, change: SubscriptionChange, request: impl Message) {
-        let keys = SubscriberKeys::new(self.identity(), &topic.grain());
+    fn change_subscription(&self, topic: &ErasedTopic, change: SubscriptionChange, request: impl Message) {
+        let keys = SubscriberKeys::new(self.context.identity(), &topic.grain());
         let is_subscribed = change == SubscriptionChange::Subscribe;
         self.change(|transaction| keys.set_subscribed(is_subscribed, transaction).map_err(GrainError::internal));
         self.send(self.call(topic, change.method(), Ok(request)));
-    }
-}
-
-/// A durable call to the grain of a topic.
-struct TopicCall(Result<StoredCall, GrainError>);
-
-impl OutgoingCall for TopicCall {
-    fn __capture(self) -> Captured {
-        Captured { call: self.0, hash: StoredCall::hash }
     }
 }
 

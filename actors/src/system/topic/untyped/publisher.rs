@@ -21,6 +21,7 @@ use crate::call::{ErrorCode, Running};
 use crate::node::context::ClusterContext;
 use crate::node::{Node, Publication};
 use crate::request::GrainRef;
+use crate::runtime::boxed::SyncFuture;
 
 /// The maximum number of publications in one call. With several calls in flight, both nodes work concurrently.
 const MAX_PUBLICATIONS: usize = 256;
@@ -39,9 +40,29 @@ pub(in crate::system::topic) async fn publish(
 ) -> Result<PublishReceipt, RequestError> {
     if Running::is_grain() {
         // It inherits the deadline of the grain, and waits for its commits.
-        return Box::pin(async move { publish_one(&cluster.grain((TOPIC_KIND, topic)), batch).await }).await;
+        return publish_from_grain(cluster, topic, batch).await;
     }
-    let node = cluster.node();
+    let receipt = enqueue(cluster.node(), topic, batch)?;
+    // Otherwise a task with many publications would poll each repeatedly once it has used up its Tokio budget.
+    unconstrained(receipt)
+        .await
+        .unwrap_or_else(|_| Err(RequestError::UnknownOutcome { detail: "the runtime has shut down".into() }))
+}
+
+#[inline(never)]
+fn publish_from_grain(
+    cluster: &ClusterContext,
+    topic: String,
+    batch: Vec<u8>,
+) -> SyncFuture<'_, Result<PublishReceipt, RequestError>> {
+    Box::pin(async move { publish_one(&cluster.grain((TOPIC_KIND, topic)), batch).await })
+}
+
+fn enqueue(
+    node: &Arc<Node>,
+    topic: String,
+    batch: Vec<u8>,
+) -> Result<oneshot::Receiver<Result<PublishReceipt, RequestError>>, RequestError> {
     let (publisher, receipt) = oneshot::channel();
     let queue = match node.publications.entry(topic) {
         dashmap::Entry::Occupied(queue) => queue.into_ref(),
@@ -52,11 +73,7 @@ pub(in crate::system::topic) async fn publish(
         }
     };
     queue.send(Publication { batch, publisher }).map_err(|_| RequestError::NotRunning)?;
-    drop(queue);
-    // Otherwise a task with many publications would poll each repeatedly once it has used up its Tokio budget.
-    unconstrained(receipt)
-        .await
-        .unwrap_or_else(|_| Err(RequestError::UnknownOutcome { detail: "the runtime has shut down".into() }))
+    Ok(receipt)
 }
 
 /// Returns when nothing is queued or in flight. The queue is bounded by the number of waiting publishers.

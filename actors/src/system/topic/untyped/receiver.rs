@@ -12,6 +12,7 @@ use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::node::topics::misses::{Gap, Misses};
 use crate::node::{DeliveryMessage, Published, TopicStream};
+use crate::runtime::boxed::SyncFuture;
 use crate::system::topic::protocol::stream_subscriber;
 
 /// Dropping it unsubscribes.
@@ -32,28 +33,31 @@ struct PendingGap {
 }
 
 impl Receiver {
-    pub(crate) async fn subscribe(cluster: &ClusterContext, topic: String) -> Result<Self, RequestError> {
-        let (sender, messages) = mpsc::channel(SUBSCRIBER_BUFFER);
-        let stream = TopicStream { topic: topic.clone(), sender, misses: Arc::default() };
-        // If an error follows, dropping this unsubscribes.
-        let receiver = Self {
-            messages,
-            misses: Arc::clone(&stream.misses),
-            topic,
-            cluster: cluster.clone(),
-            reported: 0,
-            gap: None,
-        };
-        let subscribe = |added| DeliveryMessage::Subscribe { stream: stream.clone(), added };
-        cluster.ask_part(|parts| &parts.delivery, subscribe).await.map_err(|_| RequestError::NotRunning)?;
+    #[inline(never)]
+    pub(crate) fn subscribe(cluster: &ClusterContext, topic: String) -> SyncFuture<'_, Result<Self, RequestError>> {
+        Box::pin(async move {
+            let (sender, messages) = mpsc::channel(SUBSCRIBER_BUFFER);
+            let stream = TopicStream { topic: topic.clone(), sender, misses: Arc::default() };
+            // If an error follows, dropping this unsubscribes.
+            let receiver = Self {
+                messages,
+                misses: Arc::clone(&stream.misses),
+                topic,
+                cluster: cluster.clone(),
+                reported: 0,
+                gap: None,
+            };
+            let subscribe = |added| DeliveryMessage::Subscribe { stream: stream.clone(), added };
+            cluster.ask_part(|parts| &parts.delivery, subscribe).await.map_err(|_| RequestError::NotRunning)?;
 
-        let agreed = timeout(cluster.node().config.request_timeout, cluster.agreed_topology()).await;
-        if agreed.is_err() {
-            logging::warn!(topic = receiver.topic, "subscribed while members see different topologies");
-        }
-        let session = cluster.add_subscriber(&receiver.topic, stream_subscriber(cluster.id())).await?;
-        receiver.misses.renewed(session);
-        Ok(receiver)
+            let agreed = timeout(cluster.node().config.request_timeout, cluster.agreed_topology()).await;
+            if agreed.is_err() {
+                logging::warn!(topic = receiver.topic, "subscribed while members see different topologies");
+            }
+            let session = cluster.add_subscriber(&receiver.topic, stream_subscriber(cluster.id())).await?;
+            receiver.misses.renewed(session);
+            Ok(receiver)
+        })
     }
 
     pub(crate) fn topic(&self) -> &str {

@@ -18,7 +18,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         file: "actors/src/system/topic/typed/topic.rs",
         text: "Ok(message) => Route::Direct",
         replacement: "Ok(message) if $ON => \
-            Route::Direct.push(self.cluster().instance(), &topic, message, Source::Caller(oneshot::channel().0)), $0",
+            Route::Direct.push(self.context.cluster().instance(), &topic, message, \
+            Source::Caller(oneshot::channel().0)), $0",
     },
     // A topic does not recognize a batch that is sent again.
     Defect {
