@@ -50,8 +50,8 @@ use gristmill::calls::{MetadataKey, MetadataValue};
 use gristmill::generated::contract::Contract;
 use gristmill::hosting::GrainState;
 
-use crate::method::Method;
 pub use crate::method::MountError;
+use crate::method::{GrainType, Method};
 use crate::route::Settings;
 use crate::schemas::Schemas;
 
@@ -81,11 +81,7 @@ impl Api {
         methods: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<Self, MountError> {
         for name in methods {
-            let method = Method::mount::<G>(name.as_ref(), &mut self.schemas)?;
-            if self.methods.iter().any(|other| other.kind == method.kind && other.name == method.name) {
-                return Err(MountError::Duplicate { kind: method.kind, method: method.name });
-            }
-            self.methods.push(Arc::new(method));
+            self.mount(GrainType::of::<G>(), name.as_ref())?;
         }
         Ok(self)
     }
@@ -147,6 +143,15 @@ impl Api {
     #[must_use]
     pub fn openapi(&self, title: &str, version: &str) -> serde_json::Value {
         openapi::document(title, version, &self.methods, &self.schemas)
+    }
+
+    fn mount(&mut self, grain: GrainType, name: &str) -> Result<(), MountError> {
+        let method = Method::mount(grain, name, &mut self.schemas)?;
+        if self.methods.iter().any(|other| other.kind == method.kind && other.name == method.name) {
+            return Err(MountError::Duplicate { kind: method.kind, method: method.name });
+        }
+        self.methods.push(Arc::new(method));
+        Ok(())
     }
 }
 

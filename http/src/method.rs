@@ -48,6 +48,17 @@ pub enum MountError {
     },
 }
 
+/// All that mounting needs from the type of a grain.
+#[derive(Clone, Copy)]
+pub(crate) struct GrainType {
+    kind: &'static str,
+    describe: fn(&mut Finder<'_>),
+    name_to_text: NameToText,
+}
+
+/// Converts the JSON of a name to the text in the grain's identity.
+type NameToText = fn(&str) -> Result<String, String>;
+
 pub(crate) struct Method {
     pub(crate) kind: &'static str,
     pub(crate) name: String,
@@ -69,8 +80,7 @@ pub(crate) struct GrainName {
     pub(crate) is_tuple: bool,
     /// `None` for the default name, which is any string.
     pub(crate) constraints: Option<Constraints>,
-    /// Converts the JSON of a name to the text in the grain's identity.
-    pub(crate) to_text: fn(&str) -> Result<String, String>,
+    pub(crate) to_text: NameToText,
 }
 
 /// An argument, or a segment of a grain's name.
@@ -81,9 +91,15 @@ pub(crate) struct Parameter {
     pub(crate) is_required: bool,
 }
 
+impl GrainType {
+    pub(crate) fn of<G: GrainState + Contract>() -> Self {
+        Self { kind: G::KIND, describe: |finder| G::describe(finder), name_to_text: accept_name::<G::Name> }
+    }
+}
+
 impl Method {
     /// Adds only the types of this method to `schemas`, so that the document reveals no others.
-    pub(crate) fn mount<G: GrainState + Contract>(name: &str, schemas: &mut Schemas) -> Result<Self, MountError> {
+    pub(crate) fn mount(grain: GrainType, name: &str, schemas: &mut Schemas) -> Result<Self, MountError> {
         let mut finder = Finder {
             wanted: name,
             schemas,
@@ -96,11 +112,11 @@ impl Method {
             endpoint: None,
             refusal: None,
         };
-        G::describe(&mut finder);
+        (grain.describe)(&mut finder);
         let Finder { grain_name, name_constraints, arguments, constraints, access, result, endpoint, refusal, .. } =
             finder;
 
-        let kind = G::KIND;
+        let kind = grain.kind;
         let name = name.to_owned();
         let (Some(access), Some(result)) = (access, result) else {
             return Err(MountError::Unknown { kind, method: name });
@@ -108,7 +124,7 @@ impl Method {
         let Some(endpoint) = endpoint else { return Err(MountError::Internal { kind, method: name }) };
 
         let name_schema = grain_name.unwrap_or_else(|| schemas.input::<String>());
-        let grain_name = GrainName::new::<G>(name_schema, name_constraints, schemas);
+        let grain_name = GrainName::new(name_schema, name_constraints, grain.name_to_text, schemas);
         let write_only = arguments.iter().flat_map(|it| write_only::fields(&it.name, &it.schema, schemas)).collect();
         Ok(Self { kind, name, access, endpoint, grain_name, arguments, constraints, write_only, result, refusal })
     }
@@ -129,14 +145,14 @@ impl Method {
 }
 
 impl GrainName {
-    fn new<G: GrainState>(schema: Value, constraints: Option<Constraints>, schemas: &Schemas) -> Self {
+    fn new(schema: Value, constraints: Option<Constraints>, to_text: NameToText, schemas: &Schemas) -> Self {
         let segment = |name, schema| Parameter { name, encoding: schemas.encoding(&schema), schema, is_required: true };
         let elements = schemas.tuple_elements(&schema);
         let segments = match elements {
             Some(elements) => (1..).zip(elements).map(|(at, it)| segment(format!("name{at}"), it.clone())).collect(),
             None => vec![segment("name".to_owned(), schema.clone())],
         };
-        Self { segments, is_tuple: elements.is_some(), constraints, to_text: accept_name::<G::Name> }
+        Self { segments, is_tuple: elements.is_some(), constraints, to_text }
     }
 }
 
@@ -152,6 +168,14 @@ struct Finder<'a> {
     result: Option<Value>,
     endpoint: Option<Endpoint>,
     refusal: Option<Value>,
+}
+
+impl Finder<'_> {
+    fn add_argument(&mut self, name: &str, schema: Value, is_required: bool, constraints: Constraints) {
+        let encoding = self.schemas.encoding(&schema);
+        self.arguments.push(Parameter { name: name.to_owned(), schema, encoding, is_required });
+        self.constraints.add(name, constraints);
+    }
 }
 
 impl Visitor for Finder<'_> {
@@ -178,9 +202,7 @@ impl Visitor for Finder<'_> {
             let schema = self.schemas.input::<T>();
             // The grain decodes a missing argument from `null`.
             let is_required = serde_json::from_str::<T>("null").is_err();
-            let encoding = self.schemas.encoding(&schema);
-            self.arguments.push(Parameter { name: name.to_owned(), schema, encoding, is_required });
-            self.constraints.add::<T>(name);
+            self.add_argument(name, schema, is_required, Constraints::of::<T>());
         }
     }
 

@@ -9,6 +9,7 @@ use axum::http::{self, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use gristmill::{ClusterContext, GrainRef};
 
 use crate::events::{self, Shutdown};
@@ -38,7 +39,7 @@ where
     S: Clone + Send + Sync + 'static,
 {
     let route = Arc::new(Route { method: Arc::clone(method), settings: settings.clone(), cluster: cluster.clone() });
-    let handler = move |request| async move { route.respond(request).await };
+    let handler = move |request| route.respond(request);
     let mut handlers = post(handler.clone());
     if !method.is_change() {
         handlers = handlers.get(handler.clone());
@@ -48,18 +49,21 @@ where
 }
 
 impl Route {
-    async fn respond(&self, request: Request) -> Response {
-        let format = ErrorFormat::requested(request.headers());
-        let not_allowed = |advice| Failure::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", advice);
-        let response = match *request.method() {
-            http::Method::POST => self.serve(request).await,
-            _ if self.method.is_change() => Err(not_allowed("use POST")),
-            http::Method::GET | http::Method::HEAD => self.serve(request).await,
-            _ => Err(not_allowed("use GET or POST")),
-        };
-        let response = response.unwrap_or_else(|failure| failure.into_response(format, &self.settings.challenge));
-        // A result may depend on the caller's rights, which a cache does not know.
-        ([(CACHE_CONTROL, "no-store")], response).into_response()
+    #[inline(never)]
+    fn respond(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+        Box::pin(async move {
+            let format = ErrorFormat::requested(request.headers());
+            let not_allowed = |advice| Failure::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", advice);
+            let response = match *request.method() {
+                http::Method::POST => self.serve(request).await,
+                _ if self.method.is_change() => Err(not_allowed("use POST")),
+                http::Method::GET | http::Method::HEAD => self.serve(request).await,
+                _ => Err(not_allowed("use GET or POST")),
+            };
+            let response = response.unwrap_or_else(|failure| failure.into_response(format, &self.settings.challenge));
+            // A result may depend on the caller's rights, which a cache does not know.
+            ([(CACHE_CONTROL, "no-store")], response).into_response()
+        })
     }
 
     async fn serve(&self, request: Request) -> Result<Response, Failure> {

@@ -79,8 +79,8 @@ impl Constraints {
 }
 
 impl ArgumentConstraints {
-    pub(crate) fn add<T: Described>(&mut self, name: &str) {
-        self.0.insert(name.to_owned(), Constraints::of::<T>());
+    pub(crate) fn add(&mut self, name: &str, constraints: Constraints) {
+        self.0.insert(name.to_owned(), constraints);
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Constraints> {

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use gristmill_messages::logging;
 use jsonschema::{Draft, PatternOptions, PatternSyntax, Validator};
 use percent_encoding::percent_decode_str;
-use schemars::JsonSchema;
 use schemars::generate::{Contract, SchemaSettings};
+use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use crate::schemas::refined;
@@ -66,11 +66,15 @@ impl Schema {
     pub(super) const ROOT: NodeId = NodeId(0);
 
     pub(super) fn of<T: JsonSchema>(contract: Contract) -> Self {
+        Self::generate(std::any::type_name::<T>(), SchemaGenerator::subschema_for::<T>, contract)
+    }
+
+    fn generate(type_name: &str, root: fn(&mut SchemaGenerator) -> schemars::Schema, contract: Contract) -> Self {
         let mut settings = SchemaSettings::draft2020_12();
         settings.contract = contract;
         let mut generator = settings.into_generator();
-        let root = generator.subschema_for::<T>();
-        Self::compile(std::any::type_name::<T>(), root.into(), generator.definitions())
+        let root = root(&mut generator);
+        Self::compile(type_name, root.into(), generator.definitions())
     }
 
     #[expect(clippy::indexing_slicing, reason = "only the compiler of this schema creates its ids")]
