@@ -11,6 +11,7 @@ use gristmill::{
 use gristmill::{Sql, SqlRow, SqliteStorage};
 use tokio::time::Instant;
 
+use crate::boxed::BoxFuture;
 use crate::node::{Role, TestNode};
 use crate::storage::FaultyStorage;
 use crate::wire::{Wire, WiredStorage};
@@ -101,29 +102,36 @@ impl TestClusterBuilder {
     /// # Panics
     /// If a script for the tables fails, a member fails to start, or the members do not agree in time.
     pub async fn start(self) -> TestCluster {
-        let members = self.members;
-        let mut cluster = TestCluster {
-            settings: self,
-            storage: FaultyStorage::new(MemoryStorage::new()),
-            #[cfg(feature = "sqlite")]
-            database: None,
-            network: MemoryNetwork::new(),
-            registry: MemoryProvider::new(),
-            nodes: Vec::new(),
-        };
-        #[cfg(feature = "sqlite")]
-        if !cluster.settings.scripts.is_empty() {
-            let database = SqliteStorage::in_memory(&cluster.settings.scripts);
-            let database = database.unwrap_or_else(|error| panic!("cannot create the tables: {error}"));
-            cluster.storage = FaultyStorage::new(database.clone());
-            cluster.database = Some(database);
-        }
+        self.start_boxed().await
+    }
 
-        for _ in 0..members {
-            cluster.add_member().await;
-        }
-        cluster.eventually("all members agree", TestCluster::all_agree).await;
-        cluster
+    #[inline(never)]
+    fn start_boxed(self) -> BoxFuture<'static, TestCluster> {
+        Box::pin(async move {
+            let members = self.members;
+            let mut cluster = TestCluster {
+                settings: self,
+                storage: FaultyStorage::new(MemoryStorage::new()),
+                #[cfg(feature = "sqlite")]
+                database: None,
+                network: MemoryNetwork::new(),
+                registry: MemoryProvider::new(),
+                nodes: Vec::new(),
+            };
+            #[cfg(feature = "sqlite")]
+            if !cluster.settings.scripts.is_empty() {
+                let database = SqliteStorage::in_memory(&cluster.settings.scripts);
+                let database = database.unwrap_or_else(|error| panic!("cannot create the tables: {error}"));
+                cluster.storage = FaultyStorage::new(database.clone());
+                cluster.database = Some(database);
+            }
+
+            for _ in 0..members {
+                cluster.add_member().await;
+            }
+            cluster.eventually("all members agree", TestCluster::all_agree).await;
+            cluster
+        })
     }
 }
 

@@ -40,6 +40,7 @@
 //! # });
 //! ```
 
+mod boxed;
 mod cluster;
 #[cfg(feature = "contract")]
 mod contract;

@@ -5,6 +5,7 @@ use gristmill::{
     GrainContext, GrainError, GrainStorage, MemberId, Shutdown, StartError, TopologyUpdated, Turn,
 };
 
+use crate::boxed::BoxFuture;
 use crate::wire::Wire;
 
 /// A node of a [`TestCluster`](crate::TestCluster), running or stopped.
@@ -27,19 +28,22 @@ pub(crate) enum Role {
 }
 
 impl TestNode {
-    pub(crate) async fn start(
+    #[inline(never)]
+    pub(crate) fn start(
         config: ClusterConfig,
         host: String,
         wire: Arc<Wire>,
         role: Role,
         backend: Option<Arc<dyn GrainStorage>>,
-    ) -> Result<Self, StartError> {
-        let events = record(config.events());
-        let (cluster, context) = match role {
-            Role::Member => ClusterActor::start_member(config).await?,
-            Role::Client => ClusterActor::start_client(config).await?,
-        };
-        Ok(Self { host, wire, role, backend, cluster: Some(cluster), context, events })
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let events = record(config.events());
+            let (cluster, context) = match role {
+                Role::Member => ClusterActor::start_member(config).await?,
+                Role::Client => ClusterActor::start_client(config).await?,
+            };
+            Ok(Self { host, wire, role, backend, cluster: Some(cluster), context, events })
+        })
     }
 
     /// The node's context. After a shutdown or crash every call fails.

@@ -30,9 +30,15 @@ pub(super) struct Describer {
 impl Describer {
     /// Describes a grain. Without `details` to fill in, the result is what 0.1.2 has recorded.
     pub(super) fn of<G: Contract>(details: Option<Details>) -> Self {
+        let mut describer = Self::new(G::KIND, details);
+        G::describe(&mut describer);
+        describer
+    }
+
+    fn new(kind: &str, details: Option<Details>) -> Self {
         let mut describer = Self {
             version: Version {
-                kind: G::KIND.to_owned(),
+                kind: kind.to_owned(),
                 name: Shape::STRING,
                 state: None,
                 collections: BTreeMap::new(),
@@ -48,7 +54,6 @@ impl Describer {
             complete: BTreeSet::new(),
         };
         describer.add_detail(|details| details.constraints.insert(NAME.to_owned(), BTreeMap::new()));
-        G::describe(&mut describer);
         describer
     }
 

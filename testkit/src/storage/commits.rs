@@ -5,6 +5,7 @@ use gristmill::RowChange::{Add, Append, Clear, Remove, Set};
 use gristmill::{ClusterIdentity, Commit, GrainStorage, NewState, Order, Record, RowChange, StateChange, StorageError};
 
 use super::{MAX_NUMBER, STALE, TOTAL_WRITES, increment_concurrently, record};
+use crate::boxed::BoxFuture;
 
 const ACCEPTS: &str = "a commit must succeed if all its conditions hold";
 const REJECTS: &str = "a commit must fail with `StaleWriter` if one of its conditions does not hold";
@@ -19,6 +20,15 @@ const SCANS: &str = "`scan` must succeed";
 /// # Panics
 /// The backend violates the contract, or has data that this module has not written. The message states the rule.
 pub async fn check_commits(storage: Arc<dyn GrainStorage>) {
+    run_boxed(storage).await;
+}
+
+#[inline(never)]
+fn run_boxed(storage: Arc<dyn GrainStorage>) -> BoxFuture<'static, ()> {
+    Box::pin(run(storage))
+}
+
+async fn run(storage: Arc<dyn GrainStorage>) {
     commit_is_atomic(&*storage).await;
     state_changes_with_its_version(&*storage).await;
     appended_rows_keep_their_order(&*storage).await;

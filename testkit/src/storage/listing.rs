@@ -4,6 +4,7 @@ use gristmill::Order::{Ascending, Descending};
 use gristmill::{ClusterIdentity, GrainStorage};
 
 use super::record;
+use crate::boxed::BoxFuture;
 
 /// Checks [`names`](GrainStorage::names), [`count_names`](GrainStorage::count_names) and
 /// [`load_many`](GrainStorage::load_many), which queries and indexes need.
@@ -11,6 +12,15 @@ use super::record;
 /// # Panics
 /// The backend violates the contract, or is not empty. The message states the rule.
 pub async fn check_listing(storage: Arc<dyn GrainStorage>) {
+    run_boxed(storage).await;
+}
+
+#[inline(never)]
+fn run_boxed(storage: Arc<dyn GrainStorage>) -> BoxFuture<'static, ()> {
+    Box::pin(run(storage))
+}
+
+async fn run(storage: Arc<dyn GrainStorage>) {
     const KIND: &str = "listed";
     const WRITES: &str = "`replace` must succeed if `old` is the stored version";
     // The collation is up to the backend, so these names have the same order in all common ones.

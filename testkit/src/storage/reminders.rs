@@ -3,6 +3,7 @@ use std::sync::Arc;
 use gristmill::{ClusterIdentity, GrainStorage, Reminder};
 
 use super::{MAX_NUMBER, STALE};
+use crate::boxed::BoxFuture;
 
 const ACCEPTS: &str = "`replace_reminder` must succeed if `old` is the stored version";
 const REJECTS: &str = "`replace_reminder` must fail with `StaleWriter` unless `old` is the stored version";
@@ -13,6 +14,15 @@ const REJECTS: &str = "`replace_reminder` must fail with `StaleWriter` unless `o
 /// # Panics
 /// The backend violates the contract, or is not empty. The message states the rule.
 pub async fn check_reminders(storage: Arc<dyn GrainStorage>) {
+    run_boxed(storage).await;
+}
+
+#[inline(never)]
+fn run_boxed(storage: Arc<dyn GrainStorage>) -> BoxFuture<'static, ()> {
+    Box::pin(run(storage))
+}
+
+async fn run(storage: Arc<dyn GrainStorage>) {
     replace_requires_the_current_version(&*storage).await;
     due_reminder_is_leased_to_one_caller(&*storage).await;
 }

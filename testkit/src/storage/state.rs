@@ -3,12 +3,22 @@ use std::sync::Arc;
 use gristmill::{ClusterIdentity, GrainStorage, Record};
 
 use super::{MAX_NUMBER, STALE, TOTAL_WRITES, increment_concurrently, record};
+use crate::boxed::BoxFuture;
 
 /// Checks [`load`](GrainStorage::load) and [`replace`](GrainStorage::replace), which every backend needs.
 ///
 /// # Panics
 /// The backend violates the contract, or is not empty. The message states the rule.
 pub async fn check_state(storage: Arc<dyn GrainStorage>) {
+    run_boxed(storage).await;
+}
+
+#[inline(never)]
+fn run_boxed(storage: Arc<dyn GrainStorage>) -> BoxFuture<'static, ()> {
+    Box::pin(run(storage))
+}
+
+async fn run(storage: Arc<dyn GrainStorage>) {
     replace_requires_the_current_version(&*storage).await;
     identities_are_distinct(&*storage).await;
     concurrent_writes_are_not_lost(&storage).await;

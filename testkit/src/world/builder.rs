@@ -94,18 +94,22 @@ impl WorldBuilder {
     #[track_caller]
     pub fn simulate(self, test: impl AsyncFn(&World) + Sync) {
         let seeds = seeds_or(self.0.seeds);
-        let mut search = Search::new(self.0, &test);
-        if replay_if_asked(&mut search) {
-            return;
-        }
-        if let Err(failure) = search.check_all(seeds) {
-            panic!("{failure}");
-        }
-        if let Some(divergence) = &search.divergence {
-            eprintln!("{divergence}");
-        }
-        eprintln!("{} passed, in {} s of simulated time", counted(search.runs, "run"), search.simulated.as_secs());
+        check(Search::new(self.0, &test), seeds);
     }
+}
+
+#[track_caller]
+fn check(mut search: Search<'_>, seeds: Range<u64>) {
+    if replay_if_asked(&mut search) {
+        return;
+    }
+    if let Err(failure) = search.check_all(seeds) {
+        panic!("{failure}");
+    }
+    if let Some(divergence) = &search.divergence {
+        eprintln!("{divergence}");
+    }
+    eprintln!("{} passed, in {} s of simulated time", counted(search.runs, "run"), search.simulated.as_secs());
 }
 
 /// The seeds of `GRISTMILL_SEEDS`, or else the first `default` ones.

@@ -19,6 +19,7 @@ use super::plan::PointKind;
 use super::settings::Settings;
 use super::settle::{WORK_TIMEOUT, settle, stale_grains};
 use super::state::{Command, Injection, Shared};
+use crate::boxed::BoxFuture;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
@@ -59,7 +60,7 @@ impl World {
         let mut state = self.shared.lock();
         state.members = members;
         state.commands.push(Command::StartMembers(kinds));
-        Box::pin(self.join())
+        self.join()
     }
 
     /// Names the kinds that your program's next version changes or adds. Some runs then deploy it while the test runs,
@@ -91,7 +92,7 @@ impl World {
             loop {
                 match E::answer(call().await) {
                     Ok(answer) => return answer,
-                    Err(error) => self.report_attempt(place, began, &error),
+                    Err(error) => self.report_attempt(place, began, &error, error.is_final()),
                 }
                 sleep(backoff).await;
                 backoff = MAX_BACKOFF.min(backoff * 2);
@@ -108,12 +109,19 @@ impl World {
     ///
     /// It skips backoffs by advancing the wall clocks, and deactivates a grain that may have missed a late commit.
     pub async fn settle(&self) {
-        self.note("settle begins");
-        self.resume_faults();
-        self.await_work().await;
-        self.deactivate_stale_grains().await;
-        self.shared.lock().injection = Injection::AfterChange { called: Vec::new() };
-        self.note("settle returns");
+        self.settle_boxed().await
+    }
+
+    #[inline(never)]
+    fn settle_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.note("settle begins");
+            self.resume_faults();
+            self.await_work().await;
+            self.deactivate_stale_grains().await;
+            self.shared.lock().injection = Injection::AfterChange { called: Vec::new() };
+            self.note("settle returns");
+        })
     }
 
     /// Advances all wall clocks at once, so that scheduled calls and the waits of jobs become due. Timers and
@@ -179,24 +187,27 @@ impl World {
         self.shared.lock().members > 0
     }
 
-    async fn join(&self) -> ClusterContext {
-        self.await_stable_cluster().await;
-        let context = match self.start_client().await {
-            Ok(context) => context,
-            Err(error) => self.fail("the client fails to start", error.to_string()).await,
-        };
-        self.shared.lock().commands.push(Command::ClientStarted(context.clone()));
-        if !self.settings.has_witness {
-            sleep(MAJORITY_DELAY).await;
-        }
-
-        self.resume_faults();
-        self.shared.lock().reach(PointKind::Start, None);
-        // A short test would end before the next version has handled any of its calls.
-        if self.shared.lock().faults.iter().any(|fault| fault.action.needs_next_version()) {
+    #[inline(never)]
+    fn join(&self) -> BoxFuture<'_, ClusterContext> {
+        Box::pin(async move {
             self.await_stable_cluster().await;
-        }
-        context
+            let context = match self.start_client().await {
+                Ok(context) => context,
+                Err(error) => self.fail("the client fails to start", error.to_string()).await,
+            };
+            self.shared.lock().commands.push(Command::ClientStarted(context.clone()));
+            if !self.settings.has_witness {
+                sleep(MAJORITY_DELAY).await;
+            }
+
+            self.resume_faults();
+            self.shared.lock().reach(PointKind::Start, None);
+            // A short test would end before the next version has handled any of its calls.
+            if self.shared.lock().faults.iter().any(|fault| fault.action.needs_next_version()) {
+                self.await_stable_cluster().await;
+            }
+            context
+        })
     }
 
     async fn start_client(&self) -> Result<ClusterContext, StartError> {
@@ -252,11 +263,11 @@ impl World {
     }
 
     /// Records a failed attempt of `retry`, and fails the run if a further one is pointless.
-    fn report_attempt(&self, place: &Location<'_>, began: Duration, error: &impl Retryable) {
+    fn report_attempt(&self, place: &Location<'_>, began: Duration, error: &dyn Display, is_final: bool) {
         let text = error.to_string();
         let mut state = self.shared.lock();
         state.note(format!("the call in line {} fails: {text}", place.line()));
-        if error.is_final() {
+        if is_final {
             state.fail(format!("the call at {place} fails, and a retry cannot help"), text);
         } else if state.stable_since.is_some_and(|since| state.now > since.max(began) + RETRY_TIMEOUT) {
             state.fail(format!("the call at {place} keeps failing"), text);

@@ -32,9 +32,13 @@ pub struct Search<'a> {
 
 impl<'a> Search<'a> {
     pub(super) fn new(settings: Settings, body: &'a (impl AsyncFn(&World) + Sync)) -> Self {
+        Self::with_body(settings, Box::new(move |world| Box::pin(async move { body(&world).await })))
+    }
+
+    fn with_body(settings: Settings, body: Box<Body<'a>>) -> Self {
         Self {
             settings: Arc::new(settings),
-            body: Box::new(move |world| Box::pin(async move { body(&world).await })),
+            body,
             space: FaultSpace { actions: Vec::new(), members: 0, points: Vec::new(), numbering: Numbering::PerGrain },
             runs: 0,
             simulated: Duration::ZERO,
