@@ -22,7 +22,7 @@ use crate::node::settings::OnEviction;
 use crate::node::{Change, JobPhase, Role};
 use crate::runtime::boxed::{BoxFuture, SyncFuture};
 use crate::runtime::control::ControlThread;
-use crate::runtime::tasks::Tasks;
+use crate::runtime::tasks::{Tasks, spawn_boxed};
 use crate::system::admin::health::{Health, HealthPhase};
 use crate::telemetry::event::{ClusterEvent, Events};
 
@@ -234,7 +234,7 @@ impl ClusterState {
     fn new(state: RootState, root: ActorRef<ClusterMessage>) -> Self {
         let state = Arc::new(Mutex::new(Some(state)));
         let remaining = Arc::downgrade(&state);
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             // Cannot fail without a timeout.
             let _ = root.wait(None).await;
             if let Some(state) = remaining.upgrade() {

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
 use crate::runtime::sync::lock;
+use crate::runtime::tasks::spawn_boxed_on;
 
 /// A halted grain ends at its next await, so only one that blocks its thread takes this long.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,7 +77,7 @@ impl ResourceGuard {
             return;
         }
         let grains = HaltedGrains { node: Arc::clone(node), _guard: self.clone() };
-        node.runtime.spawn(async move {
+        spawn_boxed_on(&node.runtime, async move {
             wait_while(|| !grains.node.activations.is_empty()).await;
             drop(grains);
         });

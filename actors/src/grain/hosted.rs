@@ -30,6 +30,7 @@ use crate::grain::settings::KindSettings;
 use crate::request::serve_backlog;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
+use crate::runtime::tasks::spawn_boxed;
 use crate::telemetry::observer;
 use crate::telemetry::statistics::Begun;
 
@@ -256,7 +257,7 @@ impl HostedHandle {
     ) -> Arc<Self> {
         let unhandled = Unhandled { actor: actor.clone(), messages: BTreeMap::new() };
         let left = Arc::new(Mutex::new(Some(unhandled)));
-        tokio::spawn(report_lifecycle(started, Arc::clone(&context), Arc::clone(&ending), Arc::clone(&left)));
+        spawn_boxed(report_lifecycle(started, Arc::clone(&context), Arc::clone(&ending), Arc::clone(&left)));
 
         let mailbox = MailboxState { waiting: AtomicUsize::new(0), taken: AtomicU64::new(0), ending, left, context };
         Arc::new(Self { actor, cast, settings, mailbox: Arc::new(mailbox), idle_sweeps: AtomicU32::new(0) })

@@ -31,6 +31,7 @@ use super::redeliver::serve_backlog;
 use crate::call::reserved::FLUSH;
 use crate::call::{Envelope, ReplyTo};
 use crate::node::{Node, Pid, not_delivered};
+use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
 
 pub(super) const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(NonZeroU64::MAX));
@@ -97,7 +98,7 @@ pub(crate) fn reject_or_flush(node: &Arc<Node>, request: IncomingRequest) {
     let runtime = &node.runtime;
     let node = Arc::clone(node);
     let grain = Arc::new(grain);
-    runtime.spawn(async move {
+    spawn_boxed_on(runtime, async move {
         drop(timeout_at(deadline, await_backlog(&node, &grain)).await);
         if let Some(hops) = hops.min(MAX_HOPS).checked_sub(1) {
             let flush = Flush { grain: Some((*grain).clone()), hops };

@@ -18,6 +18,7 @@ use crate::call::Envelope;
 use crate::call::reserved::FLUSH;
 use crate::node::context::ClusterContext;
 use crate::node::{BacklogEntry, Node, Pid};
+use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_after;
 use crate::telemetry::warn_throttled;
 
@@ -26,7 +27,7 @@ pub(crate) fn serve_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
     if node.backlog.claim_delivery(grain) {
         let grain = GrainRef::for_one_call(ClusterContext::new(Arc::clone(node)), (**grain).clone());
         let redelivery = Redelivery { node: Arc::clone(node), grain, messages: VecDeque::new() };
-        node.runtime.spawn(redelivery.run());
+        spawn_boxed_on(&node.runtime, redelivery.run());
     }
 }
 

@@ -22,6 +22,7 @@ use self::puller::{Pulled, Puller, Reader, interrupted, result_of};
 use super::message::{Encoded, Outgoing};
 use super::{GrainRef, RequestError};
 use crate::runtime::boxed::SyncFuture;
+use crate::runtime::tasks::spawn_boxed_on;
 
 /// The encoded items of a streaming reply, from [`GrainRef::stream_encoded`]. Dropping it ends the stream.
 ///
@@ -54,7 +55,7 @@ impl GrainRef {
         Box::pin(async move {
             let puller = Puller::open(self, message).await?;
             let (reader, stream) = EncodedStream::channel();
-            self.cluster.node().runtime.spawn(puller.run(reader));
+            spawn_boxed_on(&self.cluster.node().runtime, puller.run(reader));
             Ok(stream)
         })
     }
@@ -69,7 +70,7 @@ impl GrainRef {
         Box::pin(async move {
             let first = Puller::open(self, &*message).await?;
             let (reader, stream) = EncodedStream::channel();
-            self.cluster.node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
+            spawn_boxed_on(&self.cluster.node().runtime, follower::Follower::new(self, message).run(first, reader));
             Ok(stream)
         })
     }

@@ -17,6 +17,7 @@ use tokio::runtime::{Builder, EnterGuard, Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::tasks::spawn_boxed;
 use super::watchdog::{Heartbeat, Watchdog};
 
 /// How long the thread outlives its node, so that closing connections can flush.
@@ -73,7 +74,7 @@ impl ControlThread {
         // A task owns the thread, so that dropping the application's runtime stops it.
         let node = CancellationToken::new();
         let node_ended = node.clone().cancelled_owned();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             node_ended.await;
             tokio::time::sleep(LINGER).await;
             drop(thread);

@@ -1,4 +1,4 @@
-//! Supervision of long-running tasks by the actor that owns them.
+//! Supervision of long-running tasks by the actor that owns them, and the spawning of other tasks.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use gristmill_storage::internal::is_simulated;
 use ractor::ActorRef;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -33,7 +34,7 @@ impl Tasks {
         owner: &ActorRef<M>,
         report: fn(TaskPanic) -> M,
     ) {
-        self.0.spawn(supervised(name, task, owner.clone(), report));
+        self.0.spawn(supervised(name, task.boxed(), owner.clone(), report).boxed());
     }
 
     /// Aborts the tasks, and waits until they have been dropped, but at most [`ABORT_TIMEOUT`].
@@ -57,11 +58,22 @@ pub(crate) async fn supervised<M: ractor::Message>(
     }
 }
 
+/// Spawns a detached task. Tokio's code for a task is compiled for each type of future, and boxed ones share a type.
+/// On the path of a call, use `tokio::spawn`, which saves the allocation.
+pub(crate) fn spawn_boxed<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) {
+    tokio::spawn(task.boxed());
+}
+
+/// Like [`spawn_boxed`], on the given runtime.
+pub(crate) fn spawn_boxed_on<T: Send + 'static>(runtime: &Handle, task: impl Future<Output = T> + Send + 'static) {
+    runtime.spawn(task.boxed());
+}
+
 /// Runs work on a blocking thread. A simulation cannot schedule threads, so there it runs as a task.
 #[expect(clippy::disallowed_methods, reason = "not reached in a simulation")]
 pub(crate) fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
     if is_simulated() {
-        tokio::spawn(async move { work() });
+        spawn_boxed(async move { work() });
     } else {
         tokio::task::spawn_blocking(work);
     }

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::blocking::BlockingDetector;
+use super::tasks::spawn_boxed_on;
 
 /// A fifth of the default probe timeout.
 const TICK: Duration = Duration::from_millis(100);
@@ -88,7 +89,7 @@ impl Watchdog {
             let delay = TICK * self.heartbeat.0.fetch_add(1, Ordering::Relaxed);
             if delay.is_zero() {
                 let heartbeat = self.heartbeat.clone();
-                self.application.spawn(async move { heartbeat.0.store(0, Ordering::Relaxed) });
+                spawn_boxed_on(&self.application, async move { heartbeat.0.store(0, Ordering::Relaxed) });
             }
             if delay == BLOCKED_AFTER {
                 logging::warn!(

@@ -15,6 +15,7 @@ use super::{Rejoin, RejoinResult, addresses};
 use crate::cluster::StartError;
 use crate::cluster::instance::Instance;
 use crate::node::{DeliveryMessage, GossipExport, GossipMessage, Node, Role, TopicStream};
+use crate::runtime::tasks::spawn_boxed;
 use crate::system::provider::SeedNodes;
 use crate::system::storage::access_restored;
 use crate::telemetry::statistics::{Level, Note, Subject};
@@ -97,7 +98,7 @@ fn record_withdrawal(node: &Node) {
 /// then be stale until it notices.
 fn cancel_commits_after(node: &Node, grace: Duration) {
     let commits = node.end_of_commits.clone();
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         sleep(grace).await;
         commits.cancel();
     });

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::runtime::control::ControlRuntime;
 use crate::runtime::sync::lock;
+use crate::runtime::tasks::spawn_boxed_on;
 
 /// How long a refused connection is reported as refused, which is evidence for the membership.
 const REFUSAL_TTL: Duration = Duration::from_millis(500);
@@ -286,7 +287,7 @@ impl Endpoint {
     fn spawn_attempt(self: &Arc<Self>, lane: Lane, address: Address, dialer: Arc<Dialer>) {
         let endpoint = Arc::downgrade(self);
         let peer = self.peer;
-        dialer.runtime_of(lane).clone().spawn(async move {
+        spawn_boxed_on(&dialer.runtime_of(lane).clone(), async move {
             let dial = AssertUnwindSafe(dialer.dial(&address, lane, Some(peer))).catch_unwind();
             let dialed = match dial.await {
                 Ok(dialed) => dialed.map_err(ContactError::from),

@@ -8,6 +8,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 
 use super::{Continuation, Driver, DriverState, Input};
 use crate::node::{Limited, Permit};
+use crate::runtime::tasks::spawn_boxed_on;
 
 /// Lets one turn run. It is dropped when that turn is stored, because a crash until then counts against its call.
 pub(crate) struct TurnPermit {
@@ -80,7 +81,7 @@ impl Driver {
                 inner.awaited_permit = Some(receiver);
                 inner.machine.defer_ticket();
                 drop(inner);
-                self.cluster.instance().runtime.spawn(Arc::clone(self).await_permit(deaths, limit, sender));
+                spawn_boxed_on(&self.cluster.instance().runtime, Arc::clone(self).await_permit(deaths, limit, sender));
                 None
             }
         }

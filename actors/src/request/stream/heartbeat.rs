@@ -12,6 +12,7 @@ use crate::call::reserved::HEARTBEAT;
 use crate::node::peers::ContactError;
 use crate::node::{Node, SourceNode};
 use crate::request::flush::NO_ACTIVATION;
+use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
 
 /// Sends heartbeats to a member until the result is dropped. All streams from that member share them.
@@ -19,7 +20,7 @@ pub(super) fn start(node: &Arc<Node>, member: MemberId) -> Arc<SourceNode> {
     node.stream_sources.hold(member, || {
         let end = node.end_of_streams.clone();
         let heartbeats = run(Arc::clone(node), member);
-        node.runtime.spawn(async move { end.run_until_cancelled(heartbeats).await });
+        spawn_boxed_on(&node.runtime, async move { end.run_until_cancelled(heartbeats).await });
     })
 }
 

@@ -22,6 +22,7 @@ use self::node_report::{NodeReport, Wanted};
 use crate::node::peers::{ContactError, Endpoint};
 use crate::node::{Node, PeerRequest, refuse_unknown};
 use crate::runtime::boxed::BoxFuture;
+use crate::runtime::tasks::spawn_boxed;
 use crate::runtime::timer::deadline_in;
 
 /// The first protocol version that supports [`AdminRequest`].
@@ -126,7 +127,7 @@ pub(crate) fn serve(node: &Arc<Node>, request: PeerRequest) {
         return;
     };
     let node = Arc::clone(node);
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         match answer(&node, admin_request).await {
             Ok(response) => request.answer(&response),
             Err(error) => request.refuse(NotDeliveredReason::Unspecified, error.to_string()),

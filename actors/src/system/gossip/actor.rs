@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::node::peers::ContactError;
 use crate::node::{GossipExport, GossipMessage, Node, PeerRequest, PlacementMessage, Role, Values, refuse_unknown};
+use crate::runtime::tasks::spawn_boxed;
 use crate::system::gossip::keys::{heartbeat, topology_hash, topology_value};
 use crate::system::gossip::watchers::Watchers;
 use crate::telemetry::event::{ClusterEvent, TopologyApplyError};
@@ -130,7 +131,7 @@ impl GossipState {
     fn send_heartbeat(&self, myself: &ActorRef<GossipMessage>) {
         let node = Arc::clone(&self.node);
         let myself = myself.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let Some(parts) = node.parts() else { return };
             let Some(counts) = parts.placement.ask(PlacementMessage::Count).await else { return };
             drop(myself.cast(GossipMessage::Counted(heartbeat(counts))));
@@ -257,7 +258,7 @@ impl GossipState {
             Effect::Send { to, delta } => {
                 let node = Arc::clone(&self.node);
                 let myself = myself.clone();
-                tokio::spawn(async move {
+                spawn_boxed(async move {
                     let id = delta.id;
                     let input = match send(&node, to, delta).await {
                         Ok(ack) => Input::Answered { from: to, ack },

@@ -24,7 +24,7 @@ use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
 use crate::runtime::hash::HashSet;
 use crate::runtime::sync::lock;
-use crate::runtime::tasks::Tasks;
+use crate::runtime::tasks::{Tasks, spawn_boxed};
 use crate::runtime::timer::Timer;
 use crate::system::member_list::publish::publish;
 use crate::system::member_list::witness::RosterStore;
@@ -177,7 +177,7 @@ impl MemberListState {
         };
         let node = Arc::clone(&self.node);
         let mut view = self.node.view_applied.subscribe();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let is_known = || node.view.load().topology().content_hash().get() == known_hash;
             let changed = async { while is_known() && view.changed().await.is_ok() {} };
             drop(timeout(node.config.timing.membership.gossip_interval, changed).await);
@@ -247,7 +247,7 @@ impl MemberListState {
 
         let deadline = Instant::now() + self.node.config.timing.membership.probe_interval;
         let myself = myself.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             if let Err(error) = endpoint.connection(Lane::Control, deadline).await {
                 drop(myself.cast(MemberListMessage::Membership(failed(peer, &error))));
             }
@@ -343,7 +343,7 @@ impl MemberListState {
         // By this time, connecting to an unreachable host would have failed.
         let late = timing.join_timeout * 2 / 3;
 
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let answer = {
                 let mut asked = std::pin::pin!(join(&node, &address, &joiner, sent_at + request_timeout));
                 loop {
@@ -363,7 +363,7 @@ impl MemberListState {
     fn send(&self, myself: &ActorRef<MemberListMessage>, to: MemberId, address: Address, message: Message) {
         let node = Arc::clone(&self.node);
         let myself = myself.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             if let Err(error) = send(&node, to, &address, &message).await {
                 node.telemetry.metrics.failed_sends.add_one();
                 if node.view.load().topology().is_blocked(to) {
@@ -504,7 +504,7 @@ fn log(event: &ClusterEvent) {
 fn forget_later(node: &Arc<Node>, member: MemberId) {
     let after = node.config.timing.membership.leave_linger;
     let node = Arc::downgrade(node);
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         tokio::time::sleep(after).await;
         if let Some(node) = node.upgrade() {
             node.peers.forget(member, "it has left");

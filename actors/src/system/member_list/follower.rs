@@ -16,6 +16,7 @@ use crate::node::peers::ContactError;
 use crate::node::{
     MemberInfo, MemberListMessage, Node, NotJoined, TopologyAnswer, TopologyRequestError, refuse_unknown,
 };
+use crate::runtime::tasks::spawn_boxed;
 use crate::runtime::timer::deadline_in;
 use crate::system::member_list::publish::publish;
 use crate::system::member_list::witness::RosterStore;
@@ -117,7 +118,7 @@ impl FollowerState {
 
         let node = Arc::clone(&self.node);
         let myself = myself.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let answer = fetch(&node, source, &request).await;
             drop(myself.cast(MemberListMessage::Followed(answer)));
         });

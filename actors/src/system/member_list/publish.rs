@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::node::{DeliveryMessage, GossipMessage, Node, PidCacheMessage, PlacementMessage, Role};
+use crate::runtime::tasks::spawn_boxed;
 use crate::telemetry::event::{ClusterEvent, TopologyApplyError, TopologyPart};
 
 /// How long an actor may take to apply a topology before it counts as [`ClusterEvent::TopologyApplyFailed`].
@@ -55,7 +56,7 @@ fn notify_parts(node: &Arc<Node>, view: &Arc<Rendezvous>) {
 
     let answers =
         [(TopologyPart::PidCache, cached), (TopologyPart::Gossip, gossiped), (TopologyPart::Delivery, renewed)];
-    tokio::spawn(await_acks(Arc::clone(node), view.topology().hash(), answers));
+    spawn_boxed(await_acks(Arc::clone(node), view.topology().hash(), answers));
 }
 
 /// Reports the parts that fail to apply a topology.

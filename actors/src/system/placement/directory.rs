@@ -33,6 +33,7 @@ use crate::node::{Activator, DeliveryMessage, MAX_PEER_MESSAGES, Node, PeerReque
 use crate::runtime::clock::since_1970;
 use crate::runtime::control::enter_unless_current;
 use crate::runtime::sync::lock;
+use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
 use crate::telemetry::warn_throttled;
@@ -439,7 +440,7 @@ impl DirectoryState {
 
         let node = Arc::clone(node);
         let query = TopologyConfirmationRequest { hash: topology.get(), clock: self.activations.clock().get() };
-        node.runtime.clone().spawn(async move {
+        spawn_boxed_on(&node.runtime.clone(), async move {
             let _in_flight = in_flight;
             let deadline = deadline_in(CONFIRMATION_TIMEOUT);
             let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &query, deadline).await;
@@ -458,7 +459,7 @@ impl DirectoryState {
         let Ok(permit) = Arc::clone(&self.drain_requests).try_acquire_owned() else { return };
 
         let node = Arc::clone(node);
-        node.runtime.clone().spawn(async move {
+        spawn_boxed_on(&node.runtime.clone(), async move {
             let _permit = permit;
             let request = DrainRequest { activation: activation.get() };
             let deadline = deadline_in(node.config.timing.gossip.request_timeout);
@@ -559,7 +560,7 @@ fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationRea
         drains.len() > 0
     };
     if drain_some() {
-        runtime.spawn(async move {
+        spawn_boxed_on(runtime, async move {
             while drain_some() {
                 yield_to_queued_tasks().await;
             }

@@ -9,7 +9,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::node::{MemberListMessage, Node, Role};
 use crate::runtime::ractor_features::local_message;
-use crate::runtime::tasks::{TaskPanic, Tasks};
+use crate::runtime::tasks::{TaskPanic, Tasks, spawn_boxed};
 use crate::system::provider::names::{NameResolver, ResolvedAddresses};
 use crate::system::provider::{ClusterProvider, Discovery, ProviderError};
 
@@ -55,7 +55,7 @@ struct ShutdownGuard(Option<Arc<dyn ClusterProvider>>);
 impl Drop for ShutdownGuard {
     fn drop(&mut self) {
         if let Some(provider) = self.0.take() {
-            tokio::spawn(async move { drop(provider.shutdown(false).await) });
+            spawn_boxed(async move { drop(provider.shutdown(false).await) });
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
 };
 use crate::request::{reject_or_flush, serve_backlog};
+use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::throttle::Throttle;
 
@@ -212,7 +213,7 @@ fn forward(node: &Arc<Node>, grain: &Arc<ClusterIdentity>, envelope: Envelope) {
 fn notify_deactivated(node: &Arc<Node>, sender: MemberId, activation: ActivationId, grain: Arc<ClusterIdentity>) {
     let Some(endpoint) = node.peers.known(sender) else { return };
     let node = Arc::clone(node);
-    node.runtime.clone().spawn(async move {
+    spawn_boxed_on(&node.runtime.clone(), async move {
         let location = Location { member: node.me.id, activation, epoch: ActivationEpoch::default() };
         let reason = DeactivationReason::Unspecified;
         let clock = ActivationEpoch::default();

@@ -21,6 +21,7 @@ use crate::call::reserved::LIVE_TOPICS;
 use crate::grain::GrainContext;
 use crate::node::Node;
 use crate::node::topics::work::TopicWork;
+use crate::runtime::tasks::spawn_boxed;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::warn_throttled;
 
@@ -47,7 +48,7 @@ pub(super) fn leave(context: &GrainContext, state: &impl Message, undelivered: u
     node.topics.handovers.insert(topic.identity().identity.clone(), epoch, state.encode_to_vec().into());
 
     let work = node.topics.work.begin(TopicWork::Handover);
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         // Every version knows this request, and no node has this id.
         let no_op = UnsubscribeRequest { subscriber: Some(stream_subscriber(MemberId::new(0))) };
         let activated = topic.request::<_, UnsubscribeResponse>(no_op);

@@ -9,6 +9,7 @@ mod task;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_messages::ClusterIdentity;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -116,7 +117,7 @@ impl Control {
         }
 
         let (sender, requests) = mpsc::channel(MAX_QUEUED);
-        tokio::spawn(ControlTask::new(&self.database, &self.tables, &self.reservation).run(requests));
+        tokio::spawn(ControlTask::new(&self.database, &self.tables, &self.reservation).run(requests).boxed());
         *task = Some(sender.clone());
         sender
     }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_messages::logging;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -133,7 +134,7 @@ impl Database {
         match &response {
             Err(failure) if failure.closes_connection => {
                 if abandoned.add(lease.fail()) {
-                    tokio::spawn(monitor(Arc::downgrade(self)));
+                    tokio::spawn(monitor(Arc::downgrade(self)).boxed());
                 }
             }
             _ if work.changes_session() || self.connections.is_over_limit() => lease.close(),

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use deadpool_postgres::{ClientWrapper, Object, Pool, PoolError, TimeoutType};
+use futures_util::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -146,7 +147,7 @@ impl ConnectionPool {
             connections: Arc::default(),
             is_starved: AtomicBool::new(false),
         });
-        tokio::spawn(close_idle(Arc::downgrade(&pool)));
+        tokio::spawn(close_idle(Arc::downgrade(&pool)).boxed());
         Self::with(PoolSource::BuiltIn(pool), max_size)
     }
 

@@ -10,6 +10,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_messages::logging;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -212,7 +213,7 @@ fn take_due(next: &mut Option<Instant>) -> bool {
 
 fn spawn(sample: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = Handle::try_current() {
-        runtime.spawn(sample);
+        runtime.spawn(sample.boxed());
     }
 }
 

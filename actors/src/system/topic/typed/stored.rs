@@ -25,6 +25,7 @@ use crate::persistence::OpenTurn;
 use crate::persistence::effects::wake;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
+use crate::runtime::tasks::spawn_boxed_on;
 use crate::system::topic::CONFIG;
 use crate::system::topic::live::compat::is_supported;
 use crate::system::topic::live::outbox::Route;
@@ -111,7 +112,10 @@ impl Grain for StoredTopic {
         if self.log.as_ref().is_some_and(Log::has_backlog) {
             let cluster = context.cluster().clone();
             let topic = context.identity().clone();
-            context.cluster().node().runtime.spawn(async move { wake(cluster, topic, &Due::default()).await });
+            spawn_boxed_on(
+                &context.cluster().node().runtime,
+                async move { wake(cluster, topic, &Due::default()).await },
+            );
         }
     }
 }

@@ -12,6 +12,7 @@ use gristmill_storage::internal::random;
 
 use super::queue::deliver;
 use crate::grain::GrainContext;
+use crate::runtime::tasks::spawn_boxed;
 use crate::system::topic::handover;
 
 #[derive(Default)]
@@ -34,7 +35,7 @@ impl NodeSessions {
         for client in self.clients(context) {
             let cluster = context.cluster().clone();
             let topic = context.identity().identity.clone();
-            tokio::spawn(async move { deliver(&cluster, &client, &topic, Vec::new()).await });
+            spawn_boxed(async move { deliver(&cluster, &client, &topic, Vec::new()).await });
         }
     }
 
