@@ -100,8 +100,13 @@ pub(crate) enum CallMode {
     Turn,
 }
 
+/// The number of allocations for contexts that a thread keeps.
+const MAX_SPARE: usize = 128;
+
 thread_local! {
     static RUNNING: RefCell<Option<Box<Running>>> = const { RefCell::new(None) };
+    #[expect(clippy::vec_box, reason = "the boxes are what is reused")]
+    static SPARE: RefCell<Vec<Box<Running>>> = const { RefCell::new(Vec::new()) };
 }
 
 tokio::task_local! {
@@ -125,6 +130,26 @@ impl Running {
             job: None,
             job_depth: 0,
         }
+    }
+
+    /// Moves the context to the heap, into a [recycled](Self::recycle) allocation if there is one.
+    #[inline]
+    pub(crate) fn boxed(self) -> Box<Self> {
+        let Some(mut spare) = SPARE.with_borrow_mut(Vec::pop) else { return Box::new(self) };
+        *spare = self;
+        spare
+    }
+
+    /// Ends a context, and keeps its allocation. Each read and each call to a cold grain needs one.
+    #[inline]
+    pub(crate) fn recycle(this: Option<Box<Self>>) {
+        let Some(mut this) = this else { return };
+        *this = Self::new(this.grain, this.member);
+        SPARE.with_borrow_mut(|spare| {
+            if spare.len() < MAX_SPARE {
+                spare.push(this);
+            }
+        });
     }
 
     /// The entry of this grain in a call chain. A local grain blocks only its activation on this member.

@@ -6,6 +6,8 @@
 //! Local calls need no timer of their own. While a caller is waiting, the placement actor tracks the cell's earliest
 //! deadline and calls [`expire`](ActivationHandle::expire) when it passes.
 //!
+//! Only [`typed`] is generic, so the rest is compiled once and not for each kind.
+//!
 //! Lock order: `work`, then `inner`, then the driver.
 
 mod backlog;
@@ -19,7 +21,11 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod turns;
+mod typed;
+mod user_code;
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,16 +33,17 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
-use gristmill_core::placement::DeactivationReason;
+use futures_util::future::BoxFuture;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
+use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use self::mailbox::{CancellationScan, WorkBatch, expire};
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, Refused};
+use crate::grain::GrainContext;
 use crate::grain::settings::KindSettings;
-use crate::grain::{Grain, GrainContext};
 use crate::runtime::sync::lock;
 use crate::telemetry::observer;
 use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
@@ -46,18 +53,28 @@ use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 const MAX_BURSTS: u8 = 2;
 
 /// The factory of a kind.
-pub(super) type GrainFactory<G> = Arc<dyn Fn() -> G + Send + Sync>;
+pub(super) type GrainFactory = Arc<dyn Fn() -> Box<dyn AnyGrain> + Send + Sync>;
 
-/// One activation of a [`Grain`].
+/// A [`Grain`](super::Grain) of any type.
+pub(super) trait AnyGrain: Any + Send {
+    fn activate<'a>(&'a mut self, context: &'a GrainContext) -> BoxFuture<'a, Result<(), GrainError>>;
+
+    /// Runs all turns of a task in one future, so that a turn needs no allocation.
+    fn run_turns(self: Box<Self>, cell: &Cell) -> BoxFuture<'_, TaskExit>;
+
+    fn deactivate<'a>(&'a mut self, reason: DeactivationReason, context: &'a GrainContext) -> BoxFuture<'a, ()>;
+}
+
+/// One activation of a grain.
 // Field order matters: senders write the reference count and `inner`, while the task locks `work` in each turn. With
 // both locks in one cache line, one-way messages are 25% slower.
 #[repr(C)]
-pub(super) struct Cell<G> {
-    inner: Mutex<CellState<G>>,
+pub(super) struct Cell {
+    inner: Mutex<CellState>,
     /// Set under the lock. The task then exits at its next poll.
     stopped: AtomicBool,
     this: Weak<Self>,
-    make: GrainFactory<G>,
+    make: GrainFactory,
     context: GrainContext,
     settings: Arc<KindSettings>,
     /// The messages that the task has dequeued; `None` while the grain is cold or activating. The task dequeues all
@@ -65,11 +82,11 @@ pub(super) struct Cell<G> {
     work: Mutex<Option<Box<WorkBatch>>>,
 }
 
-struct CellState<G> {
+struct CellState {
     mailbox: VecDeque<Envelope>,
     cancellation_scan: CancellationScan,
     /// The starting point of the next task. `None` while a task exists.
-    cold: Option<TaskStart<G>>,
+    cold: Option<TaskStart>,
     /// The task's waker, once it has been polled.
     waker: Option<Waker>,
     /// The task is waiting for work.
@@ -90,14 +107,24 @@ struct CellState<G> {
     reclaim_sweeps: u8,
 }
 
-enum TaskStart<G> {
+enum TaskStart {
     Activate,
-    Resume(Box<G>),
+    Resume(Box<dyn AnyGrain>),
 }
 
-impl<G: Grain> Cell<G> {
+/// The reason why a task exits.
+pub(super) enum TaskExit {
+    /// The grain stays in its cell, without a task.
+    Cold,
+    /// The activation has ended.
+    Deactivated(DeactivationReason),
+    /// The activation failed.
+    NotActivated(Unresolved),
+}
+
+impl Cell {
     /// Creates a cell. Activation starts on [`begin`](ActivationHandle::begin) or with the first message.
-    pub(super) fn new(settings: Arc<KindSettings>, context: GrainContext, make: GrainFactory<G>) -> Arc<Self> {
+    pub(super) fn new(settings: Arc<KindSettings>, context: GrainContext, make: GrainFactory) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             context,
@@ -128,11 +155,11 @@ impl<G: Grain> Cell<G> {
         self.lock().idle_sweeps = 0;
     }
 
-    fn lock(&self) -> MutexGuard<'_, CellState<G>> {
+    fn lock(&self) -> MutexGuard<'_, CellState> {
         lock(&self.inner)
     }
 
-    fn expire_at(&self, inner: &mut CellState<G>, deadline: Option<Instant>) {
+    fn expire_at(&self, inner: &mut CellState, deadline: Option<Instant>) {
         if let Some(at) = deadline.filter(|at| inner.expires.is_none_or(|earliest| *at < earliest)) {
             inner.expires = Some(at);
             self.context.cluster.expire_at(self.context.activation, at);
@@ -160,7 +187,7 @@ impl<G: Grain> Cell<G> {
     }
 
     /// Stops accepting messages, and fails all waiting calls.
-    fn close(&self) -> MutexGuard<'_, CellState<G>> {
+    fn close(&self) -> MutexGuard<'_, CellState> {
         let mut slot = lock(&self.work);
         let mut inner = self.lock();
         self.stopped.store(true, Ordering::Release);
@@ -241,7 +268,7 @@ impl<G: Grain> Cell<G> {
     }
 
     /// Wakes the parked task, or gives a cold grain a new one.
-    fn wake(&self, mut inner: MutexGuard<'_, CellState<G>>) {
+    fn wake(&self, mut inner: MutexGuard<'_, CellState>) {
         if let Some(start) = inner.cold.take() {
             inner.bursts = inner.bursts.saturating_add(1);
             drop(inner);
@@ -257,7 +284,7 @@ impl<G: Grain> Cell<G> {
 }
 
 /// Wakes the task if it is parked. Releases the lock first, because the task needs it immediately.
-fn unpark<G>(mut inner: MutexGuard<'_, CellState<G>>) {
+fn unpark(mut inner: MutexGuard<'_, CellState>) {
     let waker = if std::mem::take(&mut inner.parked) { inner.waker.clone() } else { None };
     drop(inner);
     if let Some(waker) = waker {
@@ -265,7 +292,7 @@ fn unpark<G>(mut inner: MutexGuard<'_, CellState<G>>) {
     }
 }
 
-impl<G> CellState<G> {
+impl CellState {
     fn is_discarded(&self) -> bool {
         self.drain == Some(DeactivationReason::Discarded)
     }
@@ -275,7 +302,7 @@ impl<G> CellState<G> {
     }
 }
 
-impl<G: Grain> ActivationHandle for Cell<G> {
+impl ActivationHandle for Cell {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         &self.context.identity
     }
@@ -418,7 +445,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     }
 }
 
-impl<G> fmt::Debug for Cell<G> {
+impl fmt::Debug for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cell").field("context", &self.context).finish_non_exhaustive()
     }

@@ -65,8 +65,11 @@ impl Kind {
     /// Creates a kind whose activations are constructed by `factory`.
     #[must_use]
     pub fn new<G: Grain>(name: impl Into<KindName>, factory: impl Fn() -> G + Send + Sync + 'static) -> Self {
-        let make: GrainFactory<G> = Arc::new(factory);
-        Self::with_handle_factory(name.into(), move |settings, context| Cell::new(settings, context, Arc::clone(&make)))
+        Self::in_cells(name.into(), Arc::new(move || Box::new(factory())))
+    }
+
+    fn in_cells(name: KindName, make: GrainFactory) -> Self {
+        Self::with_handle_factory(name, move |settings, context| Cell::new(settings, context, Arc::clone(&make)))
     }
 
     /// Creates a kind whose activations are ractor actors, constructed by `factory`. Each actor takes the

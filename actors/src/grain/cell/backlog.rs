@@ -7,14 +7,13 @@ use gristmill_core::request::NotDeliveredReason;
 use super::Cell;
 use crate::call::Envelope;
 use crate::call::reserved::{JOB, PERMITTED, PUBLISHED};
-use crate::grain::Grain;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
 /// The number of messages that wait outside the mailbox, so that they leave its capacity to callers.
 const MAX_BACKLOG: usize = 16_384;
 
-impl<G: Grain> Cell<G> {
+impl Cell {
     /// If the time slice is used up, puts this message and the rest of the backlog behind the waiting callers, and
     /// returns `true`.
     pub(super) fn yield_to_callers(&self, message: &Envelope) -> bool {

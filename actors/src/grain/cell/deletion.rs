@@ -10,11 +10,10 @@ use gristmill_storage::{Reminder, StorageError};
 use super::Cell;
 use crate::call::reserved::JOB;
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, Running};
-use crate::grain::Grain;
 use crate::persistence::{DeletingTurn, Driver};
 use crate::runtime::sync::lock;
 
-impl<G: Grain> Cell<G> {
+impl Cell {
     /// Makes the deleting turn of `message` end the jobs whose fallback it must not send.
     pub(super) async fn end_jobs(
         &self,

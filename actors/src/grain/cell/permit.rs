@@ -15,13 +15,12 @@ use super::Cell;
 use super::transactions::InternalStep;
 use crate::call::reserved::{EARLY, PERMITTED};
 use crate::call::{ActivationHandle as _, Call, Envelope, GrainError, Reply, ReplyTo, Unanswered};
-use crate::grain::Grain;
 use crate::persistence::Driver;
 
 /// How long a message waits for a permit before its topic is told to send it again. The topic waits for 30 s.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl<G: Grain> Cell<G> {
+impl Cell {
     /// Handles a message of a topic within the kind's limit for durable calls.
     pub(super) async fn handle_limited(
         &self,

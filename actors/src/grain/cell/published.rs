@@ -10,11 +10,10 @@ use super::Cell;
 use super::transactions::InternalStep;
 use crate::call::storage_error::changed_nothing;
 use crate::call::{Call, Envelope, GrainError, Reply};
-use crate::grain::Grain;
 use crate::persistence::Driver;
 use crate::telemetry::activity::Source;
 
-impl<G: Grain> Cell<G> {
+impl Cell {
     /// Runs the handler if the message is the next one of its topic, and otherwise tells the topic why not.
     pub(super) async fn handle_published(
         &self,

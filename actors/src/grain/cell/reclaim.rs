@@ -8,7 +8,6 @@ use gristmill_core::placement::memory::Reclaim;
 use super::Cell;
 use crate::call::ActivationHandle as _;
 use crate::call::reserved::is_reserved;
-use crate::grain::Grain;
 
 /// How long a new activation is kept for its first message, which another node sends only once it is active.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -16,7 +15,7 @@ const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the choice of a grain that runs a tick lasts. The budget is checked at least once per sweep, and renews it.
 const RECLAIM_SWEEPS: u8 = 2;
 
-impl<G: Grain> Cell<G> {
+impl Cell {
     pub(super) fn drain_for_memory(&self) -> Reclaim {
         let Some(driver) = self.context.known_driver() else { return Reclaim::Refused };
         if !driver.has_state() || self.is_exempt() || self.awaits_first_message() || self.awaits_permit() {

@@ -2,23 +2,28 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+
 use super::Cell;
 use crate::call::reserved::START;
 use crate::call::{Envelope, KEYED, TICKET};
-use crate::grain::{ACTIVATING, ACTIVE, Grain};
+use crate::grain::{ACTIVATING, ACTIVE};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
-impl<G: Grain> Cell<G> {
+impl Cell {
     /// Waits until a grain that [was not ready](Driver::is_ready) is. Returns `false` if the message was put back.
-    pub(super) async fn prepare_turn(&self, driver: &Arc<Driver>, message: &Envelope) -> bool {
-        if needs_hooks(driver, message) && driver.take_postponed_start() {
-            self.requeue_first(message);
-            self.start(driver).await;
-            return false;
-        }
-        self.await_commits(driver).await;
-        self.may_resume(message).await
+    #[inline(never)]
+    pub(super) fn prepare_turn<'a>(&'a self, driver: &'a Arc<Driver>, message: &'a Envelope) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            if needs_hooks(driver, message) && driver.take_postponed_start() {
+                self.requeue_first(message);
+                self.start(driver).await;
+                return false;
+            }
+            self.await_commits(driver).await;
+            self.may_resume(message).await
+        })
     }
 
     fn requeue_first(&self, message: &Envelope) {

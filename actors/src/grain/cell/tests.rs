@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::call::{Answered, Call, Deadline, Ended, ErrorCode, GrainError, Origin, Reply, ReplyTo, Unanswered};
+use crate::grain::Grain;
 use crate::grain::settings::OnPanic;
 use crate::node::{Activator, Node, Parts, PlacementMessage};
 use crate::{ClusterContext, test_node};
@@ -28,7 +29,7 @@ struct Observed {
     deactivated: Mutex<Option<DeactivationReason>>,
     /// A grain exists and has not been dropped.
     is_alive: Arc<AtomicBool>,
-    cell: Mutex<Weak<Cell<Script>>>,
+    cell: Mutex<Weak<Cell>>,
     /// Permits for turns that wait.
     gate: Semaphore,
 }
@@ -118,7 +119,7 @@ impl Activator for Reports {
 type Located = Result<Location, Unresolved>;
 
 struct Fixture {
-    cell: Arc<Cell<Script>>,
+    cell: Arc<Cell>,
     seen: Arc<Observed>,
     reports: mpsc::UnboundedReceiver<Ended>,
     placement: mpsc::UnboundedReceiver<PlacementMessage>,
@@ -168,7 +169,7 @@ impl Fixture {
             shared.is_alive.store(true, Ordering::SeqCst);
             Script(Arc::clone(&shared))
         };
-        let cell = Cell::new(Arc::new(settings), context, Arc::new(make));
+        let cell = Cell::new(Arc::new(settings), context, Arc::new(move || Box::new(make())));
         *seen.cell.lock().unwrap() = Arc::downgrade(&cell);
         Self { cell, seen, reports, placement }
     }
@@ -236,7 +237,7 @@ impl Fixture {
 
 type Answer = oneshot::Receiver<Answered>;
 
-fn call(cell: &Cell<Script>, name: &str, timeout: Duration) -> (Result<(), NotDeliveredReason>, Answer) {
+fn call(cell: &Cell, name: &str, timeout: Duration) -> (Result<(), NotDeliveredReason>, Answer) {
     let (caller, answer) = oneshot::channel();
     let now = Instant::now();
     let deadline = Some(Deadline { begin: now, end: now + timeout });

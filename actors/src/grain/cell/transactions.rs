@@ -3,6 +3,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::transaction::IdempotencyKey;
@@ -11,11 +12,11 @@ use gristmill_storage::StorageError;
 use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
-use super::Cell;
+use super::{AnyGrain, Cell};
 use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES, START};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
-use crate::grain::{Grain, local};
+use crate::grain::local;
 use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
@@ -30,9 +31,14 @@ pub(super) enum InternalStep {
     Done,
 }
 
-impl<G: Grain> Cell<G> {
+impl Cell {
+    #[inline(never)]
+    pub(super) fn handle_internal<'a>(&'a self, message: &'a Envelope) -> BoxFuture<'a, InternalStep> {
+        Box::pin(self.dispatch_internal(message))
+    }
+
     /// The rare paths are boxed, since this future is allocated for each call.
-    pub(super) async fn handle_internal(&self, message: &Envelope) -> InternalStep {
+    async fn dispatch_internal(&self, message: &Envelope) -> InternalStep {
         let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
         match &*message.message {
             TICKET => match self.handle_ticket(driver).await {
@@ -118,7 +124,7 @@ impl<G: Grain> Cell<G> {
     ///
     /// The activation is kept. Rejections may be frequent, and deactivating after each one would retry the queued calls
     /// out of order and read the durable calls again.
-    pub(super) async fn reload(&self, grain: &mut Option<Box<G>>) -> ControlFlow<DeactivationReason> {
+    pub(super) async fn reload(&self, grain: &mut Option<Box<dyn AnyGrain>>) -> ControlFlow<DeactivationReason> {
         let Some(driver) = self.context.known_driver() else { return Continue(()) };
         self.await_commits(driver).await;
         if !driver.take_reload() {

@@ -79,7 +79,7 @@ impl<G> NoServices<G> for () {
 }
 
 struct StructHandle<G: GrainState> {
-    cell: Arc<Cell<Changes<G>>>,
+    cell: Arc<Cell>,
     activation: Arc<Activation<G>>,
     jobs: Option<Arc<JobHost<G>>>,
     max_reads: usize,
@@ -120,7 +120,7 @@ impl<G: GrainState> StructHandle<G> {
         };
         let max_reads = settings.mailbox;
         Arc::new(Self {
-            cell: Cell::new(settings, context, Arc::new(make)),
+            cell: Cell::new(settings, context, Arc::new(move || Box::new(make()))),
             activation,
             jobs,
             max_reads,

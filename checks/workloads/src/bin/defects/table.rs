@@ -138,7 +138,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "EarlyReply",
         rule: "reply_follows_its_commit",
-        file: "actors/src/grain/cell/task.rs",
+        file: "actors/src/grain/cell/turns.rs",
         text: "let local = deadline.filter(|_| caller.is_local());",
         replacement: "let mut caller = caller; \
                       if $ON && deadline.is_some() { caller.take().answer(answer.clone()); } $0",
@@ -147,7 +147,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoLeaseCheck",
         rule: "evicted_member_starts_no_turn",
-        file: "actors/src/grain/cell/task.rs",
+        file: "actors/src/grain/cell/turns.rs",
         text: "!self.context.cluster.lease().holds(now, &mut turn.lease)",
         replacement: "$0 && !$ON",
     },

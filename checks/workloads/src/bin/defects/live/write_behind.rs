@@ -167,7 +167,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoFlushAfterTimeout",
         rule: "write_behind::stop_and_turn_timeout_flush_first",
-        file: "actors/src/grain/cell/task.rs",
+        file: "actors/src/grain/cell/turns.rs",
         text: "driver.end_turn(ReplyTo::default(), None, error);",
         replacement: "$0 if $ON { return Break(reason); }",
     },

@@ -1,0 +1,402 @@
+//! The steps before and after each turn of a task.
+//!
+//! Rare paths are boxed. That keeps a warm grain small, and their code in this crate.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::fmt;
+use std::future::poll_fn;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use gristmill_core::placement::DeactivationReason;
+use gristmill_core::request::Failure;
+use tokio::time::Instant;
+
+use super::mailbox::{Caller, LoadShedder};
+use super::transactions::InternalStep;
+use super::user_code::{Execution, Interruption};
+use super::{AnyGrain, Cell, CellState, MAX_BURSTS, TaskExit, TaskStart};
+use crate::call::outcome::Outcome;
+use crate::call::{Call, Envelope, GrainError, Reply, ReplyTo, Running};
+use crate::grain::settings::OnPanic;
+use crate::persistence::TurnEnd;
+use crate::runtime::sync::lock;
+use crate::telemetry::activity::Source;
+use crate::telemetry::statistics::Begun;
+use crate::telemetry::{observer, warn_throttled};
+
+/// The number of turns after which a busy grain yields to other tasks.
+const TURN_BUDGET: u32 = 128;
+
+/// The state that a task carries from turn to turn.
+pub(super) struct Turns<'c> {
+    cell: &'c Cell,
+    /// `None` once the grain is cold.
+    grain: Option<Box<dyn AnyGrain>>,
+    /// `None` when the grain is to be deactivated.
+    message: Option<Envelope>,
+    running: Option<Box<Running>>,
+    overload: LoadShedder,
+    /// The cached expiry of the node's lease.
+    lease: Option<Instant>,
+    /// The start of the turn.
+    begun: Instant,
+    /// The same for the statistics. `None` before the first turn.
+    counted: Option<Begun>,
+    /// The number of turns until the task yields.
+    budget: u32,
+    is_first: bool,
+}
+
+/// A turn whose call has yet to be passed to the grain.
+pub(super) struct ReadyTurn<'a> {
+    pub(super) grain: &'a mut (dyn Any + Send),
+    pub(super) call: Call<'a>,
+    pub(super) execution: Execution<'a>,
+}
+
+/// Polls the grain's code for a turn.
+pub(super) struct RunningTurn<'a> {
+    pub(super) execution: Execution<'a>,
+    pub(super) code: Pin<&'a mut (dyn Future<Output = Result<Reply, GrainError>> + Send + 'a)>,
+}
+
+/// The result of [`Cell::poll_turn`].
+#[derive(PartialEq, Eq)]
+enum NextStep {
+    /// [`Turns`] says whether to run a turn, to go cold or to deactivate.
+    Proceed,
+    /// No turn may start, because the node's lease has expired.
+    AwaitLease,
+}
+
+/// The answer of a turn, unless it was interrupted.
+type Handled = Result<Result<Reply, GrainError>, Interruption>;
+
+impl<'c> Turns<'c> {
+    pub(super) fn new(cell: &'c Cell, grain: Box<dyn AnyGrain>) -> Self {
+        Self {
+            cell,
+            grain: Some(grain),
+            message: None,
+            running: cell.running(),
+            overload: LoadShedder::default(),
+            lease: None,
+            begun: cell.context.since,
+            counted: None,
+            budget: TURN_BUDGET,
+            is_first: true,
+        }
+    }
+
+    /// Waits until a turn can begin, or the task has to exit.
+    pub(super) async fn begin(&mut self) -> ControlFlow<TaskExit, ReadyTurn<'_>> {
+        let cell = self.cell;
+        let source = loop {
+            // The task yields between messages, so that a discard in the meantime returns all that have not run.
+            if self.budget == 0 {
+                self.budget = TURN_BUDGET;
+                tokio::task::yield_now().await;
+            }
+            if poll_fn(|_| cell.poll_turn(self)).await == NextStep::AwaitLease {
+                cell.await_lease().await;
+                continue;
+            }
+            let Some(grain) = &mut self.grain else {
+                Running::recycle(self.running.take());
+                return Break(TaskExit::Cold);
+            };
+            let Some(message) = &self.message else { return Break(cell.deactivate(&mut **grain).await) };
+
+            // Before a reserved message begins its turn, which cannot be put back.
+            if let Some(driver) = cell.context.known_driver().filter(|driver| !driver.is_ready())
+                && !cell.prepare_turn(driver, message).await
+            {
+                continue;
+            }
+
+            // Before the lookup of an idempotency key, or the rejection would be stored.
+            if message.origin.metadata.calling_job().is_some_and(|job| cell.reject_if_deleted(job)) {
+                continue;
+            }
+
+            if !message.is_reserved() {
+                break Source::Direct;
+            }
+            let InternalStep::Call(call, source) = cell.handle_internal(message).await else { continue };
+            self.begun = cell.begin_unwrapped(&call);
+            self.message = Some(*call);
+            break source;
+        };
+        Continue(self.start(source))
+    }
+
+    /// Ends the turn. If a part of that has to wait, returns it as a future, which must complete before the next turn.
+    pub(super) fn end(&mut self, handled: Handled) -> Option<BoxFuture<'_, ControlFlow<DeactivationReason>>> {
+        let message = self.message.as_ref()?;
+        self.cell.observe_turn(message, self.counted?, &mut self.running, &handled);
+        if std::mem::take(&mut self.is_first) {
+            self.cell.context.apply_deferred_stop();
+        }
+        self.cell.finish_turn(message, handled, &mut self.grain)
+    }
+
+    fn start(&mut self, source: Source) -> ReadyTurn<'_> {
+        let Self { cell, grain: Some(grain), message: Some(message), running, .. } = self else {
+            unreachable!("`begin` has found the grain and a message");
+        };
+        self.budget -= 1;
+        cell.set_call_context(message, source, running);
+        observer::turn_began(&cell.context.identity, message, source);
+        self.counted = Some(cell.context.begin_call(self.begun));
+        let execution = Execution::new(cell, &message.message, cell.settings.turn_timeout, running);
+        ReadyTurn { grain: &mut **grain, call: Call::new(message), execution }
+    }
+}
+
+impl Future for RunningTurn<'_> {
+    type Output = Handled;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Handled> {
+        let Self { execution, code } = self.get_mut();
+        execution.poll(code.as_mut(), cx)
+    }
+}
+
+impl Cell {
+    /// Reports the call within a reserved message as the running turn, and returns its start.
+    #[inline]
+    fn begin_unwrapped(&self, call: &Envelope) -> Instant {
+        let now = Instant::now();
+        if let Some(work) = &mut *lock(&self.work) {
+            work.end_running();
+            work.method = call.message.clone();
+            work.running_since = Some(now);
+        }
+        now
+    }
+
+    /// Sets what the calls and storage operations of a turn inherit.
+    #[inline(always)]
+    fn set_call_context(&self, message: &Envelope, source: Source, running: &mut Option<Box<Running>>) {
+        let driver = self.context.known_driver();
+        let earlier = driver.and_then(|driver| driver.earlier());
+        let Some(running) = running else { return };
+        if let Some(driver) = driver {
+            running.background = matches!(source, Source::Durable | Source::Topic | Source::LiveTopic)
+                .then(|| Arc::clone(driver.priority()));
+        }
+        running.origin.clone_from(&message.origin);
+        running.earlier = earlier;
+        if let Some(span) = self.context.span(message) {
+            running.span = Some(span);
+        }
+    }
+
+    /// Counts a turn, and records its span and its error.
+    #[inline(always)]
+    fn observe_turn(&self, message: &Envelope, begun: Begun, running: &mut Option<Box<Running>>, handled: &Handled) {
+        observer::turn_ended(&self.context.identity, message, || error_text(handled, running.as_deref()));
+        match handled {
+            Ok(answer) => self.context.count_call(&message.message, begun, answer.as_ref().err()),
+            Err(interruption) => self.count_interrupted(message, begun, *interruption),
+        }
+        if let Some(running) = running
+            && (running.span.is_some() || !matches!(handled, Ok(Ok(_))))
+        {
+            self.record(message, running, handled);
+        }
+    }
+
+    #[inline(always)]
+    fn finish_turn<'a>(
+        &'a self,
+        message: &'a Envelope,
+        handled: Handled,
+        grain: &'a mut Option<Box<dyn AnyGrain>>,
+    ) -> Option<BoxFuture<'a, ControlFlow<DeactivationReason>>> {
+        let exclusive = self.context.known_driver().filter(|driver| driver.is_exclusive());
+        match (handled, exclusive) {
+            (Ok(answer), None) => {
+                let must_reload = self.end_turn(answer);
+                if must_reload { Some(self.reload(grain).boxed()) } else { None }
+            }
+            (Ok(answer), Some(driver)) => Some(Box::pin(async move {
+                self.end_exclusive_turn(driver, message, answer).await;
+                self.reload(grain).await
+            })),
+            (Err(interruption), _) => Some(self.end_interrupted_turn(message, interruption, grain).boxed()),
+        }
+    }
+
+    /// Fails the call. The activation ends, unless the turn panicked and the kind has [`OnPanic::Keep`].
+    async fn end_interrupted_turn(
+        &self,
+        message: &Envelope,
+        interruption: Interruption,
+        grain: &mut Option<Box<dyn AnyGrain>>,
+    ) -> ControlFlow<DeactivationReason> {
+        warn_throttled!(
+            self.context.cluster.instance(),
+            identity = %self.context.identity,
+            message = %message.message,
+            "a grain {interruption}"
+        );
+        let error = Err(interruption.error());
+        if interruption == Interruption::Panicked && self.settings.on_panic == OnPanic::Keep {
+            let must_reload = self.end_turn(error);
+            return if must_reload { self.reload(grain).await } else { Continue(()) };
+        }
+
+        let caller = self.take_caller().reply;
+        let reason = match interruption {
+            Interruption::Panicked => {
+                caller.answer(error.clone());
+                DeactivationReason::Panicked
+            }
+            Interruption::TimedOut(_) => {
+                caller.fail(Failure::UnknownOutcome(format!("the grain {interruption}")));
+                DeactivationReason::Unresponsive
+            }
+        };
+        if let Some(driver) = self.context.known_driver() {
+            // Earlier turns still commit.
+            driver.end_turn(ReplyTo::default(), None, error);
+            driver.finish().await;
+        }
+        Break(reason)
+    }
+
+    #[cold]
+    fn count_interrupted(&self, call: &Envelope, begun: Begun, interruption: Interruption) {
+        self.context.count_call(&call.message, begun, Some(&interruption.error()));
+    }
+
+    /// Ends the span of a turn, and records its error.
+    #[cold]
+    fn record(&self, call: &Envelope, running: &mut Running, handled: &Handled) {
+        let span = running.span.take();
+        let failed = |outcome, error: &dyn fmt::Display| {
+            self.context.record_error(&call.message, span.as_deref(), outcome, error)
+        };
+        match handled {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => failed(Outcome::of(error), error),
+            Err(Interruption::Panicked) => {
+                failed(Outcome::Failed, &format_args!("the grain panicked: {}", running.panic))
+            }
+            Err(interruption) => failed(Outcome::Failed, &format_args!("the grain {interruption}")),
+        }
+    }
+
+    /// Takes the caller of the running turn.
+    #[inline]
+    pub(super) fn take_caller(&self) -> Caller {
+        let mut work = lock(&self.work);
+        work.as_mut().map(|work| work.take_caller()).unwrap_or_default()
+    }
+
+    /// Replies to the caller as soon as the turn's changes have committed. Returns `true` if the grain must be
+    /// reloaded.
+    #[inline(always)]
+    pub(super) fn end_turn(&self, answer: Result<Reply, GrainError>) -> bool {
+        let Caller { reply: caller, deadline } = self.take_caller();
+        let Some(driver) = self.context.known_driver() else {
+            caller.answer(answer);
+            return false;
+        };
+        if driver.memory_use().is_some() && self.lock().is_in_use {
+            driver.record_use();
+        }
+        let deadline = deadline.map(|deadline| deadline.end);
+        let local = deadline.filter(|_| caller.is_local());
+        let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, deadline, answer);
+        if is_pending {
+            self.expire_at(&mut self.lock(), local);
+        }
+        must_reload
+    }
+
+    /// Takes the next message. If there is none, the task parks, or the grain goes cold or is to be deactivated.
+    fn poll_turn(&self, turn: &mut Turns<'_>) -> Poll<NextStep> {
+        turn.message = None;
+        let mut slot = lock(&self.work);
+        let work = slot.get_or_insert_default();
+        work.end_running();
+        if self.context.known_driver().is_some_and(|driver| driver.is_closed()) {
+            return Poll::Ready(NextStep::Proceed);
+        }
+        loop {
+            if !work.queue.is_empty() {
+                let now = Instant::now();
+                if !self.context.cluster.lease().holds(now, &mut turn.lease) {
+                    return Poll::Ready(NextStep::AwaitLease);
+                }
+                if work.begin_next(now, &mut turn.overload) {
+                    turn.message = work.queue.pop_front();
+                    turn.begun = now;
+                    return Poll::Ready(NextStep::Proceed);
+                }
+            }
+
+            // The batch is used up, so the mailbox becomes the next one.
+            let mut inner = self.lock();
+            if self.stopped.load(Ordering::Relaxed) {
+                // `stop` has woken the task, which exits when it is polled again.
+                return Poll::Pending;
+            }
+            if inner.is_discarded() {
+                return Poll::Ready(NextStep::Proceed);
+            }
+            if inner.mailbox.is_empty() {
+                turn.overload = LoadShedder::default();
+                // `clear` rewinds the ring buffer, so the next message reuses the last one's slot, which is in the
+                // cache.
+                work.queue.clear();
+                std::mem::swap(&mut inner.mailbox, &mut work.queue);
+                let rest = inner.park_or_exit(turn);
+                if turn.grain.is_none() {
+                    *slot = None;
+                }
+                return rest;
+            }
+            std::mem::swap(&mut inner.mailbox, &mut work.queue);
+            turn.overload.has_queue = work.queue.len() > 1;
+        }
+    }
+}
+
+/// The error of a turn. Unlike the caller's, it has the message of a panic.
+fn error_text(handled: &Handled, running: Option<&Running>) -> Option<String> {
+    match (handled, running) {
+        (Ok(answer), _) => answer.as_ref().err().map(observer::describe_error),
+        (Err(Interruption::Panicked), Some(running)) => Some(format!("a panic: {}", running.panic)),
+        (Err(interruption), _) => Some(interruption.error().to_string()),
+    }
+}
+
+impl CellState {
+    /// Parks or ends a task that has no work.
+    fn park_or_exit(&mut self, turn: &mut Turns<'_>) -> Poll<NextStep> {
+        if self.drain.is_some() {
+            return Poll::Ready(NextStep::Proceed);
+        }
+        if std::mem::take(&mut self.is_in_use) {
+            self.idle_sweeps = 0;
+        }
+        if self.bursts > MAX_BURSTS {
+            self.parked = true;
+            return Poll::Pending;
+        }
+        self.mailbox = VecDeque::new();
+        self.waker = None;
+        self.cold = turn.grain.take().map(TaskStart::Resume);
+        Poll::Ready(NextStep::Proceed)
+    }
+}

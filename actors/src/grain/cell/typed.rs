@@ -1,0 +1,48 @@
+//! The part of a cell that is compiled for each type of grain. Keep it small.
+
+use std::ops::ControlFlow::{Break, Continue};
+use std::pin::pin;
+
+use futures_util::future::BoxFuture;
+use gristmill_core::placement::DeactivationReason;
+
+use super::turns::{ReadyTurn, RunningTurn, Turns};
+use super::{AnyGrain, Cell, TaskExit};
+use crate::call::GrainError;
+use crate::grain::{Grain, GrainContext};
+use crate::runtime::erased::downcast_mut;
+
+impl<G: Grain> AnyGrain for G {
+    fn activate<'a>(&'a mut self, context: &'a GrainContext) -> BoxFuture<'a, Result<(), GrainError>> {
+        Box::pin(self.on_activate(context))
+    }
+
+    fn run_turns(self: Box<Self>, cell: &Cell) -> BoxFuture<'_, TaskExit> {
+        let mut turns = Turns::new(cell, self);
+        Box::pin(async move {
+            loop {
+                // The blocks keep the reply out of this future, which is the memory of a warm grain.
+                let rest = {
+                    let handled = {
+                        let ReadyTurn { grain, call, execution } = match turns.begin().await {
+                            Continue(turn) => turn,
+                            Break(exit) => return exit,
+                        };
+                        let code = pin!(async move { downcast_mut::<G>(grain).receive(call, &cell.context).await });
+                        RunningTurn { execution, code }.await
+                    };
+                    let Some(rest) = turns.end(handled) else { continue };
+                    rest
+                };
+                if let Break(reason) = rest.await {
+                    cell.context.interrupt_streams();
+                    return TaskExit::Deactivated(reason);
+                }
+            }
+        })
+    }
+
+    fn deactivate<'a>(&'a mut self, reason: DeactivationReason, context: &'a GrainContext) -> BoxFuture<'a, ()> {
+        Box::pin(self.on_deactivate(reason, context))
+    }
+}
