@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 use gristmill_storage::StorageError;
 
 use super::error::{ErrorCode, GrainError};
-use super::json::{self, Value, round_trip};
+use super::json::{self, AnyValue, Value, round_trip};
 use super::request_error::RequestError;
 
 /// The key of the detail that holds the JSON of a refusal. Stored replies contain it, so it must not change.
@@ -100,33 +100,46 @@ impl<E> CallError<E> {
 impl<E: Refusal> CallError<E> {
     /// The error that a caller receives. A refusal that this program cannot decode is a failure.
     pub(crate) fn from_wire(error: RequestError) -> Self {
-        let RequestError::Rejected(rejection) = &error else { return Self::Failed(error) };
-        rejection.details.get(REFUSAL).and_then(|json| E::decode(json)).map_or(Self::Failed(error), Self::Refused)
+        match refusal_json(&error).and_then(E::decode) {
+            Some(refusal) => Self::Refused(refusal),
+            None => Self::Failed(error),
+        }
     }
 
     /// The error that a method replies with.
     pub(crate) fn into_wire(self) -> GrainError {
-        let mut failure = match self {
-            Self::Refused(refusal) => {
-                return match refusal.encode() {
-                    Ok(json) => GrainError::new(ErrorCode::FailedPrecondition, refusal.to_string()).with(REFUSAL, json),
-                    Err(error) => GrainError::internal(format_args!("cannot encode the refusal `{refusal}`: {error}")),
-                };
-            }
-            Self::Failed(error) => GrainError::from(error),
-        };
-        // Other codes describe another grain. From this one they would be final, or claim that its change has not run
-        // or may be committed.
-        let code = match failure.code {
-            ErrorCode::Internal | ErrorCode::Unavailable | ErrorCode::Aborted => return failure,
-            ErrorCode::Unknown => ErrorCode::Aborted,
-            _ => ErrorCode::Internal,
-        };
-        failure.message = failure.to_string();
-        failure.code = code;
-        failure.details.remove(REFUSAL);
-        failure
+        match self {
+            Self::Refused(refusal) => refusal_to_wire(&refusal, refusal.encode()),
+            Self::Failed(error) => failure_to_wire(error),
+        }
     }
+}
+
+fn refusal_json(error: &RequestError) -> Option<&str> {
+    let RequestError::Rejected(rejection) = error else { return None };
+    rejection.details.get(REFUSAL).map(String::as_str)
+}
+
+fn refusal_to_wire(refusal: &dyn Display, json: Result<String, String>) -> GrainError {
+    match json {
+        Ok(json) => GrainError::new(ErrorCode::FailedPrecondition, refusal.to_string()).with(REFUSAL, json),
+        Err(error) => GrainError::internal(format_args!("cannot encode the refusal `{refusal}`: {error}")),
+    }
+}
+
+fn failure_to_wire(error: RequestError) -> GrainError {
+    let mut failure = GrainError::from(error);
+    // Other codes describe another grain. From this one they would be final, or claim that its change has not run
+    // or may be committed.
+    let code = match failure.code {
+        ErrorCode::Internal | ErrorCode::Unavailable | ErrorCode::Aborted => return failure,
+        ErrorCode::Unknown => ErrorCode::Aborted,
+        _ => ErrorCode::Internal,
+    };
+    failure.message = failure.to_string();
+    failure.code = code;
+    failure.details.remove(REFUSAL);
+    failure
 }
 
 impl<E: Display> Display for CallError<E> {
@@ -217,11 +230,11 @@ pub trait Refusal: Display + Sized + 'static {
 #[diagnostic::do_not_recommend]
 impl<E: Error + Value> Refusal for E {
     fn encode(&self) -> Result<String, String> {
-        json::encode(self).map(|json| String::from_utf8_lossy(&json).into())
+        json_text(self)
     }
 
     fn round_trip_error(&self) -> Option<String> {
-        round_trip::check_json(self, &json::encode(self).ok()?).err()
+        round_trip_error(self)
     }
 
     fn decode(json: &str) -> Option<Self> {
@@ -238,4 +251,12 @@ impl Refusal for Never {
     fn decode(_: &str) -> Option<Self> {
         None
     }
+}
+
+fn json_text(refusal: &dyn AnyValue) -> Result<String, String> {
+    json::encode(refusal).map(|json| String::from_utf8_lossy(&json).into())
+}
+
+fn round_trip_error(refusal: &dyn AnyValue) -> Option<String> {
+    round_trip::check_json(refusal, &json::encode(refusal).ok()?).err()
 }

@@ -9,12 +9,14 @@ pub(crate) mod arguments;
 mod decode;
 mod deserializer;
 pub(crate) mod edit;
+mod erased;
 pub(crate) mod name;
 mod name_text;
 mod nulls;
-pub(crate) mod probe;
+mod probe;
 pub(crate) mod retained;
 pub(crate) mod round_trip;
+mod trace;
 mod tree;
 pub(crate) mod unknown;
 mod unordered;
@@ -29,6 +31,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 pub(crate) use self::decode::decode;
+pub(crate) use self::erased::{AnyValue, ValueType};
 pub(crate) use self::name_text::{name_from_text, name_to_text};
 pub(crate) use self::unordered::{is_same_unordered, is_same_with_unordered_strings};
 
@@ -71,15 +74,27 @@ pub(crate) fn describe(error: &serde_json::Error) -> String {
 }
 
 /// Appends the JSON of a value, unless that would lose a part of it.
-#[inline]
-pub(crate) fn write<T: Value>(value: &T, to: &mut Vec<u8>) -> Result<(), String> {
+pub(crate) fn write(value: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), String> {
     let start = to.len();
-    serde_json::to_writer(&mut *to, value).map_err(|error| error.to_string())?;
-    nulls::check(value, to.get(start..).unwrap_or_default())
+    value.write_unchecked(to).map_err(|error| error.to_string())?;
+    let json = to.get(start..).unwrap_or_default();
+    if json.contains(&b'n') { check_nulls(value, json) } else { Ok(()) }
+}
+
+/// Checks that `json`, the encoding of `value`, has lost nothing in its [`nulls`]. A type with its own `Deserialize`
+/// may restore such a value, so the decoded one is compared.
+#[inline(never)]
+fn check_nulls(value: &dyn AnyValue, json: &[u8]) -> Result<(), String> {
+    let has_null = str::from_utf8(json).is_ok_and(|json| json.contains("null"));
+    let written = if has_null { value.count_lossy_nulls() } else { 0 };
+    if written == 0 || value.value_type().decode(json, AnyValue::count_lossy_nulls).is_ok_and(|read| read == written) {
+        return Ok(());
+    }
+    Err("JSON cannot represent a number that is not finite, `Some(None)` or `Some(())`: use an enum".into())
 }
 
 /// Like [`write`], into a new buffer.
-pub(crate) fn encode<T: Value>(value: &T) -> Result<Vec<u8>, String> {
+pub(crate) fn encode(value: &dyn AnyValue) -> Result<Vec<u8>, String> {
     let mut json = Vec::with_capacity(128);
     write(value, &mut json).map(|()| json)
 }

@@ -16,7 +16,7 @@ use gristmill_messages::{ClusterIdentity, MemberId, Payload};
 use gristmill_storage::internal::random;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
-use tokio::time::sleep_until;
+use tokio::time::{Sleep, sleep_until};
 
 use crate::call::outcome::Outcome;
 use crate::call::reserved::{CLOSE, PULL, STREAM};
@@ -127,64 +127,99 @@ impl Outlet {
         tokio::task::yield_now().await;
 
         let mut stream = pin!(Some(stream));
-        let mut producer = Serving(Producer::new(self.node.clock.now(), self.node.peers.local().config().frame_limit));
-        let mut timer = pin!(sleep_until(self.node.clock.instant(producer.0.deadline())));
+        let mut serving = Serving::new(&self.node);
+        let mut timer = pin!(sleep_until(self.node.clock.instant(serving.0.deadline())));
         poll_fn(|cx| {
-            let producer = &mut producer.0;
-            let now = self.node.clock.now();
-            {
-                let mut inbox = lock(&self.inbox);
-                inbox.waker = Some(cx.waker().clone());
-                inbox.pass_to(producer, now);
-                if inbox.is_closed || producer.has_expired(now) {
-                    return Poll::Ready(());
-                }
-            }
-
-            fill(producer, stream.as_mut(), &encode, &self, cx);
-            // The stream may have ended only because its grain, or a task that feeds it, was dropped just now.
-            if stream.is_none() && lock(&self.inbox).is_closed {
-                return Poll::Ready(());
-            }
-            if let Some((caller, batch)) = producer.reply(now) {
-                caller.answer(Ok(Reply { message: SmolStr::default(), data: batch.into() }));
-                // Yields before it fills the next batch, so that the connection's task sends this one first.
-                cx.waker().wake_by_ref();
-            }
-
-            timer.as_mut().reset(self.node.clock.instant(producer.deadline()));
-            if timer.as_mut().poll(cx).is_ready() {
-                cx.waker().wake_by_ref();
-            }
-            Poll::Pending
+            let mut source = TypedSource { stream: stream.as_mut(), encode: &encode };
+            self.poll_serve(&mut serving.0, &mut source, timer.as_mut(), cx)
         })
         .await;
+    }
+
+    fn poll_serve(
+        &self,
+        producer: &mut Producer<ReplyTo>,
+        source: &mut dyn Source,
+        mut timer: Pin<&mut Sleep>,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        let now = self.node.clock.now();
+        {
+            let mut inbox = lock(&self.inbox);
+            inbox.waker = Some(cx.waker().clone());
+            inbox.pass_to(producer, now);
+            if inbox.is_closed || producer.has_expired(now) {
+                return Poll::Ready(());
+            }
+        }
+
+        fill(producer, source, self, cx);
+        // The stream may have ended only because its grain, or a task that feeds it, was dropped just now.
+        if source.is_closed() && lock(&self.inbox).is_closed {
+            return Poll::Ready(());
+        }
+        if let Some((caller, batch)) = producer.reply(now) {
+            caller.answer(Ok(Reply { message: SmolStr::default(), data: batch.into() }));
+            // Yields before it fills the next batch, so that the connection's task sends this one first.
+            cx.waker().wake_by_ref();
+        }
+
+        timer.as_mut().reset(self.node.clock.instant(producer.deadline()));
+        if timer.as_mut().poll(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+}
+
+/// A stream of any type, with the function that encodes its items.
+trait Source {
+    /// Adds items until the stream is pending or the batch is full. Returns `Ready` if the stream is complete.
+    fn poll_items(&mut self, producer: &mut Producer<ReplyTo>, cx: &mut Context<'_>) -> Result<Poll<()>, GrainError>;
+    /// Drops the stream.
+    fn close(&mut self);
+    fn is_closed(&self) -> bool;
+}
+
+struct TypedSource<'a, S, F> {
+    stream: Pin<&'a mut Option<S>>,
+    encode: &'a F,
+}
+
+impl<S: Stream, F: Fn(S::Item, &mut Vec<u8>) -> Result<(), GrainError>> Source for TypedSource<'_, S, F> {
+    fn poll_items(&mut self, producer: &mut Producer<ReplyTo>, cx: &mut Context<'_>) -> Result<Poll<()>, GrainError> {
+        while let Some(stream) = self.stream.as_mut().as_pin_mut()
+            && producer.has_room()
+        {
+            match stream.poll_next(cx) {
+                Poll::Ready(Some(item)) => producer.push(|to| (self.encode)(item, to))?,
+                Poll::Ready(None) => return Ok(Poll::Ready(())),
+                Poll::Pending => break,
+            }
+        }
+        Ok(Poll::Pending)
+    }
+
+    fn close(&mut self) {
+        self.stream.set(None);
+    }
+
+    fn is_closed(&self) -> bool {
+        self.stream.is_none()
     }
 }
 
 /// Polls the stream until it is pending or the batch is full. A stream that has ended is dropped.
-fn fill<S: Stream>(
+fn fill(
     producer: &mut Producer<ReplyTo>,
-    mut stream: Pin<&mut Option<S>>,
-    encode: impl Fn(S::Item, &mut Vec<u8>) -> Result<(), GrainError>,
+    source: &mut dyn Source,
     Outlet { node, identity, .. }: &Outlet,
     cx: &mut Context<'_>,
 ) {
     if !producer.may_resume() {
         return;
     }
-    let polled = catch_unwind(AssertUnwindSafe(|| {
-        while let Some(stream) = stream.as_mut().as_pin_mut()
-            && producer.has_room()
-        {
-            match stream.poll_next(cx) {
-                Poll::Ready(Some(item)) => producer.push(|to| encode(item, to))?,
-                Poll::Ready(None) => return Ok(Poll::Ready(())),
-                Poll::Pending => break,
-            }
-        }
-        Ok(Poll::Pending)
-    }));
+    let polled = catch_unwind(AssertUnwindSafe(|| source.poll_items(producer, cx)));
     let end = match polled {
         Ok(Ok(Poll::Pending)) => return,
         Ok(Ok(Poll::Ready(()))) => End::default(),
@@ -201,7 +236,7 @@ fn fill<S: Stream>(
         }
     };
     producer.end(end);
-    stream.set(None);
+    source.close();
 }
 
 fn end_with(GrainError { code, message, details }: GrainError) -> End {
@@ -212,6 +247,12 @@ fn end_with(GrainError { code, message, details }: GrainError) -> End {
 
 /// Tells a waiting reader at once that its stream has ended.
 struct Serving(Producer<ReplyTo>);
+
+impl Serving {
+    fn new(node: &Node) -> Self {
+        Self(Producer::new(node.clock.now(), node.peers.local().config().frame_limit))
+    }
+}
 
 impl Drop for Serving {
     fn drop(&mut self) {
@@ -235,7 +276,11 @@ impl Opening {
     }
 
     /// Moves the future that [serves](Outlet::serve) the stream to a task, and returns the reply to the running call.
-    pub(crate) fn start<F: Future + Send + 'static>(self, context: &GrainContext, serve: Pin<Box<F>>) -> Reply {
+    pub(crate) fn start<F: Future + Send + ?Sized + 'static>(
+        self,
+        context: &GrainContext,
+        serve: Pin<Box<F>>,
+    ) -> Reply {
         let origin = Origin { metadata: Running::metadata(), ..Origin::traced(&Running::trace()) };
         // The stream of a trait grain has not been polled yet, and must not act before the commits of earlier turns.
         let earlier = Running::earlier();

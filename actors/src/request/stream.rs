@@ -62,17 +62,11 @@ impl GrainRef {
 
     /// Like [`open_stream`](Self::open_stream), for a stream that is opened again after transient failures.
     #[cfg(feature = "serde")]
-    #[inline(never)]
-    pub(crate) fn follow_stream(
-        &self,
-        message: Box<dyn Outgoing + Send>,
-    ) -> SyncFuture<'_, Result<EncodedStream, RequestError>> {
-        Box::pin(async move {
-            let first = Puller::open(self, &*message).await?;
-            let (reader, stream) = EncodedStream::channel();
-            spawn_boxed_on(&self.cluster.node().runtime, follower::Follower::new(self, message).run(first, reader));
-            Ok(stream)
-        })
+    pub(crate) async fn follow_stream(&self, message: Box<dyn Outgoing + Send>) -> Result<EncodedStream, RequestError> {
+        let first = Puller::open(self, &*message).await?;
+        let (reader, stream) = EncodedStream::channel();
+        spawn_boxed_on(&self.cluster.node().runtime, follower::Follower::new(self, message).run(first, reader));
+        Ok(stream)
     }
 }
 

@@ -1,13 +1,13 @@
 //! The arguments of a call: a JSON object keyed by the names of the parameters. A `None` is left out.
 
 use std::fmt;
-use std::marker::PhantomData;
 
 use bytes::{Bytes, BytesMut};
 use gristmill_messages::Payload;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde_json::de::StrRead;
 
-use super::{Value, round_trip};
+use super::{AnyValue, Value, round_trip};
 
 /// Follows the object if the caller will decode the reply with `Deserialize`. It is whitespace, so that version 0.1.2
 /// and the comparison of idempotent calls ignore it.
@@ -18,6 +18,8 @@ const NO_ARGUMENTS: &[u8] = &[b'{', b'}', TYPED_CALLER];
 
 /// The names of a method's parameters. They are identifiers, so JSON does not need to escape them.
 pub(crate) type Names = &'static [&'static str];
+
+type Encoded = Result<Payload, String>;
 
 /// A list of values, as nested pairs that end with `()`.
 pub trait Arguments: Sized {
@@ -70,17 +72,7 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
 
     fn write(&self, names: &[&str], to: &mut Vec<u8>) -> Result<(), String> {
         let (name, rest) = split(names);
-        let member = to.len();
-        to.push(b'"');
-        to.extend_from_slice(name.as_bytes());
-        to.extend_from_slice(b"\":");
-        let value = to.len();
-        super::write(&self.0, to).map_err(|error| format!("`{name}`: {error}"))?;
-        if to.get(value..) == Some(b"null") {
-            to.truncate(member);
-        } else {
-            to.push(b',');
-        }
+        write_member(name, &self.0, to)?;
         self.1.write(rest, to)
     }
 
@@ -96,8 +88,14 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
 
     fn finish((first, others): Self::Slots, names: &[&str]) -> Result<Self, String> {
         let (name, rest) = split(names);
-        let first = first.or_else(|| serde_json::from_str("null").ok());
-        Ok((first.ok_or_else(|| format!("`{name}` is missing"))?, Rest::finish(others, rest)?))
+        let first = match first {
+            Some(first) => first,
+            None => match super::decode(b"null") {
+                Ok(first) => first,
+                Err(_) => return Err(missing(name)),
+            },
+        };
+        Ok((first, Rest::finish(others, rest)?))
     }
 
     fn is_lossless() -> bool {
@@ -106,34 +104,56 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
 
     fn check(&self, decoded: &Self, names: &[&str]) -> Result<(), String> {
         let (name, rest) = split(names);
-        round_trip::check(&self.0, &decoded.0).map_err(|error| format!("`{name}`: {error}"))?;
+        check_member(name, &self.0, &decoded.0)?;
         self.1.check(&decoded.1, rest)
     }
 }
 
+fn write_member(name: &str, value: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), String> {
+    let member = to.len();
+    to.push(b'"');
+    to.extend_from_slice(name.as_bytes());
+    to.extend_from_slice(b"\":");
+    let start = to.len();
+    super::write(value, to).map_err(|error| format!("`{name}`: {error}"))?;
+    if to.get(start..) == Some(b"null") {
+        to.truncate(member);
+    } else {
+        to.push(b',');
+    }
+    Ok(())
+}
+
+fn check_member(name: &str, value: &dyn AnyValue, decoded: &dyn AnyValue) -> Result<(), String> {
+    round_trip::check(value, decoded).map_err(|error| format!("`{name}`: {error}"))
+}
+
+#[cold]
+fn missing(name: &str) -> String {
+    format!("`{name}` is missing")
+}
+
+#[inline]
 fn split<'a>(names: &'a [&'a str]) -> (&'a str, &'a [&'a str]) {
     names.split_first().map_or(("", &[]), |(name, rest)| (name, rest))
 }
 
 /// Encodes arguments. An error names the argument.
 pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload, String> {
-    super::payload(|json| write_object(names, arguments, json))
+    encode_object(&|to| arguments.write(names, to), None)
 }
 
 /// Encodes the call of a generated client, and checks that the grain will decode the same arguments.
 pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A) -> Result<Payload, String> {
     if names.is_empty() {
-        return Ok(Payload::copy_to(&mut BytesMut::new(), NO_ARGUMENTS));
+        return Ok(no_arguments());
     }
-    let json = super::payload(|json| {
-        write_object(names, arguments, json)?;
-        json.push(TYPED_CALLER);
-        Ok(())
-    })?;
+    let json = encode_object(&|to| arguments.write(names, to), Some(TYPED_CALLER))?;
     if !A::is_lossless() {
-        let decoded = decode(names, &json)
-            .map_err(|error| format!("the grain could not decode {error}{}", round_trip::ADVICE))?;
-        arguments.check(&decoded, names)?;
+        match decode(names, &json) {
+            Ok(decoded) => arguments.check(&decoded, names)?,
+            Err(error) => return Err(undecodable(error)),
+        }
     }
     Ok(json)
 }
@@ -143,9 +163,21 @@ pub(crate) fn unknown<A: Arguments>(names: Names, json: &[u8], arguments: &A) ->
     if A::is_lossless() {
         return Vec::new();
     }
-    let Ok(own) = encode(names, arguments) else { return Vec::new() };
-    let reencode = |json: &[u8]| Some(encode(names, &decode::<A>(names, json).ok()?).ok()?.to_vec());
-    super::unknown::describe(json.trim_ascii_end(), &own, names, &reencode)
+    describe_unknown(names, json, encode(names, arguments), &|json| encode(names, &decode::<A>(names, json)?))
+}
+
+fn describe_unknown(names: Names, json: &[u8], own: Encoded, reencode: &dyn Fn(&[u8]) -> Encoded) -> Vec<String> {
+    let Ok(own) = own else { return Vec::new() };
+    super::unknown::describe(json.trim_ascii_end(), &own, names, &|json| Some(reencode(json).ok()?.to_vec()))
+}
+
+fn no_arguments() -> Payload {
+    Payload::copy_to(&mut BytesMut::new(), NO_ARGUMENTS)
+}
+
+#[cold]
+fn undecodable(error: String) -> String {
+    format!("the grain could not decode {error}{}", round_trip::ADVICE)
 }
 
 /// Whether the caller will decode the reply to this message with `Deserialize`.
@@ -163,52 +195,61 @@ pub(crate) fn without_typed_caller(message: &Payload) -> Payload {
     Bytes::from(message).slice(..json.len()).into()
 }
 
-fn write_object(names: Names, arguments: &impl Arguments, to: &mut Vec<u8>) -> Result<(), String> {
-    to.push(b'{');
-    arguments.write(names, to)?;
-    to.pop_if(|last| *last == b',');
-    to.push(b'}');
-    Ok(())
+fn encode_object(write_members: &dyn Fn(&mut Vec<u8>) -> Result<(), String>, suffix: Option<u8>) -> Encoded {
+    super::payload(|to| {
+        to.push(b'{');
+        write_members(to)?;
+        to.pop_if(|last| *last == b',');
+        to.push(b'}');
+        to.extend(suffix);
+        Ok(())
+    })
 }
 
 /// Decodes arguments. An unknown argument is an error, because the method would run without it.
 pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, String> {
-    if json == NO_ARGUMENTS {
-        return A::finish(A::Slots::default(), names);
+    let mut slots = A::Slots::default();
+    if json != NO_ARGUMENTS {
+        parse(json, &mut |parser, current| parser.deserialize_map(Object::<A> { names, current, slots: &mut slots }))?;
     }
-    // Validating the UTF-8 at once is faster than `from_slice`, which validates each string and key.
-    let mut deserializer = serde_json::Deserializer::from_str(str::from_utf8(json).map_err(|error| error.to_string())?);
-    let mut current = None;
-    let slots = deserializer.deserialize_map(Object::<A> { names, current: &mut current, arguments: PhantomData });
-    match (slots.and_then(|slots| deserializer.end().map(|()| slots)), current) {
-        (Ok(slots), _) => A::finish(slots, names),
-        (Err(error), Some(name)) => Err(format!("`{name}`: {}", super::describe(&error))),
-        (Err(error), None) => Err(super::describe(&error)),
-    }
+    A::finish(slots, names)
 }
 
-struct Object<'a, A> {
+/// Reads an object, and notes the argument whose value it is decoding.
+type ReadObject<'a> =
+    dyn FnMut(&mut serde_json::Deserializer<StrRead<'_>>, &mut Option<&'static str>) -> serde_json::Result<()> + 'a;
+
+fn parse(json: &[u8], read: &mut ReadObject<'_>) -> Result<(), String> {
+    // Validating the UTF-8 at once is faster than `from_slice`, which validates each string and key.
+    let mut parser = serde_json::Deserializer::from_str(str::from_utf8(json).map_err(|error| error.to_string())?);
+    let mut current = None;
+    read(&mut parser, &mut current).and_then(|()| parser.end()).map_err(|error| match current {
+        Some(name) => format!("`{name}`: {}", super::describe(&error)),
+        None => super::describe(&error),
+    })
+}
+
+struct Object<'a, A: Arguments> {
     names: Names,
     /// The argument whose value is being decoded.
     current: &'a mut Option<&'static str>,
-    arguments: PhantomData<A>,
+    slots: &'a mut A::Slots,
 }
 
 impl<'de, A: Arguments> Visitor<'de> for Object<'_, A> {
-    type Value = A::Slots;
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object of arguments")
     }
 
-    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<A::Slots, M::Error> {
-        let mut slots = A::Slots::default();
+    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<(), M::Error> {
         while let Some(index) = map.next_key_seed(Position(self.names))? {
             *self.current = self.names.get(index).copied();
-            A::fill(&mut slots, index, &mut map)?;
+            A::fill(self.slots, index, &mut map)?;
             *self.current = None;
         }
-        Ok(slots)
+        Ok(())
     }
 }
 

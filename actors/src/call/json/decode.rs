@@ -31,6 +31,7 @@ pub(super) fn next_value<'de, T: Serialize + DeserializeOwned, M: MapAccess<'de>
 }
 
 /// Validating the UTF-8 at once is faster than `from_slice`, which validates each string and key.
+#[inline(never)]
 fn decode_directly<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_str(str::from_utf8(json).map_err(serde_json::Error::custom)?)
 }

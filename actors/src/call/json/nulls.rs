@@ -4,22 +4,10 @@
 use std::fmt::Display;
 
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde::ser::{self, Serializer};
 use serde_json::Error;
 
-/// Checks that `json`, the encoding of `value`, has lost nothing. A type with its own `Deserialize` may restore such a
-/// value, so the decoded one is compared.
-pub(super) fn check<T: Serialize + DeserializeOwned>(value: &T, json: &[u8]) -> Result<(), String> {
-    let has_null = json.contains(&b'n') && str::from_utf8(json).is_ok_and(|json| json.contains("null"));
-    let written = if has_null { count(value) } else { 0 };
-    if written == 0 || super::decode(json).is_ok_and(|decoded: T| count(&decoded) == written) {
-        return Ok(());
-    }
-    Err("JSON cannot represent a number that is not finite, `Some(None)` or `Some(())`: use an enum".into())
-}
-
-fn count(value: &impl Serialize) -> usize {
+pub(super) fn count(value: &impl Serialize) -> usize {
     let mut counter = Counter(0);
     drop(value.serialize(&mut counter));
     counter.0
@@ -149,9 +137,10 @@ mod tests {
     use serde::{Deserialize, Deserializer};
 
     use super::*;
+    use crate::call::json::{Value, encode};
 
-    fn survives<T: Serialize + DeserializeOwned>(value: T) -> bool {
-        check(&value, &serde_json::to_vec(&value).unwrap()).is_ok()
+    fn survives<T: Value>(value: T) -> bool {
+        encode(&value).is_ok()
     }
 
     #[test]

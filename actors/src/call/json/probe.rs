@@ -29,11 +29,6 @@ pub(super) fn expected<T: DeserializeOwned>(path: &[Segment]) -> Expected {
     found.get()
 }
 
-/// Returns the keys that a struct declares, including aliases. `None` for other types, and with `serde(flatten)`.
-pub(crate) fn fields<T: DeserializeOwned>() -> Option<&'static [&'static str]> {
-    if let Expected::Struct(fields) = expected::<T>(&[]) { Some(fields) } else { None }
-}
-
 #[derive(Clone, Copy)]
 struct Probe<'a> {
     path: &'a [Segment],

@@ -1,6 +1,6 @@
 //! Checks that decoding has undone encoding.
 //!
-//! Values need not implement `PartialEq`, so they are compared by what they [serialize](trace). Usually the two hashes
+//! Values need not implement `PartialEq`, so they are compared by what they [serialize](super::trace). Usually the two hashes
 //! are equal, and nothing is allocated. A value that differs may still be what its author intended, for example through
 //! `skip_deserializing`, or a `deserialize_with` that trims a text. It is rejected only if:
 //!
@@ -12,20 +12,17 @@
 //! Design decision 37 has the reasons.
 
 mod difference;
-mod trace;
-
-use std::any::{TypeId, type_name};
-use std::mem::discriminant;
 
 use serde_json::value::RawValue;
 
 use self::difference::{Changes, Comparison, Field, FieldId, MAX_SAMPLES, Mismatch};
-pub(crate) use self::trace::hash;
-use self::trace::{Node, tree};
 use super::edit::{PROBE_ARRAY, PROBE_SCALAR, catch_panic, replace_slices};
-use super::probe::{self, Expected, Segment};
+pub(crate) use super::erased::is_lossless;
+use super::erased::{AnyValue, ValueType};
+use super::probe::{Expected, Segment};
+pub(crate) use super::trace::hash;
+use super::trace::{Node, Tracer};
 use super::{Members, Value, describe};
-use crate::call::blob::Blob;
 
 /// Follows an error of serde, which describes JSON that the user has not seen.
 pub(crate) const ADVICE: &str = "; \"Rejected values\" in docs/guide/values.md lists the causes";
@@ -33,75 +30,74 @@ pub(crate) const ADVICE: &str = "; \"Rejected values\" in docs/guide/values.md l
 /// Fits an `i32`, and is not 0 after a division by any usual factor.
 const PROBE_NUMBER: &str = "2000000000";
 
-/// Whether each value of a type that has JSON is known to be decoded unchanged. The compiler evaluates this.
-#[inline]
-pub(crate) fn is_lossless<T: 'static>() -> bool {
-    macro_rules! is_one_of {
-        ($($type:ty),*) => { $(TypeId::of::<T>() == TypeId::of::<$type>())||* };
-    }
-    is_one_of!((), bool, u8, u16, u32, u64, usize, i8, i16, i32, i64, f32, f64, String, Vec<u8>, Blob)
-}
-
 /// Whether nothing shows a difference between two values.
-#[inline]
-pub(crate) fn is_equal<T: Value>(one: &T, other: &T) -> bool {
-    hash(one) == hash(other) && (discriminant(one) == discriminant(other) || !is_untagged_enum::<T>())
+pub(crate) fn is_equal(one: &dyn AnyValue, other: &dyn AnyValue) -> bool {
+    hash_of(one) == hash_of(other) && (one.has_variant_of(other) || !is_untagged_enum(one.value_type()))
 }
 
 /// Checks that `decoded`, which was decoded from the JSON of `value`, may stand for it. An error quotes no data.
-#[inline]
-pub(crate) fn check<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
-    if is_lossless::<T>() || is_equal(value, decoded) {
+pub(crate) fn check(value: &dyn AnyValue, decoded: &dyn AnyValue) -> Result<(), String> {
+    if value.is_lossless() || is_equal(value, decoded) {
         return Ok(());
     }
+    let of = (value.value_type().name)();
     check_differences(value, decoded)
-        .map_err(|cause| format!("this `{}` would be decoded as a different value: {cause}", type_name::<T>()))
+        .map_err(|cause| format!("this `{of}` would be decoded as a different value: {cause}"))
 }
 
 /// Like [`check`], for the result of decoding. Returns the decoded value.
 pub(crate) fn check_decoding<T: Value>(value: &T, decoded: serde_json::Result<T>) -> Result<T, String> {
-    let decoded = decoded.map_err(|error| {
-        format!("this `{}` could not be decoded again: {}{ADVICE}", type_name::<T>(), describe(&error))
-    })?;
-    check(value, &decoded)?;
-    Ok(decoded)
+    match decoded {
+        Ok(decoded) => check(value, &decoded).and(Ok(decoded)),
+        Err(error) => Err(undecodable(value, &error)),
+    }
 }
 
 /// Like [`check`], for the JSON of `value`.
 #[inline]
-pub(crate) fn check_json<T: Value>(value: &T, json: &[u8]) -> Result<(), String> {
-    if is_lossless::<T>() {
+pub(crate) fn check_json(value: &dyn AnyValue, json: &[u8]) -> Result<(), String> {
+    if value.is_lossless() {
         return Ok(());
     }
-    check_decoding(value, super::decode(json)).map(drop)
+    match value.value_type().decode(json, |decoded| check(value, decoded).err()) {
+        Ok(None) => Ok(()),
+        Ok(Some(difference)) => Err(difference),
+        Err(error) => Err(undecodable(value, &error)),
+    }
+}
+
+#[cold]
+fn undecodable(value: &dyn AnyValue, error: &serde_json::Error) -> String {
+    format!("this `{}` could not be decoded again: {}{ADVICE}", (value.value_type().name)(), describe(error))
 }
 
 /// A `Cow` does not count, because its variants are equal.
 #[cold]
-fn is_untagged_enum<T: Value>() -> bool {
-    probe::expected::<T>(&[]) == Expected::Any && !type_name::<T>().starts_with("alloc::")
+fn is_untagged_enum(of: &ValueType) -> bool {
+    (of.expected)(&[]) == Expected::Any && !(of.name)().starts_with("alloc::")
 }
 
 #[cold]
-fn check_differences<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
-    let codec =
-        ErasedCodec { decode: decode::<T>, expected: probe::expected::<T>, fits_no_variant: fits_no_variant::<T> };
-    let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
+fn check_differences(value: &dyn AnyValue, decoded: &dyn AnyValue) -> Result<(), String> {
+    let json = text_of(value).map_err(|error| error.to_string())?;
     // A decoded value may have no JSON, as a `serde(other)` variant with `skip_serializing` does.
-    let Ok(decoded_json) = serde_json::to_string(decoded) else { return Ok(()) };
-    let before = tree(value);
-    let after = tree(decoded);
-    if before.hash == after.hash && discriminant(value) != discriminant(decoded) {
+    let Ok(decoded_json) = text_of(decoded) else { return Ok(()) };
+    let before = Tracer::tree(|tracer| value.trace(tracer));
+    let after = Tracer::tree(|tracer| decoded.trace(tracer));
+    if before.hash == after.hash && !value.has_variant_of(decoded) {
         return Err(Mismatch::of_untagged_enum().to_string());
     }
-    RoundTrip { codec, json, decoded_json, before, after }.check()
+    RoundTrip { of: value.value_type(), json, decoded_json, before, after }.check()
 }
 
-/// The operations of a type, so that the code that uses them is compiled only once.
-struct ErasedCodec {
-    decode: fn(&str) -> Option<Decoded>,
-    expected: fn(&[Segment]) -> Expected,
-    fits_no_variant: fn(&str) -> bool,
+fn hash_of(value: &dyn AnyValue) -> u64 {
+    Tracer::hash(|tracer| value.trace(tracer))
+}
+
+fn text_of(value: &dyn AnyValue) -> serde_json::Result<String> {
+    let mut json = Vec::new();
+    value.write_unchecked(&mut json)?;
+    Ok(String::from_utf8_lossy(&json).into())
 }
 
 struct Decoded {
@@ -110,21 +106,9 @@ struct Decoded {
     json: String,
 }
 
-fn decode<T: Value>(json: &str) -> Option<Decoded> {
-    // A repeated conversion may overflow.
-    let value: T = catch_panic(|| super::decode(json.as_bytes()).ok())?;
-    Some(Decoded { hash: hash(&value), json: serde_json::to_string(&value).ok()? })
-}
-
-/// Whether decoding fails in an untagged enum. serde has no typed error for that.
-fn fits_no_variant<T: Value>(json: &str) -> bool {
-    let error = catch_panic(|| super::decode::<T>(json.as_bytes()).err());
-    error.is_some_and(|error| error.to_string().starts_with("data did not match any variant"))
-}
-
 /// A round trip that has changed a value.
 struct RoundTrip {
-    codec: ErasedCodec,
+    of: &'static ValueType,
     json: String,
     /// The JSON of the decoded value.
     decoded_json: String,
@@ -154,6 +138,18 @@ impl RoundTrip {
         Ok(())
     }
 
+    fn decode(&self, json: &str) -> Option<Decoded> {
+        let inspect = |value: &dyn AnyValue| Some(Decoded { hash: hash_of(value), json: text_of(value).ok()? });
+        // A repeated conversion may overflow.
+        catch_panic(|| self.of.decode(json.as_bytes(), inspect).ok()?)
+    }
+
+    /// Whether decoding fails in an untagged enum. serde has no typed error for that.
+    fn fits_no_variant(&self, json: &str) -> bool {
+        let error = catch_panic(|| self.of.decode(json.as_bytes(), |_| ()).err());
+        error.is_some_and(|error| error.to_string().starts_with("data did not match any variant"))
+    }
+
     /// Fails if the structure differs in a field that is read.
     fn changes(&self) -> Result<Changes<'_>, String> {
         let mut unread: Vec<FieldId<'_>> = Vec::new();
@@ -172,7 +168,7 @@ impl RoundTrip {
         let members = members_at(&self.decoded_json, path).unwrap_or_default();
         members.keys().take(MAX_SAMPLES).any(|key| {
             let invalid = replace_member(&self.decoded_json, path, key, (key, PROBE_ARRAY));
-            invalid.is_some_and(|json| (self.codec.fits_no_variant)(&json))
+            invalid.is_some_and(|json| self.fits_no_variant(&json))
         })
     }
 
@@ -180,7 +176,7 @@ impl RoundTrip {
     fn is_unread(&self, field: &Field<'_>) -> bool {
         let decodes_alike = |other: &str| {
             let json = replace_member(&self.json, &field.parent, field.id.name, (field.id.name, other));
-            let decoded = json.and_then(|json| (self.codec.decode)(&json));
+            let decoded = json.and_then(|json| self.decode(&json));
             decoded.is_some_and(|decoded| decoded.hash == self.after.hash || !self.is_deterministic())
         };
         decodes_alike(PROBE_SCALAR) && decodes_alike(PROBE_ARRAY)
@@ -188,7 +184,7 @@ impl RoundTrip {
 
     /// Returns the name under which the field would have kept its value, if it is not read under its own.
     fn name_when_read(&self, field: &Field<'_>) -> Option<String> {
-        let names: Vec<String> = match (self.codec.expected)(&field.parent) {
+        let names: Vec<String> = match (self.of.expected)(&field.parent) {
             Expected::Struct(names) if names.contains(&field.id.name) => return None,
             Expected::Struct(names) => names.iter().copied().map(String::from).collect(),
             // serde does not tell the fields inside a tagged enum, or beside a flattened one.
@@ -198,7 +194,7 @@ impl RoundTrip {
         let value = members.get(field.id.name)?.get();
         let restores = |name: &str| {
             let renamed = replace_member(&self.json, &field.parent, field.id.name, (name, value))?;
-            let decoded = (self.codec.decode)(&renamed)?;
+            let decoded = self.decode(&renamed)?;
             Some(members_at(&decoded.json, &field.parent)?.get(field.id.name)?.get() == value)
         };
         names.into_iter().filter(|name| !members.contains_key(name)).find(|name| restores(name) == Some(true))
@@ -210,22 +206,22 @@ impl RoundTrip {
         // A repeated integer division settles too, at 0. A larger number shows it.
         let is_divided = |path: &[Segment]| {
             let zero = part_at(&settled.json, path).filter(|number| *number == "0")?;
-            let first = (self.codec.decode)(&replace_slices(&settled.json, [(zero, PROBE_NUMBER)]))?;
-            Some(first.hash != settled.hash && (self.codec.decode)(&first.json)?.hash != first.hash)
+            let first = self.decode(&replace_slices(&settled.json, [(zero, PROBE_NUMBER)]))?;
+            Some(first.hash != settled.hash && self.decode(&first.json)?.hash != first.hash)
         };
         scalars.iter().any(|path| is_divided(path) == Some(true))
     }
 
     /// Returns the value after the first or the second round trip, if the next one does not change it.
     fn settled(&self) -> Option<Decoded> {
-        let second = (self.codec.decode)(&self.decoded_json)?;
-        let has_settled = second.hash == self.after.hash || (self.codec.decode)(&second.json)?.hash == second.hash;
+        let second = self.decode(&self.decoded_json)?;
+        let has_settled = second.hash == self.after.hash || self.decode(&second.json)?.hash == second.hash;
         has_settled.then_some(second)
     }
 
     /// It is not if a default is random or the current time, or if a field is encrypted.
     fn is_deterministic(&self) -> bool {
-        (self.codec.decode)(&self.json).is_some_and(|again| again.hash == self.after.hash)
+        self.decode(&self.json).is_some_and(|again| again.hash == self.after.hash)
     }
 }
 

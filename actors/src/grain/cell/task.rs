@@ -56,7 +56,7 @@ impl Cell {
     async fn main_loop(&self, start: TaskStart) -> TaskExit {
         let grain = match start {
             TaskStart::Resume(grain) => grain,
-            TaskStart::Activate => match Box::pin(self.activate()).await {
+            TaskStart::Activate => match self.activate().await {
                 Ok(grain) => grain,
                 Err(refusal) => return TaskExit::NotActivated(refusal),
             },

@@ -99,14 +99,14 @@ impl Turn {
     pub(crate) fn begin(context: &GrainContext) -> Result<Self, StorageError> {
         let driver = context.driver().ok_or(StorageError::NoStorage)?;
         driver.begin_turn();
-        Ok(Self::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, ()))
+        Ok(Self::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, Box::new(())))
     }
 }
 
 impl<G> Turn<G> {
     /// `name` must be what `G` [selects](Named::select).
-    pub(crate) fn new(scope: Scope, name: impl Any + Send + Sync) -> Self {
-        Self { scope, name: Box::new(name), grain: PhantomData }
+    pub(crate) fn new(scope: Scope, name: Box<dyn Any + Send + Sync>) -> Self {
+        Self { scope, name, grain: PhantomData }
     }
 
     /// The name of this grain within its kind: a `&str` for a trait grain, and otherwise a reference to its

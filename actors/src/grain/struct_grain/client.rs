@@ -5,3 +5,4 @@ pub(super) mod endpoint;
 pub(super) mod job_call;
 pub(super) mod request;
 pub(super) mod stream;
+pub(super) mod untyped;

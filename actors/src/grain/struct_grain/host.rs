@@ -12,6 +12,7 @@
 pub(super) mod changes;
 mod flush;
 pub(super) mod handle;
+mod kind;
 mod presence;
 mod reads;
 pub(super) mod reply;

@@ -4,6 +4,7 @@
 //! function share a [`run`](super::shared::run) with the runner, which records each step by calling the grain.
 //! [`turns`] handles those calls.
 
+mod attempt;
 mod deletion;
 mod divergence;
 mod dry_run;

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use super::client::job_call::JobCall;
 use super::client::request::{AsCluster, ReadRequest, Request};
 use super::client::stream::StreamRequest;
+use super::client::untyped::UntypedRequest;
 pub use super::host::reply::ReplyEncoder;
 pub use super::shared::codec::Codec;
 pub use super::shared::definition::{DeclaredIndex, Format, Method, Shape, no_method};
@@ -24,7 +25,7 @@ pub use crate::call::json::arguments::Arguments;
 use crate::call::json::arguments::{self, Names};
 use crate::call::json::name::{self, NameError};
 use crate::call::{Call, GrainError, json};
-use crate::grain::durable::turn::Turn;
+use crate::grain::durable::turn::{Scope, Turn};
 pub use crate::grain::stream::Outlet;
 use crate::request::GrainRef;
 use crate::telemetry::warn_throttled;
@@ -51,13 +52,9 @@ impl Address {
 
     /// Addresses the grain with a typed name.
     pub fn with_name<G: GrainState>(cluster: &(impl AsCluster + ?Sized), kind: &str, name: &G::Name) -> Self {
-        let mut address = Self::with_text(cluster, kind, json::name_to_text(name));
-        match name::check(name, &address.grain.identity().identity) {
-            Ok(()) => {}
-            Err(NameError::Invalid(problem)) => address.name_error = Some(problem.into()),
-            Err(NameError::Ambiguous(problem)) => warn_throttled!(cluster.as_cluster().node(), kind, "{problem}"),
-        }
-        address
+        let address = Self::with_text(cluster, kind, json::name_to_text(name));
+        let checked = name::check(name, &address.grain.identity().identity);
+        address.checked(checked)
     }
 
     /// The reference.
@@ -68,11 +65,7 @@ impl Address {
 
     /// Creates the request for a change.
     pub fn change<A, T, E>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> Request<T, E> {
-        let arguments = match &self.name_error {
-            None => (signature.encode)(signature.names, values),
-            Some(problem) => Err(problem.to_string()),
-        };
-        Request::new(Arc::clone(&self.grain), method, arguments)
+        Request::new(self.request(method, (signature.codec.encode)(signature.codec.names, values)))
     }
 
     /// Creates the request for a read.
@@ -93,6 +86,24 @@ impl Address {
     /// Creates the call that starts a job.
     pub fn job<A, E>(&self, method: &'static str, signature: &Signature<A, (), E>, values: &A) -> JobCall {
         JobCall::new(self.change(method, signature, values).without_refusal())
+    }
+
+    fn request(&self, method: &'static str, arguments: Result<Payload, String>) -> UntypedRequest {
+        let arguments = match &self.name_error {
+            None => arguments,
+            Some(problem) => Err(problem.to_string()),
+        };
+        UntypedRequest::new(Arc::clone(&self.grain), method, arguments)
+    }
+
+    fn checked(mut self, name: Result<(), NameError>) -> Self {
+        let kind = &*self.grain.identity().kind;
+        match name {
+            Ok(()) => {}
+            Err(NameError::Invalid(problem)) => self.name_error = Some(problem.into()),
+            Err(NameError::Ambiguous(problem)) => warn_throttled!(self.grain.cluster().node(), kind, "{problem}"),
+        }
+        self
     }
 }
 
@@ -116,11 +127,17 @@ pub const fn codec<G: GrainState + Persistent>() -> Codec<G> {
 /// How the calls of a method with the arguments `A` are encoded and decoded. Its functions capture the bounds.
 #[derive(Debug)]
 pub struct Signature<A, T, E> {
+    codec: ArgumentCodec<A>,
+    result: PhantomData<fn() -> (T, E)>,
+}
+
+/// The part of a signature whose code all methods with these argument types share.
+#[derive(Debug)]
+struct ArgumentCodec<A> {
     names: Names,
     encode: fn(Names, &A) -> Result<Payload, String>,
     decode: fn(Names, &[u8]) -> Result<A, String>,
     unknown: fn(Names, &[u8], &A) -> Vec<String>,
-    result: PhantomData<fn() -> (T, E)>,
 }
 
 /// A pair in [`Arguments`]. Unlike a tuple, it begins and ends with separate tokens, which can take the user's spans.
@@ -130,13 +147,13 @@ pub type Pair<T, Rest> = (T, Rest);
 /// error twice, which the compiler prints once.
 #[must_use]
 pub fn signature<A: Arguments, T, E>(names: Names) -> Signature<A, T, E> {
-    Signature {
+    let codec = ArgumentCodec {
         names,
         encode: arguments::encode_typed,
         decode: arguments::decode,
         unknown: arguments::unknown,
-        result: PhantomData,
-    }
+    };
+    Signature { codec, result: PhantomData }
 }
 
 /// Checks the future of one method, so that the compiler's error points at that method. The compiler also prints the
@@ -154,17 +171,30 @@ where
 /// # Errors
 /// An argument is unknown, missing, or has another type.
 pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &Turn<G>) -> Result<A, GrainError> {
+    decode_arguments(call, &of.codec, &grain.scope)
+}
+
+fn decode_arguments<A>(call: &Call<'_>, of: &ArgumentCodec<A>, scope: &Scope) -> Result<A, GrainError> {
     let data = &call.envelope().data;
-    // Any other message that `Method::find` accepts has no arguments.
-    let values = (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
-        GrainError::unknown_arguments(grain.identity(), grain.cluster().address().as_str(), call.name(), &problem)
-    })?;
+    // Any other message that `Definition::find` accepts has no arguments.
+    let values = match (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }) {
+        Ok(values) => values,
+        Err(problem) => return Err(invalid_arguments(call, scope, problem)),
+    };
     // Such a call may have been stored by another version of the program.
     if !has_waiting_caller(call.envelope()) {
-        let unknown = (of.unknown)(of.names, data, &values);
-        losses::report_unknown(&grain.scope, format_args!("a call of `{}`", call.name()), unknown);
+        report_unknown(call, scope, (of.unknown)(of.names, data, &values));
     }
     Ok(values)
+}
+
+#[cold]
+fn invalid_arguments(call: &Call<'_>, Scope { context, .. }: &Scope, problem: String) -> GrainError {
+    GrainError::unknown_arguments(context.identity(), context.cluster().address().as_str(), call.name(), &problem)
+}
+
+fn report_unknown(call: &Call<'_>, scope: &Scope, unknown: Vec<String>) {
+    losses::report_unknown(scope, format_args!("a call of `{}`", call.name()), unknown);
 }
 
 /// Decodes the argument of `on_deactivate`.

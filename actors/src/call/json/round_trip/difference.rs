@@ -8,8 +8,8 @@ use std::fmt;
 
 use rustc_hash::FxHashMap;
 
-use super::trace::{Kind, Node};
 use crate::call::json::probe::Segment;
+use crate::call::json::trace::{Kind, Node};
 
 /// Bounds each list of [`Changes`], because the keys of a map are data, and each sample is decoded.
 pub(super) const MAX_SAMPLES: usize = 16;

@@ -4,28 +4,23 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
-use gristmill_core::transaction::StoredCall;
-use gristmill_messages::{ClusterIdentity, Payload};
-use smol_str::SmolStr;
+use gristmill_messages::ClusterIdentity;
 
+use super::untyped::UntypedRequest;
+use crate::call::GrainError;
 use crate::call::call_error::{CallError, Never, Refusal};
-use crate::call::json::{self, Value, arguments};
+use crate::call::json::{self, Value};
 use crate::call::metadata::{MetadataKey, MetadataValue};
-use crate::call::request_error::RequestError;
-use crate::call::{GrainError, Reply, Running};
 use crate::grain::GrainContext;
-use crate::grain::durable::outgoing::{Captured, OutgoingCall, stored_call};
+use crate::grain::durable::outgoing::{Captured, OutgoingCall};
 use crate::grain::own_call::OwnCall;
 use crate::grain::struct_grain::shared::definition::View;
 use crate::grain::struct_grain::shared::unrecorded::Callee;
 use crate::node::context::ClusterContext;
-use crate::request::stream::EncodedStream;
-use crate::request::{GrainRef, Outgoing};
+use crate::request::GrainRef;
 
 /// A value from which the client of a struct grain can be created: a [`ClusterContext`], the context of a method, or
 /// anything that dereferences to one of them.
@@ -70,9 +65,7 @@ impl<T: Deref<Target: AsCluster>> AsCluster for T {
 /// cancels the call, unless the change has begun.
 #[must_use = "a request does nothing unless it is awaited or passed to `turn.send`"]
 pub struct Request<T, E = Never> {
-    message: JsonCall,
-    grain: Arc<GrainRef>,
-    progress: Progress,
+    untyped: UntypedRequest,
     types: PhantomData<fn() -> (T, E)>,
 }
 
@@ -83,43 +76,17 @@ pub struct Request<T, E = Never> {
 #[must_use = "a request does nothing unless it is awaited"]
 pub struct ReadRequest<T, E = Never>(Request<T, E>);
 
-/// What a stream does when it is interrupted.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnInterruption {
-    End,
-    Reopen,
-}
-
-#[derive(Clone)]
-struct JsonCall {
-    method: &'static str,
-    arguments: Payload,
-    is_read: bool,
-}
-
-enum Progress {
-    Unsent,
-    /// The arguments or the name would not arrive unchanged.
-    Invalid(String),
-    Sent(Pin<Box<dyn Future<Output = Result<Reply, RequestError>> + Send + Sync>>),
-}
-
 impl<T, E> Request<T, E> {
-    pub(crate) fn new(grain: Arc<GrainRef>, method: &'static str, arguments: Result<Payload, String>) -> Self {
-        let (arguments, progress) = match arguments {
-            Ok(json) => (json, Progress::Unsent),
-            Err(problem) => (Payload::default(), Progress::Invalid(problem)),
-        };
-        Self { message: JsonCall { method, arguments, is_read: false }, grain, progress, types: PhantomData }
+    pub(crate) const fn new(untyped: UntypedRequest) -> Self {
+        Self { untyped, types: PhantomData }
     }
 
     pub(crate) fn without_refusal(self) -> Request<T> {
-        Request { message: self.message, grain: self.grain, progress: self.progress, types: PhantomData }
+        Request::new(self.untyped)
     }
 
-    pub(crate) fn into_read(mut self) -> ReadRequest<T, E> {
-        self.message.is_read = true;
-        ReadRequest(if self.grain.has_key() { self.with_options(|grain| grain.without_key()) } else { self })
+    pub(crate) fn into_read(self) -> ReadRequest<T, E> {
+        ReadRequest(Self::new(self.untyped.into_read()))
     }
 
     /// Sets an idempotency key, so that the change runs only once.
@@ -130,7 +97,7 @@ impl<T, E> Request<T, E> {
     /// they have a [scope](MetadataKey::idempotency_scope).
     #[doc(alias = "idempotency key")]
     pub fn once(self, key: impl AsRef<str>) -> Self {
-        self.with_options(|grain| grain.once(key))
+        Self::new(self.untyped.once(key.as_ref()))
     }
 
     /// Sets the timeout of the call, including its retries. By default, a call from a grain inherits the deadline of
@@ -156,50 +123,19 @@ impl<T, E> Request<T, E> {
     /// # Errors
     /// The message was not sent.
     pub async fn one_way(self) -> Result<(), CallError> {
-        self.check_arguments()?;
-        // The message would wait for the activation that awaits it.
-        if self.grain.metadata().is_own() && Running::is_activating(self.grain.cluster().id(), self.grain.identity()) {
-            let problem = "`on_activate` cannot send to its own grain: use `turn.send` or `turn.start_timer`";
-            return Err(self.message.invalid(problem.into()).into());
-        }
-        let arguments = arguments::without_typed_caller(&self.message.arguments);
-        Ok(self.grain.tell(JsonCall { arguments, ..self.message }).await?)
+        self.untyped.one_way().await
     }
 
-    pub(crate) fn with_options(mut self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
-        self.grain = Arc::new(set(Arc::unwrap_or_clone(self.grain)));
-        self
+    pub(crate) fn with_options(self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
+        Self::new(self.untyped.with_options(set))
     }
 
     pub(crate) fn callee(&self) -> Callee {
-        Callee { grain: self.grain.identity().clone(), method: self.message.method }
+        self.untyped.callee()
     }
 
-    /// Converts it to a call that the runtime makes to the running grain `me`. An error names the `subject` that takes
-    /// it.
     pub(crate) fn into_own(self, me: &ClusterIdentity, subject: &str) -> Result<OwnCall, GrainError> {
-        let JsonCall { method, arguments, .. } = &self.message;
-        self.check_arguments().and_then(|()| self.grain.metadata().check(method)).map_err(GrainError::internal)?;
-        let target = self.grain.identity();
-        if target != me {
-            let problem = format!("{subject} calls its own grain, but `{method}` is for {target}: use `me()`");
-            return Err(GrainError::internal(problem));
-        }
-        if self.grain.has_key() {
-            return Err(GrainError::internal(format_args!("{subject} cannot call `{method}` with an idempotency key")));
-        }
-        let metadata = self.grain.metadata().inheriting(&Running::metadata());
-        Ok(OwnCall::new(method, arguments::without_typed_caller(arguments), metadata))
-    }
-
-    /// Checks a call that is not sent by awaiting it.
-    fn check_arguments(&self) -> Result<(), RequestError> {
-        let checked = match &self.progress {
-            Progress::Unsent => Ok(()),
-            Progress::Invalid(problem) => Err(problem.clone()),
-            Progress::Sent(_) => Err("the call was already awaited".into()),
-        };
-        checked.map_err(|problem| self.message.invalid(problem))
+        self.untyped.into_own(me, subject)
     }
 }
 
@@ -207,54 +143,21 @@ impl<T: Value, E: Refusal> Future for Request<T, E> {
     type Output = Result<T, CallError<E>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { message, grain, progress, .. } = self.get_mut();
-        let reply = ready!(progress.poll(grain, message, context)).map_err(CallError::from_wire)?;
-        Poll::Ready(json::decode(&reply.data).map_err(|error| {
-            let expected = format!("the result of {}", message.method);
-            let problem = json::describe(&error);
-            CallError::Failed(RequestError::UnexpectedReply { expected, problem })
-        }))
-    }
-}
-
-impl Progress {
-    fn poll(
-        &mut self,
-        grain: &Arc<GrainRef>,
-        message: &JsonCall,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<Reply, RequestError>> {
-        loop {
-            match self {
-                Self::Sent(reply) => return reply.as_mut().poll(context),
-                Self::Invalid(problem) => return Poll::Ready(Err(message.invalid(problem.clone()))),
-                Self::Unsent => {
-                    let grain = Arc::clone(grain);
-                    let message = message.clone();
-                    *self = Self::Sent(Box::pin(async move { grain.call_method(&message, message.is_read).await }));
-                }
-            }
-        }
+        let untyped = &mut self.get_mut().untyped;
+        Poll::Ready(match ready!(untyped.poll(context)) {
+            Ok(reply) => match json::decode(&reply.data) {
+                Ok(value) => Ok(value),
+                Err(error) => Err(CallError::Failed(untyped.unexpected_reply(error))),
+            },
+            Err(error) => Err(CallError::from_wire(error)),
+        })
     }
 }
 
 impl<T, E> OutgoingCall for Request<T, E> {
     fn __capture(self) -> Captured {
-        let JsonCall { method, arguments, .. } = &self.message;
-        let call = match self.check_arguments() {
-            Err(error) => Err(GrainError::internal(error)),
-            Ok(()) if self.grain.has_key() => Err(GrainError::internal(format_args!(
-                "the durable call `{method}` cannot have an idempotency key: it takes effect once without one"
-            ))),
-            Ok(()) => stored_call(&self.grain, method, Bytes::from(&arguments::without_typed_caller(arguments))),
-        };
-        Captured { call, hash: hash_by_value }
+        self.untyped.capture()
     }
-}
-
-/// The hash that calls with equal arguments share, however their JSON is ordered.
-pub(crate) fn hash_by_value(call: &StoredCall) -> [u8; 16] {
-    StoredCall { message: json::canonical(&call.message).into(), ..call.clone() }.hash()
 }
 
 impl<T, E> ReadRequest<T, E> {
@@ -269,14 +172,8 @@ impl<T, E> ReadRequest<T, E> {
         Self(self.0.with(key, value))
     }
 
-    /// Sends the read as the call that opens a stream.
-    pub(super) async fn open_stream(self, on_interruption: OnInterruption) -> Result<EncodedStream, RequestError> {
-        let Request { message, grain, progress, .. } = self.0;
-        match progress {
-            Progress::Invalid(problem) => Err(message.invalid(problem)),
-            _ if on_interruption == OnInterruption::Reopen => grain.follow_stream(Box::new(message)).await,
-            _ => grain.open_stream(&message).await,
-        }
+    pub(super) fn into_untyped(self) -> UntypedRequest {
+        self.0.untyped
     }
 }
 
@@ -288,36 +185,9 @@ impl<T: Value, E: Refusal> Future for ReadRequest<T, E> {
     }
 }
 
-impl JsonCall {
-    fn invalid(&self, problem: String) -> RequestError {
-        RequestError::InvalidArguments { method: self.method.into(), problem }
-    }
-}
-
-impl Outgoing for JsonCall {
-    fn name(&self) -> &str {
-        self.method
-    }
-
-    fn owned_name(&self) -> SmolStr {
-        SmolStr::new_static(self.method)
-    }
-
-    fn encode(&self) -> Payload {
-        self.arguments.clone()
-    }
-
-    fn is_read(&self) -> bool {
-        self.is_read
-    }
-}
-
 impl<T, E> fmt::Debug for Request<T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Request")
-            .field("grain", self.grain.identity())
-            .field("method", &self.message.method)
-            .finish_non_exhaustive()
+        self.untyped.fmt(f)
     }
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use futures_util::Stream;
 
-use super::request::{OnInterruption, ReadRequest};
+use super::request::ReadRequest;
+use super::untyped::{OnInterruption, Opening};
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::{self, Value};
 use crate::call::metadata::{MetadataKey, MetadataValue};
@@ -27,8 +28,6 @@ pub struct StreamRequest<T, E = Never> {
     opening: Option<Opening>,
     on_interruption: OnInterruption,
 }
-
-type Opening = Pin<Box<dyn Future<Output = Result<EncodedStream, RequestError>> + Send + Sync>>;
 
 /// The items of a grain's stream. Dropping it ends the stream on the grain's member.
 ///
@@ -80,7 +79,7 @@ impl<T: Value, E: Refusal> Future for StreamRequest<T, E> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { unsent, opening, on_interruption } = self.get_mut();
         if let Some(request) = unsent.take() {
-            *opening = Some(Box::pin(request.open_stream(*on_interruption)));
+            *opening = Some(request.into_untyped().open_stream(*on_interruption));
         }
         let Some(opening) = opening else { return Poll::Pending };
         let items = ready!(opening.as_mut().poll(context)).map_err(CallError::from_wire)?;

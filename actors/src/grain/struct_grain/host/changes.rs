@@ -3,26 +3,29 @@
 mod hooks;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use gristmill_core::transaction::StoredCall;
+use futures_util::future::BoxFuture;
+use gristmill_core::transaction::{Snapshot, StoredCall};
 use gristmill_storage::StorageError;
 
 use crate::call::reserved::JOB;
-use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
-use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View};
+use crate::grain::struct_grain::shared::codec::AnyState;
+use crate::grain::struct_grain::shared::definition::{Method, Shape};
+use crate::grain::struct_grain::shared::erased::{Answer, AnyView, Changed, Definition, Invocation};
 use crate::grain::struct_grain::shared::state::Current;
-use crate::grain::{DeactivationReason, Grain, GrainContext};
+use crate::grain::{DeactivationReason, GrainContext};
 use crate::persistence::Driver;
 
-pub(super) struct Changes<G: GrainState> {
-    pub(super) activation: Arc<Activation<G>>,
+pub(super) struct Changes {
+    pub(super) activation: Arc<Activation>,
     /// `None` if the kind has no jobs.
-    pub(super) jobs: Option<Arc<JobHost<G>>>,
-    /// A caller has changed the grain in this activation. Only grains with hooks keep track of that.
-    pub(super) was_called: bool,
+    pub(super) jobs: Option<Arc<JobHost>>,
+    /// A caller has changed the grain in this activation.
+    pub(super) was_called: AtomicBool,
 }
 
 /// A change that has succeeded.
@@ -35,35 +38,63 @@ struct Change<'a> {
     wakes_jobs: bool,
 }
 
-impl<G: GrainState> Grain for Changes<G> {
-    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        let Activation { driver, view, .. } = &*self.activation;
-        let loaded = if const { has_hooks::<G>() } {
+/// What a message leads to.
+pub(super) enum Dispatch<'a> {
+    Change(OpenChange<'a>),
+    Read(BoxFuture<'a, Answer>),
+    Done(Reply),
+}
+
+/// A change whose method has yet to return.
+pub(super) struct OpenChange<'a> {
+    changes: &'a Changes,
+    method: &'static Method,
+    message: &'a Envelope,
+    view: &'a dyn AnyView,
+    current: &'a Current,
+}
+
+impl Changes {
+    #[inline(never)]
+    pub(super) fn on_activate<'a>(&'a self, context: &'a GrainContext) -> BoxFuture<'a, Result<(), GrainError>> {
+        Box::pin(self.start(context))
+    }
+
+    async fn start(&self, context: &GrainContext) -> Result<(), GrainError> {
+        let Activation { definition, driver, view, .. } = &*self.activation;
+        let loaded = if definition.has_hooks() {
             let Some(loaded) = self.load_or_postpone(context).await? else { return Ok(()) };
             loaded
         } else {
-            activate(context, driver).await?
+            activate(definition, context, driver).await?
         };
-        if let Some(hook) = G::__ON_ACTIVATE {
-            Box::pin(self.run_on_activate(hook, &loaded, context)).await?;
+        if let Some(hook) = definition.on_activate {
+            Box::pin(self.run_on_activate(hook, &*loaded, context)).await?;
         }
         // Reads and jobs wait for this. A struct grain is never reloaded, so it is the only attempt.
         drop(view.set(loaded));
         if let Some(host) = &self.jobs {
             let snapshot = driver.latest_snapshot();
-            if let Some(jobs) = &Current::<G>::of(snapshot.as_ref())?.jobs {
+            if let Some(jobs) = &Current::of(snapshot.as_ref())?.jobs {
                 host.changed(jobs);
             }
         }
         Ok(())
     }
 
-    async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
-        let Activation { driver, services, view, .. } = &*self.activation;
-        let (method, view) = match (Method::find::<G>(call.envelope()), view.get(), &self.jobs) {
+    /// Begins to handle a message. `snapshot` keeps the state from which a change starts.
+    pub(super) fn dispatch<'a>(
+        &'a self,
+        call: Call<'a>,
+        snapshot: &'a mut Option<Snapshot>,
+    ) -> Result<Dispatch<'a>, GrainError> {
+        let Activation { definition, context, driver, view, .. } = &*self.activation;
+        let (method, view) = match (definition.find(call.envelope()), view.get().map(Box::as_ref), &self.jobs) {
             (Some(method), Some(view), _) => (method, view),
-            (None, Some(view), Some(jobs)) if call.name() == JOB => return jobs.handle(&call, view),
-            (_, None, _) if const { has_hooks::<G>() } => return self.receive_while_postponed(&call),
+            (None, Some(view), Some(jobs)) if call.name() == JOB => {
+                return jobs.handle(&call, view).map(Dispatch::Done);
+            }
+            (_, None, _) if definition.has_hooks() => return self.receive_while_postponed(&call).map(Dispatch::Done),
             _ => {
                 let member = context.cluster().address().as_str();
                 return Err(GrainError::unknown_call(context.identity(), member, call.name()));
@@ -74,14 +105,13 @@ impl<G: GrainState> Grain for Changes<G> {
 
         match (method.shape, &self.jobs) {
             (Shape::Change, _) => {}
-            (Shape::Job, Some(jobs)) => return jobs.start(method.name),
+            (Shape::Job, Some(jobs)) => return jobs.start(method.name).map(Dispatch::Done),
             // A trait grain's client can send a read as a durable call, one-way, or with an idempotency key.
             (Shape::Read, _) => {
-                let read = async {
-                    let snapshot = driver.await_snapshot().await;
-                    Current::<G>::of(snapshot.as_ref())?.state.__read(method.id, call, view, services).await
-                };
-                return Box::pin(read).await;
+                return Ok(Dispatch::Read(Box::pin(async move {
+                    let snapshot = driver.await_snapshot().await.ok_or(StorageError::StaleWriter)?;
+                    self.activation.read(view, &snapshot, method, call.envelope()).await
+                })));
             }
             (Shape::Stream | Shape::Job, _) => {
                 let problem =
@@ -92,43 +122,33 @@ impl<G: GrainState> Grain for Changes<G> {
 
         // While a change waits, its open turn lets a draining grain accept reads.
         let needs_turn = method.has_context || method.is_async || self.jobs.is_some();
-        let snapshot = if needs_turn { driver.begin_change() } else { driver.latest_snapshot() };
-        let current = Current::<G>::of(snapshot.as_ref())?;
+        *snapshot = if needs_turn { driver.begin_change() } else { driver.latest_snapshot() };
+        let current = Current::of(snapshot.as_ref())?;
         if let Some(jobs) = &self.jobs
             && let Some(caller) = call.envelope().origin.metadata.calling_job()
         {
             jobs.act_for(&caller.id, current)?;
         }
-        let is_implicit = call.envelope().origin.metadata.is_implicit();
-        let mut state = G::clone(&current.state);
-        let reply = state.__change(method.id, call, &view.0, services).await?;
-        self.end_change(Change { method, is_implicit, wakes_jobs: !is_implicit }, current, state, view)?;
-        if const { has_hooks::<G>() } {
-            self.was_called |= !is_implicit;
-        }
-        Ok(reply)
+        Ok(Dispatch::Change(OpenChange { changes: self, method, message: call.envelope(), view, current }))
     }
 
-    async fn on_deactivate(&mut self, reason: DeactivationReason, _: &GrainContext) {
-        if let Some(hook) = G::__ON_DEACTIVATE {
-            Box::pin(self.run_on_deactivate(hook, reason)).await;
-        }
+    #[inline(never)]
+    pub(super) fn on_deactivate(&self, reason: DeactivationReason) -> Option<BoxFuture<'_, ()>> {
+        Some(Box::pin(self.run_on_deactivate(self.activation.definition.on_deactivate?, reason)))
     }
-}
 
-impl<G: GrainState> Changes<G> {
     /// Hands the state that a successful change has left to the machine.
     #[inline(always)]
     fn end_change(
         &self,
         Change { method, is_implicit, wakes_jobs }: Change<'_>,
-        current: &Current<G>,
-        mut state: G,
-        view: &View<G>,
+        current: &Current,
+        mut state: Arc<AnyState>,
+        view: &dyn AnyView,
     ) -> Result<(), GrainError> {
         let Activation { driver, context, .. } = &*self.activation;
-        let stores_nothing = is_implicit && self.has_nothing_to_store(method, current, &state);
-        if const { Method::has_write_behind::<G>() } && method.is_write_behind && !stores_nothing {
+        let stores_nothing = is_implicit && self.has_nothing_to_store(method, current, &*state);
+        if method.is_write_behind && !stores_nothing {
             if wakes_jobs && self.jobs.is_some() {
                 self.activation.waking_revision.store(current.revision + 1, Ordering::SeqCst);
             }
@@ -139,7 +159,7 @@ impl<G: GrainState> Changes<G> {
         }
 
         let (next, save) =
-            if stores_nothing { (current.unsaved(state), None) } else { current.change_to(state, &view.0.scope)? };
+            if stores_nothing { (current.unsaved(state), None) } else { current.change_to(state, view.scope())? };
         if let Some(jobs) = &self.jobs {
             return jobs.end_change(next, save, wakes_jobs);
         }
@@ -154,7 +174,7 @@ impl<G: GrainState> Changes<G> {
     /// Other changes create the record even if they change nothing. Hooks, ticks and presence calls must not, because
     /// they also run in a grain that was only read, or was deleted.
     #[cold]
-    fn has_nothing_to_store(&self, method: &Method, current: &Current<G>, state: &G) -> bool {
+    fn has_nothing_to_store(&self, method: &Method, current: &Current, state: &AnyState) -> bool {
         let driver = &self.activation.driver;
         if driver.turn(|turn| !turn.transaction.is_empty()).unwrap_or(false) {
             return false;
@@ -168,16 +188,31 @@ impl<G: GrainState> Changes<G> {
     }
 }
 
-pub(super) const fn has_hooks<G: GrainState>() -> bool {
-    G::__ON_ACTIVATE.is_some() || G::__ON_DEACTIVATE.is_some()
+impl<'a> OpenChange<'a> {
+    #[inline]
+    pub(super) fn invocation(&self) -> Invocation<'a> {
+        self.changes.activation.invocation(self.method, Call::new(self.message), &*self.current.state, self.view)
+    }
+
+    pub(super) fn end(&self, changed: Result<Changed, GrainError>) -> Answer {
+        let Changed { state, reply } = changed?;
+        let Self { changes, method, message, view, current } = *self;
+        let is_implicit = message.origin.metadata.is_implicit();
+        changes.end_change(Change { method, is_implicit, wakes_jobs: !is_implicit }, current, state, view)?;
+        if !is_implicit {
+            changes.was_called.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
+    }
 }
 
 /// Parses the grain's name, and hands its stored state to the machine.
-pub(crate) async fn activate<G: GrainState>(
+pub(crate) async fn activate(
+    definition: &'static Definition,
     context: &GrainContext,
     driver: &Arc<Driver>,
-) -> Result<View<G>, GrainError> {
-    let view = View::new(context, driver)?;
-    driver.set_snapshot(Current::<G>::load(&view.0.scope).await?.into_snapshot());
+) -> Result<Box<dyn AnyView>, GrainError> {
+    let view = definition.view(context, driver)?;
+    driver.set_snapshot(Current::load(definition, view.scope()).await?.into_snapshot());
     Ok(view)
 }

@@ -12,12 +12,11 @@ use crate::call::GrainError;
 use crate::grain::durable::turn::Scope;
 use crate::grain::panic_message;
 use crate::grain::struct_grain::shared::activation::Activation;
-use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::persistence::SnapshotEncoder;
 use crate::runtime::clock::wall_clock;
 
-impl<G: GrainState> SnapshotEncoder for Activation<G> {
+impl SnapshotEncoder for Activation {
     fn encode(&self, snapshot: &Snapshot) -> Result<Option<Box<Flush>>, StorageError> {
         let scope = Scope { context: self.context.for_turn(), driver: Arc::clone(&self.driver) };
         match catch_unwind(AssertUnwindSafe(|| self.flush_of(snapshot, &scope))) {
@@ -29,9 +28,9 @@ impl<G: GrainState> SnapshotEncoder for Activation<G> {
     }
 }
 
-impl<G: GrainState> Activation<G> {
+impl Activation {
     fn flush_of(&self, snapshot: &Snapshot, scope: &Scope) -> Result<Option<Box<Flush>>, GrainError> {
-        let current = Current::<G>::of(Some(snapshot))?;
+        let current = Current::of(Some(snapshot))?;
         let Some((state, entries)) = current.take_unsaved(scope)? else { return Ok(None) };
 
         // A change that is newer than the snapshot needs the next flush to wake the jobs too.

@@ -1,4 +1,4 @@
-//! Hosts a struct grain: its kind, and the handle that separates its reads from its changes.
+//! The handle of a struct grain, which separates its reads from its changes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,84 +11,33 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
-use super::changes::{Changes, has_hooks};
+use super::changes::Changes;
 use crate::call::reserved::JOB;
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KEYED, KeyedCall, Refused, json};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KEYED, KeyedCall, Refused};
 use crate::grain::GrainContext;
-use crate::grain::cell::Cell;
-use crate::grain::kind::{Factory, HandleFactory, Kind};
-use crate::grain::settings::{KindSettings, OnPanic};
+use crate::grain::cell::{AnyGrain, Cell};
+use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
-use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape};
+use crate::grain::struct_grain::shared::definition::{Method, Shape};
+use crate::grain::struct_grain::shared::erased::{AnyServices, Definition};
 use crate::grain::struct_grain::shared::state::Current;
-use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
-use crate::request::GrainClient;
 
-impl Kind {
-    /// Creates the kind of a [struct grain](macro@crate::grain), with the indexes that its block declares.
-    #[must_use]
-    pub fn of<G: GrainState<Services: NoServices<G>>>() -> Self {
-        Self::with::<G>(G::Services::NONE)
-    }
-
-    /// Like [`of`](Self::of), for a grain whose methods take a value by reference, such as an HTTP client. All
-    /// activations on this member share it. For a `&dyn Trait`, pass an `Arc<dyn Trait>`.
-    #[must_use]
-    pub fn with<G: GrainState>(services: G::Services) -> Self {
-        Self::of_struct::<G>(Factory::Ready(handle_factory::<G>(services)))
-    }
-
-    /// Like [`with`](Self::with), for services that call grains or publish.
-    ///
-    /// Each member calls `build` once, after it has joined and before it activates a grain of this kind. A client does
-    /// not call it. It must not block, and its panic fails the start. The context stays valid across rejoins. Calls
-    /// that the services make during a turn inherit its deadline and metadata, like those of the grain itself.
-    #[doc(alias = "dependency injection")]
-    #[must_use]
-    pub fn with_context<G: GrainState>(build: impl Fn(ClusterContext) -> G::Services + Send + Sync + 'static) -> Self {
-        Self::of_struct::<G>(Factory::NeedsContext(Arc::new(move |context| handle_factory::<G>(build(context)))))
-    }
-
-    fn of_struct<G: GrainState>(factory: Factory) -> Self {
-        let mut kind = Self::with_factory(G::Client::KIND.into(), factory).on_panic(OnPanic::Keep);
-        kind.accepts_name = |name| json::name_from_text::<G::Name>(name).is_some();
-        kind.indexes = G::__indexes().into_iter().map(|index| index.0).collect();
-        kind.declared_indexes = Some(kind.indexes.len());
-        kind.needs_storage = G::__FORMAT.is_some();
-        kind
-    }
+/// What a member needs to host a kind, apart from its services.
+#[derive(Clone, Copy)]
+pub(super) struct StructKind {
+    pub(super) definition: &'static Definition,
+    /// Creates the grain that the cell runs.
+    pub(super) grain: fn(Changes) -> Box<dyn AnyGrain>,
 }
 
-/// The services of a grain that takes none. This trait exists only to improve the compiler's error message.
-#[diagnostic::on_unimplemented(
-    message = "a method of `{G}` takes a parameter by reference, so its host has to provide a `{Self}`",
-    label = "write `Kind::with::<{G}>(value)`",
-    note = "if callers are meant to send it, take the parameter by value, without `&`",
-    note = "if the method is a helper function, put it into another `impl` block"
-)]
-pub trait NoServices<G> {
-    /// The value.
-    const NONE: Self;
-}
-
-#[diagnostic::do_not_recommend]
-impl<G> NoServices<G> for () {
-    const NONE: Self = ();
-}
-
-struct StructHandle<G: GrainState> {
+pub(super) struct StructHandle {
     cell: Arc<Cell>,
-    activation: Arc<Activation<G>>,
-    jobs: Option<Arc<JobHost<G>>>,
+    activation: Arc<Activation>,
+    jobs: Option<Arc<JobHost>>,
     max_reads: usize,
     is_draining: AtomicBool,
-}
-
-fn handle_factory<G: GrainState>(services: G::Services) -> Arc<HandleFactory> {
-    let services = Arc::new(services);
-    Arc::new(move |settings, context| StructHandle::<G>::new(settings, context, Arc::clone(&services)))
 }
 
 /// Creates the driver of a struct grain's activation.
@@ -101,26 +50,30 @@ pub(crate) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
     })
 }
 
-impl<G: GrainState> StructHandle<G> {
-    fn new(settings: Arc<KindSettings>, context: GrainContext, services: Arc<G::Services>) -> Arc<Self> {
+impl StructHandle {
+    pub(super) fn new(
+        StructKind { definition, grain }: StructKind,
+        settings: Arc<KindSettings>,
+        context: GrainContext,
+        services: Arc<AnyServices>,
+    ) -> Arc<Self> {
         let driver = Arc::clone(create_driver(&context));
-        let activation = Arc::new(Activation::new(context.for_turn(), driver, services));
-        let jobs =
-            const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
+        let activation = Arc::new(Activation::new(definition, context.for_turn(), driver, services));
+        let jobs = definition.has_jobs().then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
         if let Some(jobs) = &jobs {
             activation.driver.set_deletion_hooks(jobs);
         }
-        if const { Method::has_write_behind::<G>() } {
+        if definition.has_write_behind {
             activation.driver.enable_write_behind(&activation, settings.write_behind_delay);
         }
         let make = {
             let activation = Arc::clone(&activation);
             let jobs = jobs.clone();
-            move || Changes { activation: Arc::clone(&activation), jobs: jobs.clone(), was_called: false }
+            move || grain(Changes { activation: Arc::clone(&activation), jobs: jobs.clone(), was_called: false.into() })
         };
         let max_reads = settings.mailbox;
         Arc::new(Self {
-            cell: Cell::new(settings, context, Arc::new(move || Box::new(make()))),
+            cell: Cell::new(settings, context, Arc::new(make)),
             activation,
             jobs,
             max_reads,
@@ -129,11 +82,11 @@ impl<G: GrainState> StructHandle<G> {
     }
 
     /// Returns the method of a message, if it is a read or a stream whose caller waits.
-    fn read_method(envelope: &Envelope) -> Option<&'static Method> {
+    fn read_method(&self, envelope: &Envelope) -> Option<&'static Method> {
         envelope
             .origin
             .deadline
-            .and_then(|_| Method::find::<G>(envelope))
+            .and_then(|_| self.activation.definition.find(envelope))
             .filter(|method| matches!(method.shape, Shape::Read | Shape::Stream))
     }
 
@@ -148,7 +101,7 @@ impl<G: GrainState> StructHandle<G> {
         {
             jobs.arrived(envelope);
         }
-        let Err(denial) = Self::check_keyed_caller(envelope) else { return true };
+        let Err(denial) = self.check_keyed_caller(envelope) else { return true };
         // Placement may have left the start of the activation to this message.
         self.cell.begin();
         envelope.reply.take().answer(Err(denial));
@@ -158,12 +111,12 @@ impl<G: GrainState> StructHandle<G> {
     /// Checks the caller of a `self_only` method before its idempotency key is looked up. Otherwise another caller
     /// would get the stored reply for the grain's own key, or store its denial.
     #[inline]
-    fn check_keyed_caller(envelope: &Envelope) -> Result<(), GrainError> {
-        let mut guarded = G::__METHODS.iter().filter(|method| method.is_self_only).peekable();
-        if guarded.peek().is_some()
+    fn check_keyed_caller(&self, envelope: &Envelope) -> Result<(), GrainError> {
+        let definition = self.activation.definition;
+        if definition.has_self_only
             && envelope.message == KEYED
             && let Ok(call) = envelope.data.decode::<KeyedCall>()
-            && let Some(method) = guarded.find(|method| method.name == call.method)
+            && let Some(method) = definition.methods.iter().find(|it| it.is_self_only && it.name == call.method)
         {
             return method.check_caller(|| envelope.origin.metadata.is_own());
         }
@@ -175,7 +128,7 @@ impl<G: GrainState> StructHandle<G> {
             return false;
         }
         let snapshot = self.activation.driver.latest_snapshot();
-        Current::<G>::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
+        Current::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
     }
 
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
@@ -184,7 +137,7 @@ impl<G: GrainState> StructHandle<G> {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         if !self.activation.view.initialized() {
-            if const { has_hooks::<G>() } {
+            if self.activation.definition.has_hooks() {
                 self.activation.driver.request_start();
             }
             self.cell.begin();
@@ -193,7 +146,7 @@ impl<G: GrainState> StructHandle<G> {
     }
 }
 
-impl<G: GrainState> ActivationHandle for StructHandle<G> {
+impl ActivationHandle for StructHandle {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         self.cell.identity()
     }
@@ -203,7 +156,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn deliver(&self, mut envelope: Envelope) -> Result<(), Refused> {
-        match Self::read_method(&envelope) {
+        match self.read_method(&envelope) {
             None if !self.admit(&mut envelope) => Ok(()),
             Some(method) => self.read(envelope, method, self.max_reads),
             None => self.cell.deliver(envelope),
@@ -211,7 +164,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn deliver_late(&self, mut envelope: Envelope) -> Result<(), Refused> {
-        match Self::read_method(&envelope) {
+        match self.read_method(&envelope) {
             None if !self.admit(&mut envelope) => Ok(()),
             Some(method) => self.read(envelope, method, usize::MAX),
             None => self.cell.deliver_late(envelope),
@@ -228,19 +181,19 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     fn stop(&self) {
         self.cell.stop();
         // A cold cell has no task that would end the reads. That of a grain which writes behind flushes first.
-        if const { !Method::has_write_behind::<G>() } {
+        if !self.activation.definition.has_write_behind {
             self.activation.driver.end_reads(Driver::stopping());
         }
     }
 
     fn abandon(&self) {
-        if const { Method::has_write_behind::<G>() } {
+        if self.activation.definition.has_write_behind {
             self.activation.driver.end_reads(Driver::stopping());
         }
     }
 
     fn preempt(&self) -> bool {
-        let is_preempted = const { Method::has_write_behind::<G>() } && !self.activation.driver.is_closed();
+        let is_preempted = self.activation.definition.has_write_behind && !self.activation.driver.is_closed();
         if is_preempted {
             self.cell.stop();
         }
@@ -254,7 +207,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
 
     fn sweep(&self, interval: Duration) -> bool {
         // In an outage, a grain that writes behind can still answer, whereas its next activation could not.
-        let is_in_outage = || const { Method::has_write_behind::<G>() } && self.activation.driver.is_in_outage();
+        let is_in_outage = || self.activation.definition.has_write_behind && self.activation.driver.is_in_outage();
         if self.activation.take_was_read() || self.has_running_job() || is_in_outage() {
             self.cell.reset_idle_time();
         }
@@ -267,7 +220,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
 
     fn reclaim(&self) -> Reclaim {
         let is_reading = self.activation.reads_in_flight.load(Ordering::Relaxed) > 0;
-        if G::__FORMAT.is_none() || is_reading || self.has_running_job() {
+        if self.activation.definition.format.is_none() || is_reading || self.has_running_job() {
             return Reclaim::Refused;
         }
         self.cell.reclaim()
@@ -286,7 +239,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 }
 
-impl<G: GrainState> fmt::Debug for StructHandle<G> {
+impl fmt::Debug for StructHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.cell.fmt(f)
     }

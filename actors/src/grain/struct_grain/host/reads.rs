@@ -23,11 +23,12 @@ use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
 use crate::call::trace::{Relation, Side};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Reply, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
 use crate::grain::stream::Outlet;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
-use crate::grain::struct_grain::shared::definition::{GrainState, Method, Shape, View, no_method};
+use crate::grain::struct_grain::shared::definition::{Method, Shape, no_method};
+use crate::grain::struct_grain::shared::erased::{Answer, AnyView};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
@@ -36,9 +37,9 @@ use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 use crate::telemetry::warn_throttled;
 
 /// Ends the count of a read that is in flight.
-struct InFlight<G: GrainState>(Arc<Activation<G>>);
+struct InFlight(Arc<Activation>);
 
-impl<G: GrainState> Activation<G> {
+impl Activation {
     /// Starts a read, unless `limit` reads are in flight.
     #[inline]
     pub(super) fn start_read(
@@ -85,7 +86,7 @@ impl<G: GrainState> Activation<G> {
 
     /// Runs a read that is not `async`, unless it would have to wait.
     fn run_at_once(&self, method: &Method, envelope: &Envelope) -> Option<Answer> {
-        let view = self.view.get()?;
+        let view = &**self.view.get()?;
         let now = Instant::now();
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
         let snapshot = self.driver.stored_snapshot(now)?;
@@ -96,11 +97,11 @@ impl<G: GrainState> Activation<G> {
     }
 
     /// Waits for the activation, a stored snapshot and the lease, and runs the read until it has a failure.
-    async fn wait_and_run(self: &Arc<Self>, method: &Method, envelope: &Envelope) -> Result<Answer, Failure> {
+    async fn wait_and_run(self: &Arc<Self>, method: &'static Method, envelope: &Envelope) -> Result<Answer, Failure> {
         let begun = Instant::now();
         let mut registration = None;
         let mut read = pin!(async {
-            let view = self.view.wait().await;
+            let view = &**self.view.wait().await;
             let snapshot = self.driver.readable_snapshot().await?;
             Some(match method.shape {
                 Shape::Stream => {
@@ -140,24 +141,35 @@ impl<G: GrainState> Activation<G> {
         }
     }
 
-    async fn read(&self, view: &View<G>, snapshot: &Snapshot, method: &Method, envelope: &Envelope) -> Answer {
-        Current::<G>::of(Some(snapshot))?.state.__read(method.id, Call::new(envelope), view, &self.services).await
+    pub(super) async fn read(
+        &self,
+        view: &dyn AnyView,
+        snapshot: &Snapshot,
+        method: &Method,
+        envelope: &Envelope,
+    ) -> Answer {
+        let invocation = self.invocation(method, Call::new(envelope), &*Current::of(Some(snapshot))?.state, view);
+        if method.is_async {
+            self.definition.read_async.ok_or_else(|| no_method(method.id))?(invocation).await
+        } else {
+            self.definition.read_now.ok_or_else(|| no_method(method.id))?(invocation)
+        }
     }
 
     /// Runs the method until it has returned its stream. The future that owns what the stream borrows then moves to a
     /// task of the activation.
-    async fn open_stream(self: &Arc<Self>, snapshot: Snapshot, method: &Method, envelope: &Envelope) -> Answer {
-        let state = Arc::clone(&Current::<G>::of(Some(&snapshot))?.state);
+    async fn open_stream(self: &Arc<Self>, snapshot: Snapshot, method: &'static Method, envelope: &Envelope) -> Answer {
+        let state = Arc::clone(&Current::of(Some(&snapshot))?.state);
         let outlet = Outlet::new(&self.context)?;
         let opening = outlet.opening();
 
         let this = Arc::clone(self);
-        let id = method.id;
+        let stream = self.definition.stream.ok_or_else(|| no_method(method.id))?;
         // A copy, which does not keep the buffer of the connection alive.
         let envelope = Envelope::new(envelope.message.clone(), Bytes::copy_from_slice(&envelope.data).into());
         let mut serve = Box::pin(async move {
             let view = this.view.get().ok_or(StorageError::StaleWriter)?;
-            state.__stream(id, Call::new(&envelope), view, &this.services, outlet).await
+            stream(this.invocation(method, Call::new(&envelope), &*state, &**view), outlet).await
         });
         let begun = poll_fn(|cx| match serve.as_mut().poll(cx) {
             Poll::Pending if opening.has_begun() => Poll::Ready(Ok(())),
@@ -187,11 +199,12 @@ impl<G: GrainState> Activation<G> {
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
         let origin = envelope.origin.clone();
         let mut running =
-            Some(Box::new(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }));
+            Some(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }.boxed());
         let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
         let ended = poll_fn(|cx| Running::run(&mut running, method.name, || code.as_mut().poll(cx))).await;
 
-        let span = running.and_then(|running| running.span);
+        let span = running.as_mut().and_then(|running| running.span.take());
+        Running::recycle(running);
         let answer = match ended {
             Ok(answer) => {
                 if let Err(error) = &answer {
@@ -211,10 +224,10 @@ impl<G: GrainState> Activation<G> {
     }
 }
 
-impl<G: GrainState> Reads for Activation<G> {
+impl Reads for Activation {
     fn run_queued(self: Arc<Self>, method: usize, envelope: Envelope) {
         let read = InFlight(self);
-        let Some(method) = G::__METHODS.iter().find(|known| known.id == method) else {
+        let Some(method) = read.0.definition.methods.iter().find(|known| known.id == method) else {
             return read.end(envelope, Ok(Err(no_method(method))));
         };
         match read.0.run_at_once(method, &envelope) {
@@ -224,14 +237,12 @@ impl<G: GrainState> Reads for Activation<G> {
     }
 }
 
-type Answer = Result<Reply, GrainError>;
-
 #[inline]
 fn is_abandoned(envelope: &Envelope, now: Instant) -> bool {
     envelope.reply.is_cancelled() || envelope.origin.deadline.is_none_or(|deadline| deadline.end <= now)
 }
 
-impl<G: GrainState> InFlight<G> {
+impl InFlight {
     fn spawn(self, method: &'static Method, envelope: Envelope) {
         self.0.context.cluster.instance().runtime.clone().spawn(async move {
             let ended = self.0.wait_and_run(method, &envelope).await;
@@ -249,7 +260,7 @@ impl<G: GrainState> InFlight<G> {
     }
 }
 
-impl<G: GrainState> Drop for InFlight<G> {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.reads_in_flight.fetch_sub(1, Ordering::Relaxed);
     }

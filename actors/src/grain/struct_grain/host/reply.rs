@@ -1,10 +1,12 @@
 //! Encodes the results, refusals and stream items of a struct grain.
 
+use std::fmt::Display;
+
 use futures_util::Stream;
 use smol_str::SmolStr;
 
 use crate::call::call_error::{CallError, Refusal};
-use crate::call::json::{self, Value, arguments, round_trip};
+use crate::call::json::{self, AnyValue, Value, arguments, round_trip};
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::stream::Outlet;
 
@@ -30,9 +32,10 @@ impl ReplyEncoder {
     /// # Errors
     /// The method has refused or failed, or its result would not arrive unchanged.
     pub fn reply<T: Value, E: Refusal>(self, result: Result<T, CallError<E>>) -> Result<Reply, GrainError> {
-        let value = result.map_err(|error| self.error(error))?;
-        let data = json::payload(|json| self.write("the result", &value, json)).map_err(GrainError::internal)?;
-        Ok(Reply { message: SmolStr::default(), data })
+        match result {
+            Ok(value) => self.encode(&value),
+            Err(error) => Err(self.error(error)),
+        }
     }
 
     /// Serves the stream that a method has returned, with items that `result` converts.
@@ -50,14 +53,23 @@ impl ReplyEncoder {
         S: Send, // A stream is polled in a task of its own.
     {
         let items = returned.map_err(|error| self.error(error))?;
-        Ok(outlet.serve(items, move |item, to| {
-            let value = result(item).map_err(|error| self.error(error))?;
-            self.write("an item", &value, to).map_err(GrainError::internal)
+        Ok(outlet.serve(items, move |item, to| match result(item) {
+            Ok(value) => self.write_item(&value, to),
+            Err(error) => Err(self.error(error)),
         }))
     }
 
-    #[inline]
-    fn write<T: Value>(self, subject: &str, value: &T, to: &mut Vec<u8>) -> Result<(), String> {
+    fn encode(self, value: &dyn AnyValue) -> Result<Reply, GrainError> {
+        let data = json::payload(|json| self.write("the result", value, json)).map_err(GrainError::internal)?;
+        Ok(Reply { message: SmolStr::default(), data })
+    }
+
+    fn write_item(self, item: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), GrainError> {
+        self.write("an item", item, to).map_err(GrainError::internal)
+    }
+
+    #[inline(always)]
+    fn write(self, subject: &str, value: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), String> {
         let start = to.len();
         json::write(value, to).map_err(|error| format!("{subject} has no JSON: {error}"))?;
         if self.checks_round_trip {
@@ -68,14 +80,18 @@ impl ReplyEncoder {
     }
 
     /// A refusal that would not arrive unchanged is sent only as text. It stays final, because the method has refused.
+    #[cold]
     fn error<E: Refusal>(self, error: CallError<E>) -> GrainError {
         if self.checks_round_trip
             && let CallError::Refused(refusal) = &error
             && let Some(cause) = refusal.round_trip_error()
         {
-            let message = format!("cannot send the refusal `{refusal}`: {cause}");
-            return GrainError::new(ErrorCode::FailedPrecondition, message);
+            return refusal_as_text(refusal, cause);
         }
         error.into_wire()
     }
+}
+
+fn refusal_as_text(refusal: &dyn Display, cause: String) -> GrainError {
+    GrainError::new(ErrorCode::FailedPrecondition, format!("cannot send the refusal `{refusal}`: {cause}"))
 }

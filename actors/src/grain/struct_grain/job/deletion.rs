@@ -14,7 +14,6 @@ use prost::Message as _;
 use super::divergence::DivergingJob;
 use super::dry_run::{DryRun, dry_run};
 use super::supervisor::JobHost;
-use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::struct_grain::shared::unrecorded::{Callee, UnrecordedKind, UnrecordedStep};
 use crate::persistence::{DeletingTurn, DeletionHooks, OpenTurn};
@@ -24,14 +23,14 @@ use crate::runtime::sync::lock;
 const REPLAY_BATCH: usize = 16;
 
 /// A job whose fallback is sent unless it is complete.
-struct Candidate<'a, G: GrainState> {
-    host: &'a JobHost<G>,
+struct Candidate<'a> {
+    host: &'a JobHost,
     turn: &'a DeletingTurn<'a>,
     jobs: &'a Jobs,
     id: &'a JobId,
 }
 
-impl<G: GrainState> DeletionHooks for JobHost<G> {
+impl DeletionHooks for JobHost {
     fn end_jobs<'a>(&'a self, turn: &'a DeletingTurn<'a>) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async move {
             let driver = &self.activation.driver;
@@ -39,7 +38,7 @@ impl<G: GrainState> DeletionHooks for JobHost<G> {
             driver.settled().await;
 
             let snapshot = driver.latest_snapshot();
-            let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(snapshot.as_ref()) else { return Ok(()) };
+            let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return Ok(()) };
             driver.record_failure(self.report_diverged(turn, jobs).await)?;
             let candidates = driver.turn(|open| jobs.begin_deletion(driver.grain(), &mut open.transaction));
             for batch in candidates.unwrap_or_default().chunks(REPLAY_BATCH) {
@@ -53,12 +52,12 @@ impl<G: GrainState> DeletionHooks for JobHost<G> {
     fn admits_call(&self, caller: &CallingJob) -> bool {
         let driver = &self.activation.driver;
         let snapshot = driver.latest_snapshot();
-        let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(snapshot.as_ref()) else { return true };
+        let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return true };
         jobs.admits_call(caller, self.me, driver.has_record())
     }
 }
 
-impl<G: GrainState> JobHost<G> {
+impl JobHost {
     /// The last step of a job may have caused the deletion, in which case no other turn sees its end.
     async fn report_diverged(&self, turn: &DeletingTurn<'_>, jobs: &Jobs) -> Result<(), StorageError> {
         for job in DivergingJob::all(self, jobs) {
@@ -71,7 +70,7 @@ impl<G: GrainState> JobHost<G> {
     }
 }
 
-impl<G: GrainState> Candidate<'_, G> {
+impl Candidate<'_> {
     async fn end_if_complete(self) -> Result<(), StorageError> {
         let driver = &self.host.activation.driver;
         if self.is_complete().await? {

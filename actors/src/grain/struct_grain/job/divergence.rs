@@ -8,7 +8,6 @@ use gristmill_messages::logging;
 use super::supervisor::JobHost;
 use crate::call::{ErrorCode, GrainError};
 use crate::grain::GrainContext;
-use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::runtime::sync::lock;
 use crate::telemetry::observer::struct_grain as observer;
 
@@ -25,7 +24,7 @@ impl DivergingJob {
     }
 
     /// The jobs that are held, or whose running attempt has not reached a recorded step.
-    pub(super) fn all<G: GrainState>(host: &JobHost<G>, jobs: &Jobs) -> Vec<Self> {
+    pub(super) fn all(host: &JobHost, jobs: &Jobs) -> Vec<Self> {
         let runs = lock(&host.runs);
         let replayed = runs.iter().filter(|(_, run)| run.lock().has_replayed);
         let running = replayed.filter_map(|(id, run)| Some((id, run.divergence()?)));

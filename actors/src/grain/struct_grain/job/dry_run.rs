@@ -13,11 +13,11 @@ use gristmill_core::transaction::{Rows, StoredCall};
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
-use super::runner::call_context;
+use super::runner::{call_context, function};
 use super::supervisor::JobHost;
-use crate::call::{Call, Envelope};
+use crate::call::Envelope;
 use crate::grain::struct_grain::shared::activation::Activation;
-use crate::grain::struct_grain::shared::definition::{GrainState, Job, Method, Shape, View};
+use crate::grain::struct_grain::shared::definition::Shape;
 use crate::grain::struct_grain::shared::run::Run;
 use crate::grain::struct_grain::shared::unrecorded::{UnrecordedStep, UnrecordedSteps};
 
@@ -30,7 +30,7 @@ pub(super) enum DryRun {
     Unfinished(Vec<UnrecordedStep>),
 }
 
-pub(super) async fn dry_run<G: GrainState>(host: &JobHost<G>, call: &StoredCall, steps: Rows) -> DryRun {
+pub(super) async fn dry_run(host: &JobHost, call: &StoredCall, steps: Rows) -> DryRun {
     let JobHost { activation, me, settings, .. } = host;
     let Ok(journal) = Journal::new(steps) else { return DryRun::Unfinished(Vec::new()) };
     let (run, _) = Run::new(call.id.clone(), *me, Position::default(), Arc::clone(settings));
@@ -48,14 +48,14 @@ pub(super) async fn dry_run<G: GrainState>(host: &JobHost<G>, call: &StoredCall,
 }
 
 /// Polls the function until it ends or waits for a step.
-async fn returns<G: GrainState>(activation: &Activation<G>, call: &StoredCall, run: &Arc<Run<G>>) -> bool {
-    let Activation { context, driver, services, .. } = activation;
+async fn returns(activation: &Activation, call: &StoredCall, run: &Arc<Run>) -> bool {
     let envelope = Envelope::new(call.method.as_str().into(), call.message.clone().into());
-    let Some(method) = Method::find::<G>(&envelope).filter(|method| method.shape == Shape::Job) else { return false };
-    let Ok(view) = View::new(context, driver) else { return false };
+    let Some(method) = activation.definition.find(&envelope).filter(|method| method.shape == Shape::Job) else {
+        return false;
+    };
+    let Some(function) = function(activation, method, &envelope, call, run) else { return false };
 
-    let job = Job { view, run: Arc::clone(run), method: method.name, due: call.due };
-    let mut function = pin!(G::__job(method.id, Call::new(&envelope), &job, services));
+    let mut function = pin!(function);
     // Out of budget, the function would seem to wait for a step that is recorded.
     unconstrained(poll_fn(|cx| match run.poll_function(function.as_mut(), cx) {
         Poll::Pending if run.is_in_step() => Poll::Ready(false),

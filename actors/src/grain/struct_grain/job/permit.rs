@@ -12,7 +12,7 @@ use crate::node::Permit;
 /// How often an attempt with a permit checks whether it still uses it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-impl<G> Run<G> {
+impl Run {
     /// Waits for the attempt's permit, and requests it unless another step has.
     pub(super) async fn acquire_permit(&self, request: impl Fn() -> Permit) -> Arc<Permit> {
         loop {

@@ -14,7 +14,7 @@ use crate::runtime::clock::milliseconds;
 /// A function that still wakes itself after this many polls counts as blocked, because the work of a step may spin.
 const MAX_POLLS: usize = 16;
 
-impl<G> Run<G> {
+impl Run {
     /// Polls the function until it returns, or none of its steps can proceed.
     pub(super) fn poll_function<F: Future>(&self, mut function: Pin<&mut F>, cx: &Context<'_>) -> Poll<F::Output> {
         self.waker.register(cx.waker());

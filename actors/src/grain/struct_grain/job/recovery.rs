@@ -8,17 +8,15 @@ use std::future::pending;
 use gristmill_core::transaction::job::{Jobs, Request, Suspicion};
 
 use crate::grain::struct_grain::shared::activation::Activation;
-use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::run::{Milestone, Run};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::Permit;
 use crate::runtime::clock::wall_clock;
 
 /// Whether the last process may have crashed in a job that it had not claimed.
-pub(super) async fn is_wake_up_overdue<G: GrainState>(activation: &Activation<G>) -> bool {
+pub(super) async fn is_wake_up_overdue(activation: &Activation) -> bool {
     let snapshot = activation.driver.latest_snapshot();
-    if !Current::<G>::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_deref().is_some_and(Jobs::has_free_job))
-    {
+    if !Current::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_deref().is_some_and(Jobs::has_free_job)) {
         return false;
     }
     let row = Jobs::wake_up_row(activation.context.identity());
@@ -27,12 +25,7 @@ pub(super) async fn is_wake_up_overdue<G: GrainState>(activation: &Activation<G>
 }
 
 /// Runs an attempt, up to the commit of its end, unless it halts first.
-pub(super) async fn guard<G: GrainState>(
-    activation: &Activation<G>,
-    run: &Run<G>,
-    suspicion: Suspicion,
-    attempt: impl Future<Output = ()>,
-) {
+pub(super) async fn guard(activation: &Activation, run: &Run, suspicion: Suspicion, attempt: impl Future<Output = ()>) {
     let isolation = tokio::select! {
         biased;
         () = run.halted() => return,
@@ -49,7 +42,7 @@ pub(super) async fn guard<G: GrainState>(
 }
 
 /// Never returns.
-async fn report_recovery<G>(run: &Run<G>, isolation: Option<Permit>) {
+async fn report_recovery(run: &Run, isolation: Option<Permit>) {
     let preempted = async {
         match &isolation {
             Some(permit) => permit.preempted().await,

@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::select;
+use futures_util::future::{BoxFuture, select};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Request, Runner, Suspicion};
 use gristmill_storage::Order;
@@ -26,8 +26,10 @@ use crate::call::request_error::RequestError;
 use crate::call::reserved::JOB;
 use crate::call::trace::{CallSpan, Relation, Side, w3c};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Running};
+use crate::grain::durable::turn::Scope;
 use crate::grain::struct_grain::shared::activation::Activation;
-use crate::grain::struct_grain::shared::definition::{GrainState, Job, Method, Shape, View};
+use crate::grain::struct_grain::shared::definition::{Method, Shape};
+use crate::grain::struct_grain::shared::erased::{Answer, JobInvocation};
 use crate::grain::struct_grain::shared::run::{Milestone, PendingUpdate, QueuedRequest, Run, ending};
 use crate::grain::{GrainContext, panic_message};
 use crate::request::{GrainRef, Typed};
@@ -53,12 +55,12 @@ pub(super) async fn send(grain: &GrainRef, message: &Message) -> Result<job::Rep
     reply.data.decode().map_err(|error| malformed(error.to_string()))
 }
 
-pub(super) async fn attempt<G: GrainState>(
-    activation: Arc<Activation<G>>,
+pub(super) async fn attempt(
+    activation: Arc<Activation>,
     call: Arc<StoredCall>,
     suspicion: Suspicion,
-    run: Arc<Run<G>>,
-    queue: UnboundedReceiver<QueuedRequest<G>>,
+    run: Arc<Run>,
+    queue: UnboundedReceiver<QueuedRequest>,
 ) {
     let running = call_context(&activation.context, &call, run.me);
     let function = pin!(async {
@@ -110,25 +112,20 @@ fn record_failure(context: &GrainContext, method: &str, end: &Request) {
 }
 
 /// Returns how the attempt has ended, or `None` if another one has to continue.
-async fn run_function<G: GrainState>(
-    activation: &Activation<G>,
-    call: &StoredCall,
-    run: &Arc<Run<G>>,
-) -> Option<Request> {
-    let Activation { context, driver, services, .. } = activation;
+async fn run_function(activation: &Activation, call: &StoredCall, run: &Arc<Run>) -> Option<Request> {
+    let Activation { definition, context, .. } = activation;
     if let Break(end) = load_journal(activation, run).await {
         return end;
     }
 
     let envelope = Envelope::new(call.method.as_str().into(), call.message.clone().into());
-    let Some(method) = Method::find::<G>(&envelope).filter(|method| method.shape == Shape::Job) else {
+    let Some(method) = definition.find(&envelope).filter(|method| method.shape == Shape::Job) else {
         let member = context.cluster.address().as_str();
         return Some(ending(&GrainError::unknown_call(context.identity(), member, &call.method)));
     };
 
     run.lock().between_steps = context.register_running(method.name, RunningWork::Step(BETWEEN_STEPS), Instant::now());
-    let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name, due: call.due };
-    let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
+    let mut function = pin!(AssertUnwindSafe(function(activation, method, &envelope, call, run)?).catch_unwind());
     let mut stalled = pin!(async {
         if run.settings.max_concurrent_jobs.is_some() {
             Box::pin(run.revoke_unused_permits()).await;
@@ -149,8 +146,27 @@ async fn run_function<G: GrainState>(
     .await
 }
 
+/// Creates the future of a job's function. `None` if the name of the grain is not valid.
+pub(super) fn function<'a>(
+    Activation { definition, context, driver, services, .. }: &'a Activation,
+    method: &'static Method,
+    envelope: &'a Envelope,
+    call: &StoredCall,
+    run: &Arc<Run>,
+) -> Option<BoxFuture<'a, Answer>> {
+    Some(definition.job?(JobInvocation {
+        method,
+        call: Call::new(envelope),
+        scope: Scope { context: context.for_turn(), driver: Arc::clone(driver) },
+        name: definition.name(context).ok()?,
+        run: Arc::clone(run),
+        due: call.due,
+        services: &**services,
+    }))
+}
+
 /// Loads the recorded steps. If that fails, it breaks with the result for [`run_function`].
-async fn load_journal<G: GrainState>(activation: &Activation<G>, run: &Run<G>) -> ControlFlow<Option<Request>> {
+async fn load_journal(activation: &Activation, run: &Run) -> ControlFlow<Option<Request>> {
     let Activation { context, driver, .. } = activation;
     let steps = run.lock().position.steps;
     if steps == 0 {
@@ -182,11 +198,7 @@ async fn load_journal<G: GrainState>(activation: &Activation<G>, run: &Run<G>) -
 }
 
 /// Returns when the job is lost, or this node has stopped.
-async fn send_requests<G: GrainState>(
-    activation: &Activation<G>,
-    run: &Run<G>,
-    mut queue: UnboundedReceiver<QueuedRequest<G>>,
-) {
+async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedReceiver<QueuedRequest>) {
     let grain = own_grain(&activation.context);
     while let Some(QueuedRequest { mut request, update, done }) = queue.recv().await {
         // Only now has the function polled all branches of the step's `select!` or `join!`.
@@ -241,12 +253,7 @@ enum RequestOutcome {
     NodeStopped,
 }
 
-async fn send_with_retries<G>(
-    context: &GrainContext,
-    grain: &GrainRef,
-    run: &Run<G>,
-    message: &Message,
-) -> RequestOutcome {
+async fn send_with_retries(context: &GrainContext, grain: &GrainRef, run: &Run, message: &Message) -> RequestOutcome {
     let is_update = matches!(message.request, Some(Request::Update(_)));
     let has_run = || is_update && lock(&run.update).is_none();
     loop {

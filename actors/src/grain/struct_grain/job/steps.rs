@@ -1,35 +1,28 @@
 //! What the function of a job calls.
 
-use std::any::type_name;
+use std::any::{Any, type_name};
 use std::fmt::{self, Display};
-use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
-use gristmill_core::transaction::job::{
-    CallingJob, MAX_JOURNAL_BYTES, MAX_STEPS, Replay, Request as JobRequest, Step, StepKind,
-};
+use gristmill_core::transaction::job::{CallingJob, Step, StepKind};
 use gristmill_messages::ClusterIdentity;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
+use super::attempt::{Attempt, encode, invalid};
 use crate::call::call_error::{CallError, Refusal};
-use crate::call::json::{self, Value, unknown};
+use crate::call::json::Value;
 use crate::call::metadata::{MetadataKey, MetadataValue};
-use crate::call::request_error::{BLOB_ADVICE, RequestError};
-use crate::call::{ErrorCode, GrainError, other_codes};
-use crate::grain::durable::turn::{MAX_DUE, Turn};
+use crate::call::request_error::RequestError;
+use crate::call::{GrainError, other_codes};
+use crate::grain::durable::turn::Turn;
 use crate::grain::struct_grain::client::request::{AsCluster, Request};
-use crate::grain::struct_grain::shared::definition::{GrainState, Job};
-use crate::grain::struct_grain::shared::losses;
-use crate::grain::struct_grain::shared::run::{Busy, Named, Wait, ending};
-use crate::grain::struct_grain::shared::state::Current;
+use crate::grain::struct_grain::shared::codec::AnyState;
+use crate::grain::struct_grain::shared::definition::{GrainState, Job, View};
+use crate::grain::struct_grain::shared::run::{Run, Updated};
 use crate::node::context::ClusterContext;
-use crate::node::{Limited, Permit};
 use crate::request::GrainClient as _;
-use crate::runtime::clock::{milliseconds, wall_clock};
-use crate::telemetry::observer::struct_grain as observer;
-use crate::telemetry::statistics::RunningWork;
+use crate::runtime::erased::downcast;
 
 /// The argument of a [step](Job::step)'s work.
 #[derive(Debug, Clone)]
@@ -47,6 +40,19 @@ pub struct StepContext {
 // It does not implement `Display`, so that this conversion does not overlap with `From<T> for T`.
 #[derive(Debug)]
 pub struct StepError(GrainError);
+
+impl StepContext {
+    fn new(run: &Run, step: &Step) -> Self {
+        let failures = run.lock().failures.as_ref().map_or(0, |failures| failures.of_step(step.id(&run.id)));
+        Self { key: format!("{:032x}", step.key(&run.id)), failures }
+    }
+}
+
+impl StepError {
+    fn into_inner(self) -> GrainError {
+        self.0
+    }
+}
 
 impl<E: Display> From<E> for StepError {
     fn from(error: E) -> Self {
@@ -68,38 +74,15 @@ impl<G: GrainState> Job<G> {
     where
         F: Future<Output = Result<T, StepError>>,
     {
-        let (step, _named) = self.next(name, StepKind::Work).await;
-        if let Some(value) = self.recorded(&step).await {
+        let attempt = self.attempt();
+        let (step, _named) = attempt.next(name, StepKind::Work).await;
+        if let Some(value) = attempt.recorded(&step).await {
             return value;
         }
-        if let Some(unrecorded) = &mut self.run.lock().dry_run {
-            unrecorded.add::<T>(&step);
-        }
-
-        let permit = self.await_permit().await;
-        let busy = self.begin().await;
-        let key = format!("{:032x}", step.key(&self.run.id));
-        let id = step.id(&self.run.id);
-        let failures = self.run.lock().failures.as_ref().map_or(0, |failures| failures.of_step(id));
-        self.run.lock().unfinished.insert(id);
-
-        let work = async {
-            let _running = self.view.0.register_running(self.method, RunningWork::Step(name), Instant::now());
-            observer::step_began(self.identity(), self.method, name);
-            let result = within(self.run.settings.step_timeout, || work(StepContext { key, failures })).await;
-            drop(permit);
-            observer::step_ended(self.identity(), self.method, name, result.as_ref().err().map(|error| &error.0));
-            result
-        };
-        match self.run.work(work).await {
-            Ok(value) => {
-                self.run.lock().unfinished.remove(&id);
-                let value = self.record(busy, step, value).await;
-                self.run.ready_to_return(name).await;
-                value
-            }
-            Err(StepError(error)) => self.fail(Some(busy), name, error).await,
-        }
+        let running = attempt.begin_work(&step, size_of::<T>()).await;
+        let context = StepContext::new(&self.run, &step);
+        let result = self.run.work(within(self.run.settings.step_timeout, || work(context))).await;
+        attempt.end_work(running, name, step, result).await
     }
 
     /// Calls a change of any grain exactly once, and records its result or its refusal.
@@ -131,7 +114,7 @@ impl<G: GrainState> Job<G> {
             return Err(refusal);
         }
         let problem = format!("the recorded refusal is not a `{}`", type_name::<E>());
-        self.fail(None, name, GrainError::internal(problem)).await
+        self.attempt().fail(None, name, GrainError::internal(problem)).await
     }
 
     /// Changes the grain in a turn, exactly once, and records the result of `change` in the same commit.
@@ -139,19 +122,12 @@ impl<G: GrainState> Job<G> {
     /// It cannot refuse: an `Err` that it returns is a result like any other, and is committed. If it panics or its
     /// commit fails, the turn is undone and the job is retried.
     pub async fn update<T: Value>(&self, name: &str, change: impl FnOnce(&mut G, &Turn<G>) -> T + Send + 'static) -> T {
-        let (step, _named) = self.next(name, StepKind::Update).await;
-        if let Some(value) = self.recorded(&step).await {
-            return value;
-        }
-        // With a claim, its failure counts even if that ends the activation.
-        let busy = self.begin().await;
-        let update = Box::new(move |state: &mut G, turn: &Turn<G>| encode(&change(state, turn)).map(|(json, _)| json));
-        let Some(json) = self.run.request(JobRequest::Update(step), Some(update)).await else {
-            return self.halt(Some(busy), None).await;
+        let update = move |state: &dyn Any, view: &dyn Any| {
+            let mut state = G::clone(downcast(state));
+            let (result, _) = encode(&change(&mut state, &downcast::<View<G>>(view).0))?;
+            Ok(Updated { state: Arc::new(state), result })
         };
-        drop(busy);
-        self.run.ready_to_return(name).await;
-        self.decode(name, &json).await
+        self.attempt().update(name, Box::new(update)).await
     }
 
     /// Waits until `condition` returns a value for a stored state of the grain, and records that value. Returns `None`
@@ -169,13 +145,13 @@ impl<G: GrainState> Job<G> {
         timeout: Duration,
         condition: impl Fn(&G) -> Option<T>,
     ) -> Option<T> {
-        self.wait(name, timeout, Some(condition)).await
+        self.attempt().wait(name, timeout, Some(move |state: &AnyState| condition(downcast(state)))).await
     }
 
     /// Waits for a duration, counted from the first attempt that has reached this step.
     pub async fn sleep(&self, name: &str, duration: Duration) {
-        let no_condition: Option<fn(&G) -> Option<()>> = None;
-        self.wait(name, duration, no_condition).await;
+        let no_condition: Option<fn(&AnyState) -> Option<()>> = None;
+        self.attempt().wait(name, duration, no_condition).await;
     }
 
     /// Declares that the steps, updates and waits whose names match were removed on purpose, as in
@@ -218,212 +194,8 @@ impl<G: GrainState> Job<G> {
         (self.due != 0).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(self.due))
     }
 
-    /// Without a condition, changes of the state do not wake the job.
-    async fn wait<T: Value>(
-        &self,
-        name: &str,
-        limit: Duration,
-        condition: Option<impl Fn(&G) -> Option<T>>,
-    ) -> Option<T> {
-        let (step, _named) = self.next(name, StepKind::Wait).await;
-        // A list, because JSON cannot tell `Some(())` from `None`.
-        let mut found: Vec<T> = match self.recorded(&step).await {
-            Some(found) => found,
-            None => {
-                let found = self.await_state(&step, limit, condition).await;
-                let found = self.record(self.enter().await, step, Vec::from_iter(found)).await;
-                self.run.ready_to_return(name).await;
-                found
-            }
-        };
-        found.pop()
-    }
-
-    async fn await_state<T>(
-        &self,
-        step: &Step,
-        limit: Duration,
-        condition: Option<impl Fn(&G) -> Option<T>>,
-    ) -> Option<T> {
-        let driver = &self.view.0.scope.driver;
-        let deadline = Step { is_deadline: true, ..step.clone() };
-        let mut end: Option<u64> = self.recorded(&deadline).await;
-        loop {
-            // Another wait of this job must not make it look idle until a later deadline.
-            let checking = self.run.wait(Wait::CHECKING);
-            let snapshot = driver.readable_snapshot().await;
-            drop(checking);
-            let Ok(current) = Current::<G>::of(snapshot.as_ref()) else { return self.halt(None, None).await };
-            if let Some(found) = condition.as_ref().and_then(|condition| condition(&current.state)) {
-                return Some(found);
-            }
-            let revision = condition.as_ref().map(|_| current.revision);
-            // A long wait must not keep an old state in memory.
-            drop(snapshot);
-
-            let now = wall_clock();
-            match end {
-                Some(end) if end <= now => return None,
-                Some(end) => {
-                    let _waiting = self.run.wait(Wait { end, revision });
-                    tokio::select! {
-                        biased;
-                        () = self.await_change(revision) => {}
-                        () = self.run.woken.notified() => {}
-                        () = sleep(Duration::from_millis(end - now)) => {}
-                    }
-                }
-                None => {
-                    // Rounded up so that the wait is never too short.
-                    let due = (now + milliseconds(limit.min(MAX_DUE)) + 1).min(milliseconds(MAX_DUE));
-                    end = Some(self.record(self.enter().await, deadline.clone(), due).await);
-                }
-            }
-        }
-    }
-
-    /// Opens a step, and waits until it may begin or return its recorded result.
-    async fn next<'a>(&'a self, name: &'a str, kind: StepKind) -> (Step, Named<'a, G>) {
-        // The outer step could neither finish after a move, nor keep the numbers of later steps in a replay.
-        if self.run.abort_if_working() {
-            return self.fail(None, name, invalid("it begins inside the work of another step: move it out")).await;
-        }
-        // Concurrent branches would get each other's results if a replay reached their steps in another order.
-        let Some((step, named)) = self.run.next(name, kind) else {
-            let problem = "another step with this name is running: give concurrent steps different names";
-            return self.fail(None, name, invalid(problem)).await;
-        };
-        if self.run.is_held() {
-            return self.fail(None, name, GrainError::internal("it cannot be replayed")).await;
-        }
-
-        let replay = self.run.lock().journal.replay(&step);
-        match replay {
-            Replay::New => {
-                self.run.ready_to_begin(name).await;
-                if kind != StepKind::Wait && self.run.may_race_a_wait() {
-                    Box::pin(self.yield_to_waits(name)).await;
-                }
-            }
-            Replay::Recorded => self.run.ready_to_return(name).await,
-            // Boxed, so that the future of a step stays small.
-            Replay::TimedOut(limit) => Box::pin(self.await_drop(name, limit)).await,
-        }
-        (step, named)
-    }
-
-    /// Waits until the state no longer has this revision. Without a revision, it never returns.
-    async fn await_change(&self, revision: Option<u64>) {
-        let Some(revision) = revision else { return pending().await };
-        Current::<G>::after(&self.view.0.scope.driver, revision).await;
-    }
-
-    /// Lets the open waits see the stored state first. Otherwise a step would be retried after it has lost its race.
-    async fn yield_to_waits(&self, name: &str) {
-        let checking = self.run.wait(Wait::CHECKING);
-        self.view.0.scope.driver.readable_snapshot().await;
-        drop(checking);
-        self.run.ready_after_waits(name).await;
-    }
-
-    /// Never returns. It fails the attempt unless the function drops it in time.
-    async fn await_drop(&self, name: &str, limit: Duration) {
-        // A job that looks idle would lose its timer with its activation.
-        let busy = self.run.enter();
-        sleep(limit).await;
-        let problem = "an earlier attempt has dropped it and continued, as after a timeout, but this one waits for it: \
-                       restore the timeout, or rename the step to run it again";
-        self.fail(busy, name, GrainError::internal(problem)).await
-    }
-
-    async fn recorded<T: Value>(&self, step: &Step) -> Option<T> {
-        let json = self.run.lock().journal.take(step)?;
-        let value = self.decode(&step.name, &json).await;
-        let reencode = |json: &[u8]| json::encode(&json::decode::<T>(json).ok()?).ok();
-        let unknown = unknown::describe(&json, &json::encode(&value).unwrap_or_default(), &[], &reencode);
-        let subject = format_args!("a step result `{}` of `{}`", type_name::<T>(), self.method);
-        losses::report_unknown(&self.view.0.scope, subject, unknown);
-        Some(value)
-    }
-
-    async fn decode<T: Value>(&self, name: &str, json: &[u8]) -> T {
-        let error = match json::decode(json) {
-            Ok(value) => return value,
-            Err(error) => json::describe(&error),
-        };
-        let problem = format!("the recorded result is not a `{}`: {error}", type_name::<T>());
-        self.fail(None, name, GrainError::internal(problem)).await
-    }
-
-    /// Counts a step as running. It does not return if the attempt has halted.
-    async fn enter(&self) -> Busy<'_, G> {
-        if !self.run.lock().journal.has_room() {
-            return self.halt(None, Some(ending(&journal_is_full()))).await;
-        }
-        match self.run.enter() {
-            Some(busy) => busy,
-            None => pending().await,
-        }
-    }
-
-    /// Waits until the kind's limit, if it has one, lets this job run a step.
-    async fn await_permit(&self) -> Option<Arc<Permit>> {
-        let limit = self.run.settings.max_concurrent_jobs?;
-        let busy = self.enter().await;
-        let request = || self.cluster().instance().permits.request(Limited::Jobs(self.identity().kind.clone()), limit);
-        tokio::select! {
-            biased;
-            () = self.run.halted() => self.halt(Some(busy), None).await,
-            // Boxed, so that the future of a step stays small.
-            permit = Box::pin(self.run.acquire_permit(request)) => Some(permit),
-        }
-    }
-
-    /// Waits until the work of a step may begin: a stored snapshot shows that this runner has claimed the job. The
-    /// reply to the last request is not enough, because its commit may also have cancelled the job.
-    async fn begin(&self) -> Busy<'_, G> {
-        let busy = self.enter().await;
-        let run = &self.run;
-        loop {
-            let snapshot = self.view.0.scope.driver.readable_snapshot().await.filter(|_| !run.is_halted());
-            let jobs = Current::<G>::of(snapshot.as_ref()).ok().and_then(|current| current.jobs.as_deref());
-            match jobs.filter(|jobs| jobs.get(&run.id).is_some()) {
-                Some(jobs) if jobs.is_claimed(&run.id, run.me) => return busy,
-                Some(_) if run.request(JobRequest::Claim(()), None).await.is_some() => {}
-                _ => return self.halt(Some(busy), None).await,
-            }
-        }
-    }
-
-    /// Returns the value as a later attempt will decode it.
-    async fn record<T: Value>(&self, busy: Busy<'_, G>, mut step: Step, value: T) -> T {
-        let (json, value) = match encode(&value) {
-            Ok(encoded) => encoded,
-            Err(error) => return self.fail(Some(busy), &step.name, error).await,
-        };
-        step.value = json;
-        if !self.run.lock().journal.reserve(&step) {
-            return self.fail(Some(busy), &step.name, journal_is_full()).await;
-        }
-        if step.ends_wait() {
-            self.run.lock().journal.order.await_decision();
-        }
-        match self.run.request(JobRequest::Record(step), None).await {
-            Some(_) => value,
-            None => self.halt(Some(busy), None).await,
-        }
-    }
-
-    async fn fail<T>(&self, busy: Option<Busy<'_, G>>, step: &str, error: GrainError) -> T {
-        let error = GrainError { message: format!("step `{step}`: {}", error.message), ..error };
-        self.halt(busy, Some(ending(&error))).await
-    }
-
-    /// Never returns. The runner drops the function once its other steps have finished.
-    async fn halt<T>(&self, busy: Option<Busy<'_, G>>, failure: Option<JobRequest>) -> T {
-        self.run.halt(failure);
-        drop(busy);
-        pending().await
+    fn attempt(&self) -> Attempt<'_> {
+        Attempt { scope: &self.view.0.scope, run: &self.run, method: self.method }
     }
 }
 
@@ -461,33 +233,22 @@ impl<G> fmt::Debug for Job<G> {
 }
 
 /// Runs the work of a step, which fails if it exceeds the limit.
-async fn within<T, F>(limit: Option<Duration>, work: impl FnOnce() -> F) -> Result<T, StepError>
+async fn within<T, F>(limit: Option<Duration>, work: impl FnOnce() -> F) -> Result<T, GrainError>
 where
     F: Future<Output = Result<T, StepError>>,
 {
-    let Some(limit) = limit else { return work().await };
-    timeout(limit, work()).await.map_err(|_| format!("it took longer than the `step_timeout` of {limit:?}"))?
+    let result = match limit {
+        None => work().await,
+        Some(limit) => timeout(limit, work()).await.unwrap_or_else(|_| Err(timed_out(limit))),
+    };
+    result.map_err(StepError::into_inner)
 }
 
-/// An error that ends the job, because a retry would repeat the work in vain.
-fn invalid(problem: impl Display) -> GrainError {
-    GrainError::new(ErrorCode::InvalidArgument, problem.to_string())
+fn timed_out(limit: Duration) -> StepError {
+    format!("it took longer than the `step_timeout` of {limit:?}").into()
 }
 
 fn is_rate_limit<E>(error: &CallError<E>) -> bool {
     let CallError::Failed(RequestError::Rejected(error)) = error else { return false };
     error.code.as_str() == other_codes::RESOURCE_EXHAUSTED
-}
-
-pub(super) fn journal_is_full() -> GrainError {
-    invalid(format_args!(
-        "a job records at most {MAX_STEPS} steps and {MAX_JOURNAL_BYTES} bytes: continue in a new job{BLOB_ADVICE}"
-    ))
-}
-
-/// Returns the JSON of a result, and the value that it decodes to.
-fn encode<T: Value>(value: &T) -> Result<(Bytes, T), GrainError> {
-    let unrecordable = |error| invalid(format_args!("cannot record this `{}`: {error}", type_name::<T>()));
-    let (json, decoded) = json::encode_checked(value).map_err(unrecordable)?;
-    Ok((json.into(), decoded))
 }

@@ -23,7 +23,6 @@ use super::recovery::is_wake_up_overdue;
 use super::runner::{attempt, own_grain, send};
 use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::shared::activation::Activation;
-use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::struct_grain::shared::run::Run;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::JobPhase;
@@ -39,13 +38,13 @@ const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
 /// What the turns of an activation share with its supervisor.
 ///
 /// Lock order: `runners`, `runs`, the driver, and then the state of a [`Run`].
-pub(crate) struct JobHost<G: GrainState> {
-    pub(super) activation: Arc<Activation<G>>,
+pub(crate) struct JobHost {
+    pub(super) activation: Arc<Activation>,
     pub(super) me: Runner,
     pub(super) settings: Arc<KindSettings>,
     pub(super) runners: Mutex<Runners>,
     /// The attempts that are running.
-    pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run<G>>>>,
+    pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run>>>,
     /// The job that awaits the deletion of the grain.
     pub(super) deleting_job: Mutex<Option<JobId>>,
     /// The jobs that the last turn has left. `None` once the supervisor has ended, since this host may outlive it.
@@ -53,16 +52,16 @@ pub(crate) struct JobHost<G: GrainState> {
     is_supervised: AtomicBool,
 }
 
-struct Supervisor<G: GrainState> {
-    host: Arc<JobHost<G>>,
+struct Supervisor {
+    host: Arc<JobHost>,
     planner: Planner,
     tasks: JoinSet<()>,
     handles: BTreeMap<JobId, AbortHandle>,
     job_of_task: HashMap<tokio::task::Id, JobId>,
 }
 
-impl<G: GrainState> JobHost<G> {
-    pub(crate) fn new(activation: Arc<Activation<G>>, settings: Arc<KindSettings>) -> Arc<Self> {
+impl JobHost {
+    pub(crate) fn new(activation: Arc<Activation>, settings: Arc<KindSettings>) -> Arc<Self> {
         let me = Runner::new(activation.context.cluster.instance().me.id, activation.context.activation.get());
         let runners = Mutex::new(Runners::new(me, wall_clock()));
         Arc::new(Self {
@@ -117,7 +116,7 @@ impl<G: GrainState> JobHost<G> {
     }
 
     fn jobs_of(snapshot: &Snapshot) -> Option<&Jobs> {
-        Current::<G>::of(Some(snapshot)).ok()?.jobs.as_deref()
+        Current::of(Some(snapshot)).ok()?.jobs.as_deref()
     }
 
     async fn phase(&self, reached: JobPhase) {
@@ -127,8 +126,8 @@ impl<G: GrainState> JobHost<G> {
     }
 }
 
-impl<G: GrainState> Supervisor<G> {
-    fn new(host: Arc<JobHost<G>>) -> Self {
+impl Supervisor {
+    fn new(host: Arc<JobHost>) -> Self {
         Self {
             host,
             planner: Planner::default(),
@@ -169,7 +168,7 @@ impl<G: GrainState> Supervisor<G> {
         let mut is_overdue = is_wake_up_overdue(&host.activation).await;
         // An attempt is forgotten only before this wait, so the snapshot has its end.
         while let Some(snapshot) = driver.readable_snapshot().await {
-            let Some(jobs) = JobHost::<G>::jobs_of(&snapshot) else { return };
+            let Some(jobs) = JobHost::jobs_of(&snapshot) else { return };
             let now = wall_clock();
             let plan = self.planner.plan(&lock(&host.runners), jobs, now, &|member| context.cluster.is_alive(member));
 
@@ -189,7 +188,7 @@ impl<G: GrainState> Supervisor<G> {
             let is_known = |latest: &Snapshot| match &timed {
                 // Each turn is an occasion to notice that the wall clock has jumped.
                 Some(planned) => latest == planned,
-                None => JobHost::<G>::jobs_of(latest).is_some_and(|jobs| planner.has_seen(jobs)),
+                None => JobHost::jobs_of(latest).is_some_and(|jobs| planner.has_seen(jobs)),
             };
             tokio::select! {
                 biased;

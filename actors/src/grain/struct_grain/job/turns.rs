@@ -8,17 +8,19 @@ use gristmill_messages::Payload;
 use gristmill_storage::{Sql, StorageError};
 use smol_str::SmolStr;
 
+use super::attempt::journal_is_full;
 use super::divergence::DivergingJob;
-use super::steps::journal_is_full;
 use super::supervisor::JobHost;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
-use crate::grain::struct_grain::shared::definition::{GrainState, View};
+use crate::grain::struct_grain::shared::codec::AnyState;
+use crate::grain::struct_grain::shared::erased::AnyView;
+use crate::grain::struct_grain::shared::run::Updated;
 use crate::grain::struct_grain::shared::state::{Current, Save};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 use crate::telemetry::observer::struct_grain as observer;
 
-impl<G: GrainState> JobHost<G> {
+impl JobHost {
     /// Starts the job of a durable call.
     pub(crate) fn start(self: &Arc<Self>, name: &str) -> Result<Reply, GrainError> {
         let Some(call) = self.activation.driver.running_call(StoredCall::clone) else {
@@ -26,7 +28,7 @@ impl<G: GrainState> JobHost<G> {
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
         let snapshot = self.activation.driver.begin_job_turn();
-        let current = Current::<G>::of(snapshot.as_ref())?;
+        let current = Current::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         self.in_turn(|turn| jobs.start(call, turn))?.map_err(GrainError::internal)?;
         self.end_turn(current.unchanged(), Some(jobs), None);
@@ -41,11 +43,11 @@ impl<G: GrainState> JobHost<G> {
     }
 
     /// Handles the message of a runner, or a wake-up.
-    pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
+    pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &dyn AnyView) -> Result<Reply, GrainError> {
         let mut message: Message = call.decode_unnamed()?;
 
         let snapshot = self.activation.driver.begin_job_turn();
-        let current = Current::<G>::of(snapshot.as_ref())?;
+        let current = Current::of(snapshot.as_ref())?;
 
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         let admission = jobs.admit(&message, self.me);
@@ -63,7 +65,7 @@ impl<G: GrainState> JobHost<G> {
             Some(Request::Update(step)) => {
                 self.act_for(&message.job, current)?;
                 let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
-                updated = Some(self.run_update(&message.job, method, step, &current.state, view)?);
+                updated = Some(self.run_update(&message.job, method, step, &*current.state, view)?);
             }
             Some(_) => {}
         }
@@ -81,7 +83,7 @@ impl<G: GrainState> JobHost<G> {
     }
 
     /// Makes the running turn one that this job has caused.
-    pub(crate) fn act_for(&self, job: &JobId, current: &Current<G>) -> Result<(), GrainError> {
+    pub(crate) fn act_for(&self, job: &JobId, current: &Current) -> Result<(), GrainError> {
         let Some(jobs) = &current.jobs else { return Ok(()) };
         self.in_turn(|turn| jobs.act_for(job, turn))
     }
@@ -112,15 +114,16 @@ impl<G: GrainState> JobHost<G> {
         job: &JobId,
         method: &str,
         step: &mut Step,
-        state: &G,
-        view: &View<G>,
-    ) -> Result<G, GrainError> {
+        state: &AnyState,
+        view: &dyn AnyView,
+    ) -> Result<Arc<AnyState>, GrainError> {
         let undone = || GrainError::internal(format_args!("the update `{}` was undone", step.name));
         let run = lock(&self.runs).get(job).cloned().ok_or_else(undone)?;
         let update = lock(&run.update).take_if(|pending| pending.step == *step).ok_or_else(undone)?;
 
-        let mut state = state.clone();
-        step.value = observer::update(view.identity(), method, &step.name, || (update.apply)(&mut state, &view.0))?;
+        let grain = self.activation.context.identity();
+        let Updated { state, result } = observer::update(grain, method, &step.name, || (update.apply)(state, view))?;
+        step.value = result;
 
         if !run.lock().journal.reserve(step) {
             return Err(journal_is_full());
@@ -131,13 +134,13 @@ impl<G: GrainState> JobHost<G> {
 
     fn end_update(
         self: &Arc<Self>,
-        current: &Current<G>,
-        state: G,
+        current: &Current,
+        state: Arc<AnyState>,
         jobs: Jobs,
-        view: &View<G>,
+        view: &dyn AnyView,
     ) -> Result<(), GrainError> {
         self.activation.driver.turn(|turn| turn.keeps_state = false);
-        let (mut next, save) = current.change_to(state, &view.0.scope)?;
+        let (mut next, save) = current.change_to(state, view.scope())?;
         self.changed(&jobs);
         next.jobs = Some(Arc::new(jobs));
         self.end_change(next, save, true)
@@ -146,7 +149,7 @@ impl<G: GrainState> JobHost<G> {
     /// Ends a turn in which the user's code has run, and may have started or cancelled jobs.
     pub(crate) fn end_change(
         self: &Arc<Self>,
-        next: Current<G>,
+        next: Current,
         save: Option<Save>,
         wakes_jobs: bool,
     ) -> Result<(), GrainError> {
@@ -158,7 +161,7 @@ impl<G: GrainState> JobHost<G> {
         Ok(())
     }
 
-    fn end_turn(self: &Arc<Self>, mut next: Current<G>, changed: Option<Jobs>, save: Option<Save>) {
+    fn end_turn(self: &Arc<Self>, mut next: Current, changed: Option<Jobs>, save: Option<Save>) {
         if let Some(jobs) = changed {
             self.changed(&jobs);
             next.jobs = Some(Arc::new(jobs));

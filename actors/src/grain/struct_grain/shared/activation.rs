@@ -5,16 +5,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use tokio::sync::SetOnce;
 
-use super::definition::{GrainState, View};
+use super::codec::AnyState;
+use super::definition::Method;
+use super::erased::{AnyServices, AnyView, Definition, Invocation};
+use crate::call::Call;
 use crate::grain::GrainContext;
 use crate::persistence::Driver;
 
-pub(crate) struct Activation<G: GrainState> {
+pub(crate) struct Activation {
+    pub(crate) definition: &'static Definition,
     pub(crate) context: GrainContext,
     pub(crate) driver: Arc<Driver>,
-    pub(crate) services: Arc<G::Services>,
+    pub(crate) services: Arc<AnyServices>,
     /// Set when the state is loaded, and the change of `on_activate` is confirmed.
-    pub(crate) view: SetOnce<View<G>>,
+    pub(crate) view: SetOnce<Box<dyn AnyView>>,
     /// A read has arrived since the last sweep.
     pub(crate) was_read: AtomicBool,
     pub(crate) reads_in_flight: AtomicUsize,
@@ -22,9 +26,15 @@ pub(crate) struct Activation<G: GrainState> {
     pub(crate) waking_revision: AtomicU64,
 }
 
-impl<G: GrainState> Activation<G> {
-    pub(crate) fn new(context: GrainContext, driver: Arc<Driver>, services: Arc<G::Services>) -> Self {
+impl Activation {
+    pub(crate) fn new(
+        definition: &'static Definition,
+        context: GrainContext,
+        driver: Arc<Driver>,
+        services: Arc<AnyServices>,
+    ) -> Self {
         Self {
+            definition,
             context,
             driver,
             services,
@@ -33,5 +43,16 @@ impl<G: GrainState> Activation<G> {
             reads_in_flight: AtomicUsize::new(0),
             waking_revision: AtomicU64::new(0),
         }
+    }
+
+    #[inline]
+    pub(crate) fn invocation<'a>(
+        &'a self,
+        method: &Method,
+        call: Call<'a>,
+        state: &'a AnyState,
+        view: &'a dyn AnyView,
+    ) -> Invocation<'a> {
+        Invocation { method: method.id, call, state, view, services: &*self.services }
     }
 }

@@ -9,31 +9,54 @@
 //! No proto3 message begins with `{` or 0. The 0 is written only while there is a prost type, because other JSON,
 //! such as `80`, can be a valid message.
 
-use std::any::type_name;
+use std::any::Any;
 use std::fmt;
 
 use bytes::Bytes;
 use prost::Message;
 
 use crate::call::json::aliases::{self, ErrorOf, Repaired};
-use crate::call::json::{self, Value, is_object, is_same_with_unordered_strings, probe, round_trip, unknown};
+use crate::call::json::{
+    self, AnyValue, Value, ValueType, is_object, is_same_with_unordered_strings, round_trip, unknown,
+};
+use crate::runtime::erased::downcast;
 
 const JSON_FOLLOWS: u8 = 0;
 
 /// Encodes and decodes a `T`. Its functions capture the bounds, which the state of a memory grain does not meet.
 pub struct Codec<T> {
-    to_json: fn(&T) -> Result<Vec<u8>, String>,
+    pub(super) untyped: UntypedCodec,
+    pub(super) as_value: fn(&T) -> &dyn AnyValue,
     from_json: FromJson<T>,
-    error_of: ErrorOf,
-    pub(super) check_round_trip: fn(&T, &T) -> Result<(), String>,
-    pub(super) fields: fn() -> Option<&'static [&'static str]>,
     from_prost: Option<FromProst<T>>,
     to_prost: Option<fn(&T) -> Vec<u8>>,
 }
 
+/// The part of a [`Codec`] that neither takes nor returns a `T`.
+#[derive(Clone, Copy)]
+pub(crate) struct UntypedCodec {
+    pub(super) of: &'static ValueType,
+    error_of: ErrorOf,
+    reads_prost: bool,
+}
+
+/// The state of any struct grain.
+pub(crate) type AnyState = dyn Any + Send + Sync;
+
+/// The [`Codec`] of any state.
+pub(crate) trait AnyCodec: Sync {
+    fn untyped(&self) -> &UntypedCodec;
+    fn as_value<'a>(&self, state: &'a AnyState) -> &'a dyn AnyValue;
+    /// Like [`Codec::encode`]. It passes the decoded value to `inspect`.
+    fn encode(&self, state: &AnyState, json: Bytes, encoding: Encoding, inspect: Inspect<'_>) -> Result<Bytes, String>;
+    fn decode_strictly(&self, stored: &[u8]) -> Result<Box<AnyState>, String>;
+}
+
+pub(crate) type Inspect<'a> = &'a mut dyn FnMut(&AnyState);
+
 /// The form in which a value is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(crate) enum Encoding {
     /// prost with `writes_prost`, and otherwise JSON.
     AsDeclared,
     Json,
@@ -44,11 +67,9 @@ type FromProst<T> = fn(&[u8]) -> Result<T, prost::DecodeError>;
 
 impl<T: Value> Codec<T> {
     pub(crate) const JSON: Self = Self {
-        to_json: json::encode,
+        untyped: UntypedCodec { of: ValueType::of::<T>(), error_of: aliases::error_of::<T>, reads_prost: false },
+        as_value: |value| value,
         from_json: json::decode,
-        error_of: aliases::error_of::<T>,
-        check_round_trip: round_trip::check,
-        fields: probe::fields::<T>,
         from_prost: None,
         to_prost: None,
     };
@@ -58,7 +79,8 @@ impl<T> Codec<T> {
     /// Also decodes the messages that a trait grain has stored.
     #[must_use]
     pub const fn reads_prost<M: Message + Default + Into<T>>(self) -> Self {
-        Self { from_prost: Some(|bytes| M::decode(bytes).map(M::into)), ..self }
+        let untyped = UntypedCodec { reads_prost: true, ..self.untyped };
+        Self { untyped, from_prost: Some(|bytes| M::decode(bytes).map(M::into)), ..self }
     }
 
     /// Also encodes as the trait grain does.
@@ -70,86 +92,175 @@ impl<T> Codec<T> {
         Self { to_prost: Some(|value| T::into(value.clone()).encode_to_vec()), ..self.reads_prost::<M>() }
     }
 
-    pub(super) fn is_prost(&self, stored: &[u8]) -> bool {
-        self.from_prost.is_some() && !is_object(stored) && stored.first() != Some(&JSON_FOLLOWS)
-    }
-
-    pub(super) fn json(&self, value: &T) -> Result<Bytes, String> {
-        let json = (self.to_json)(value).map_err(|error| format!("`{}` has no JSON: {error}", type_name::<T>()))?;
-        Ok(json.into_boxed_slice().into())
-    }
-
     /// Returns the bytes to store for a value with this JSON, and the value that they decode to.
     pub(super) fn encode(&self, value: &T, json: Bytes, encoding: Encoding) -> Result<(Bytes, T), String> {
-        let to_prost = self.to_prost.filter(|_| encoding == Encoding::AsDeclared);
-        let stored = match to_prost {
-            Some(to_prost) => to_prost(value).into(),
-            None if self.is_prost(&json) => [&[JSON_FOLLOWS], &*json].concat().into(),
-            None => json.clone(),
+        let prost = match self.to_prost {
+            Some(to_prost) if encoding == Encoding::AsDeclared => Some(to_prost(value)),
+            _ => None,
         };
-
-        let decoded = self.decode_strictly(&stored).map_err(|error| format!("it would not load again: {error}"))?;
-        if to_prost.is_none() {
-            (self.check_round_trip)(value, &decoded)?;
-        } else if !is_same_with_unordered_strings(&self.json(&decoded)?, &json) {
-            let of = type_name::<T>();
-            return Err(format!(
-                "its prost message loses a part of this `{of}`: use new fields only with `reads_prost`"
-            ));
+        let encoded = self.untyped.encoded(json, prost);
+        match self.decode_strictly(&encoded.stored) {
+            Ok(decoded) => Ok((encoded.checked((self.as_value)(value), (self.as_value)(&decoded))?, decoded)),
+            Err(error) => Err(unloadable(error)),
         }
-        Ok((stored, decoded))
     }
 
-    /// Also accepts what two versions of the type have written together, and then returns how it was repaired.
     pub(super) fn decode(&self, stored: &[u8]) -> Result<(T, Option<Repaired>), String> {
-        let error = match self.decode_strictly(stored) {
-            Ok(value) => return Ok((value, None)),
-            Err(error) => error,
-        };
-        let repaired = self.repair(stored).ok_or(error)?;
-        let value = self.decode_strictly(&[&[JSON_FOLLOWS], repaired.json.as_bytes()].concat())?;
-        Ok((value, Some(repaired)))
+        self.untyped.decode(stored, |stored| self.decode_strictly(stored))
     }
 
-    /// If a field is stored under two names, returns the value as each of the two versions has written it.
-    pub(super) fn decode_versions(&self, stored: &[u8]) -> Vec<T> {
+    fn decode_strictly(&self, stored: &[u8]) -> Result<T, String> {
+        match self.from_prost {
+            Some(from_prost) if self.untyped.is_prost(stored) => {
+                from_prost(stored).map_err(|error| self.untyped.invalid(&error))
+            }
+            _ => (self.from_json)(without_marker(stored)).map_err(|error| self.untyped.invalid_json(stored, error)),
+        }
+    }
+}
+
+impl<T: Any + Send + Sync> AnyCodec for Codec<T> {
+    fn untyped(&self) -> &UntypedCodec {
+        &self.untyped
+    }
+
+    fn as_value<'a>(&self, state: &'a AnyState) -> &'a dyn AnyValue {
+        (self.as_value)(downcast(state))
+    }
+
+    fn encode(&self, state: &AnyState, json: Bytes, encoding: Encoding, inspect: Inspect<'_>) -> Result<Bytes, String> {
+        let (stored, decoded) = self.encode(downcast(state), json, encoding)?;
+        inspect(&decoded);
+        Ok(stored)
+    }
+
+    fn decode_strictly(&self, stored: &[u8]) -> Result<Box<AnyState>, String> {
+        Ok(Box::new(self.decode_strictly(stored)?))
+    }
+}
+
+impl dyn AnyCodec + '_ {
+    pub(super) fn type_name(&self) -> &'static str {
+        (self.untyped().of.name)()
+    }
+
+    pub(super) fn json(&self, state: &AnyState) -> Result<Bytes, String> {
+        json_of(self.as_value(state))
+    }
+
+    pub(super) fn check_round_trip(&self, state: &AnyState, decoded: &AnyState) -> Result<(), String> {
+        round_trip::check(self.as_value(state), self.as_value(decoded))
+    }
+
+    pub(super) fn decode(&self, stored: &[u8]) -> Result<(Box<AnyState>, Option<Repaired>), String> {
+        self.untyped().decode(stored, |stored| self.decode_strictly(stored))
+    }
+
+    /// If a field is stored under two names, returns the state as each of the two versions has written it.
+    pub(super) fn decode_versions(&self, stored: &[u8]) -> Vec<Box<AnyState>> {
         let Ok((_, Some(repaired))) = self.decode(stored) else { return Vec::new() };
-        repaired.versions.iter().filter_map(|json| (self.from_json)(json.as_bytes()).ok()).collect()
+        repaired.versions.iter().filter_map(|json| self.decode_strictly(&with_marker(json.as_bytes())).ok()).collect()
+    }
+}
+
+impl UntypedCodec {
+    pub(super) fn is_prost(&self, stored: &[u8]) -> bool {
+        self.reads_prost && !is_object(stored) && stored.first() != Some(&JSON_FOLLOWS)
     }
 
     /// The JSON from which a value was decoded. `None` for prost.
     pub(super) fn source<'a>(&self, stored: &'a [u8], repaired: Option<&'a Repaired>) -> Option<&'a [u8]> {
         match repaired {
             Some(repaired) => Some(repaired.json.as_bytes()),
-            None => (!self.is_prost(stored)).then(|| stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)),
+            None => (!self.is_prost(stored)).then(|| without_marker(stored)),
         }
     }
 
-    /// Returns the JSON of the value that `json` decodes to.
-    pub(super) fn reencode(&self, json: &[u8]) -> Option<Vec<u8>> {
-        (self.to_json)(&(self.from_json)(json).ok()?).ok()
+    /// Describes the fields and variants that were ignored when `value` was decoded from `json`.
+    pub(super) fn unknown(&self, json: &[u8], value: &dyn AnyValue) -> Vec<String> {
+        unknown::describe(json, &json::encode(value).unwrap_or_default(), &[], &|json| self.of.reencode(json))
     }
 
-    /// Describes the fields and variants that were ignored when `value` was decoded from `json`.
-    pub(super) fn unknown(&self, json: &[u8], value: &T) -> Vec<String> {
-        unknown::describe(json, &(self.to_json)(value).unwrap_or_default(), &[], &|json| self.reencode(json))
+    fn encoded(&self, json: Bytes, prost: Option<Vec<u8>>) -> Encoded {
+        match prost {
+            Some(prost) => Encoded { stored: prost.into(), json_of_prost: Some(json) },
+            None if self.is_prost(&json) => Encoded { stored: with_marker(&json).into(), json_of_prost: None },
+            None => Encoded { stored: json, json_of_prost: None },
+        }
+    }
+
+    /// Also accepts what two versions of the type have written together, and then returns how it was repaired.
+    fn decode<T>(
+        &self,
+        stored: &[u8],
+        decode_strictly: impl Fn(&[u8]) -> Result<T, String>,
+    ) -> Result<(T, Option<Repaired>), String> {
+        let error = match decode_strictly(stored) {
+            Ok(value) => return Ok((value, None)),
+            Err(error) => error,
+        };
+        let repaired = self.repair(stored).ok_or(error)?;
+        let value = decode_strictly(&with_marker(repaired.json.as_bytes()))?;
+        Ok((value, Some(repaired)))
     }
 
     fn repair(&self, stored: &[u8]) -> Option<Repaired> {
-        aliases::repair(self.source(stored, None)?, self.error_of, &|json| self.reencode(json))
+        aliases::repair(self.source(stored, None)?, self.error_of, &|json| self.of.reencode(json))
     }
 
-    fn decode_strictly(&self, stored: &[u8]) -> Result<T, String> {
-        let decoded = match self.from_prost.filter(|_| self.is_prost(stored)) {
-            Some(from_prost) => from_prost(stored).map_err(|error| error.to_string()),
-            None => (self.from_json)(stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)).map_err(|error| {
-                let is_json = error.is_data() && str::from_utf8(stored).is_ok();
-                let hint = if is_json { "" } else { "; if a trait grain has stored it, use `reads_prost`" };
-                json::describe(&error) + hint
-            }),
-        };
-        decoded.map_err(|error| format!("cannot decode `{}`: {error}", type_name::<T>()))
+    #[cold]
+    fn invalid_json(&self, stored: &[u8], error: serde_json::Error) -> String {
+        let is_json = error.is_data() && str::from_utf8(stored).is_ok();
+        let hint = if is_json { "" } else { "; if a trait grain has stored it, use `reads_prost`" };
+        self.invalid(&(json::describe(&error) + hint))
     }
+
+    #[cold]
+    fn invalid(&self, error: &dyn fmt::Display) -> String {
+        format!("cannot decode `{}`: {error}", (self.of.name)())
+    }
+}
+
+/// Bytes that may be stored once they are known to decode to their value.
+struct Encoded {
+    stored: Bytes,
+    /// The JSON of the value, if the bytes are a prost message.
+    json_of_prost: Option<Bytes>,
+}
+
+impl Encoded {
+    fn checked(self, value: &dyn AnyValue, decoded: &dyn AnyValue) -> Result<Bytes, String> {
+        match self.json_of_prost {
+            None => round_trip::check(value, decoded)?,
+            Some(json) if is_same_with_unordered_strings(&json_of(decoded)?, &json) => {}
+            Some(_) => {
+                let of = (value.value_type().name)();
+                return Err(format!(
+                    "its prost message loses a part of this `{of}`: use new fields only with `reads_prost`"
+                ));
+            }
+        }
+        Ok(self.stored)
+    }
+}
+
+pub(super) fn json_of(value: &dyn AnyValue) -> Result<Bytes, String> {
+    let json =
+        json::encode(value).map_err(|error| format!("`{}` has no JSON: {error}", (value.value_type().name)()))?;
+    Ok(json.into_boxed_slice().into())
+}
+
+fn with_marker(json: &[u8]) -> Vec<u8> {
+    [&[JSON_FOLLOWS], json].concat()
+}
+
+fn without_marker(stored: &[u8]) -> &[u8] {
+    stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)
+}
+
+#[cold]
+fn unloadable(error: String) -> String {
+    format!("it would not load again: {error}")
 }
 
 impl<T> Clone for Codec<T> {

@@ -1,21 +1,21 @@
 //! The collections of a struct grain.
 
-use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::RangeBounds;
+use std::ops::{Range, RangeBounds};
 
 use bytes::Bytes;
-use gristmill_core::transaction::keys;
-use gristmill_storage::{Order, RowChange};
+use gristmill_core::transaction::{Rows, keys};
+use gristmill_storage::{Order, RowChange, StorageError};
 use prost::Message;
 
-use super::codec::{Codec, Encoding};
+use super::codec::{Codec, Encoding, UntypedCodec, json_of};
 use super::definition::{GrainState, View};
 use super::losses;
 use crate::call::GrainError;
 use crate::call::call_error::CallError;
-use crate::call::json::Value;
+use crate::call::json::aliases::Repaired;
+use crate::call::json::{AnyValue, Value};
 use crate::call::storage_error::{changed_nothing, read_error};
 use crate::grain::durable::rows::{change_row, decode_key, is_collection_name};
 use crate::grain::durable::turn::{Scope, Turn};
@@ -124,7 +124,8 @@ impl<K: Key, V> Collection<K, V> {
     /// Inserts a row, replacing any row with this key. The turn fails if the key is longer than about 1,000 bytes, or
     /// if the value would not load again.
     pub fn insert<G: GrainState>(&self, turn: &Turn<G>, key: &K, value: &V) {
-        let encoded = self.codec.json(value).and_then(|json| self.codec.encode(value, json, Encoding::AsDeclared));
+        let encoded =
+            json_of((self.codec.as_value)(value)).and_then(|json| self.codec.encode(value, json, Encoding::AsDeclared));
         let not_saved = |error| GrainError::internal(format!("a row of `{}` was not saved: {error}", self.name));
         self.change(turn, key, encoded.map(|(stored, _)| RowChange::Set(stored)).map_err(not_saved));
     }
@@ -168,17 +169,8 @@ impl<K: Key, V> Collection<K, V> {
         self.read(context.__source(), keys, Order::Descending, limit).await
     }
 
-    fn prefix(&self, source: &RowSource<'_>) -> Result<Bytes, GrainError> {
-        // Rows need a record, whose version fences stale activations.
-        if !source.is_persistent {
-            let problem = format!("a grain with #[grain(memory)] cannot use the collection `{}`", self.name);
-            return Err(GrainError::internal(problem));
-        }
-        Ok(keys::collection(source.scope.driver.grain(), self.name))
-    }
-
     fn change<G: GrainState>(&self, turn: &Turn<G>, key: &K, change: Result<RowChange, GrainError>) {
-        let prefix = self.prefix(&turn.__source());
+        let prefix = turn.__source().prefix(self.name);
         let change = prefix.as_ref().map_err(Clone::clone).and_then(|prefix| Ok((prefix, change?)));
         change_row(turn, change, key);
     }
@@ -190,37 +182,63 @@ impl<K: Key, V> Collection<K, V> {
         order: Order,
         limit: usize,
     ) -> Result<Vec<(K, V)>, CallError> {
-        let prefix = self.prefix(&source)?;
-        let driver = &source.scope.driver;
+        let prefix = source.prefix(self.name)?;
         let keys = span(&prefix, &keys, bytes_of);
-        let rows = if source.is_turn {
+        let rows = source.scan(keys, order, limit).await?;
+        let mut decoded = Vec::with_capacity(rows.len());
+        for (key, stored) in rows {
+            decoded.push((decode_key(&prefix, &key)?, self.decode(&source, &stored)?));
+        }
+        Ok(decoded)
+    }
+
+    fn decode(&self, source: &RowSource<'_>, stored: &[u8]) -> Result<V, CallError> {
+        let malformed = |error| CallError::failed(format_args!("stored row of `{}`: {error}", self.name));
+        let (value, repaired) = self.codec.decode(stored).map_err(malformed)?;
+        source.report_losses(self.name, &self.codec.untyped, stored, (self.codec.as_value)(&value), repaired);
+        Ok(value)
+    }
+}
+
+impl RowSource<'_> {
+    fn prefix(&self, collection: &str) -> Result<Bytes, GrainError> {
+        // Rows need a record, whose version fences stale activations.
+        if !self.is_persistent {
+            let problem = format!("a grain with #[grain(memory)] cannot use the collection `{collection}`");
+            return Err(GrainError::internal(problem));
+        }
+        Ok(keys::collection(self.scope.driver.grain(), collection))
+    }
+
+    async fn scan(&self, keys: Range<Bytes>, order: Order, limit: usize) -> Result<Rows, StorageError> {
+        let driver = &self.scope.driver;
+        if self.is_turn {
             driver.read_collection(keys, order, limit).await.map_err(read_error)
         } else {
             // A read can be repeated, so its caller retries.
             driver.storage().scan(&keys.start..&keys.end, order, limit).await.map_err(changed_nothing)
-        };
-
-        let malformed = |error| CallError::failed(format_args!("stored row of `{}`: {error}", self.name));
-        let decode = |(key, value): (Bytes, Bytes)| {
-            Ok((decode_key(&prefix, &key)?, self.decode(&source, &value).map_err(malformed)?))
-        };
-        rows?.into_iter().map(decode).collect()
+        }
     }
 
-    fn decode(&self, source: &RowSource<'_>, stored: &[u8]) -> Result<V, String> {
-        let (value, repaired) = self.codec.decode(stored)?;
-        let of = type_name::<V>();
+    fn report_losses(
+        &self,
+        collection: &str,
+        codec: &UntypedCodec,
+        stored: &[u8],
+        value: &dyn AnyValue,
+        repaired: Option<Repaired>,
+    ) {
+        let of = (codec.of.name)();
         // An insert does not read the row that it replaces, so only this can tell what a turn may write back.
-        if source.is_turn
-            && let Some(json) = self.codec.source(stored, repaired.as_ref())
+        if self.is_turn
+            && let Some(json) = codec.source(stored, repaired.as_ref())
         {
-            let subject = format_args!("if it is inserted again, a row `{of}` of `{}`", self.name);
-            losses::report_unknown(source.scope, subject, self.codec.unknown(json, &value));
+            let subject = format_args!("if it is inserted again, a row `{of}` of `{collection}`");
+            losses::report_unknown(self.scope, subject, codec.unknown(json, value));
         }
         if let Some(repaired) = repaired {
-            losses::report_conflicts(source.scope, format_args!("a row `{of}` of `{}`", self.name), repaired.conflicts);
+            losses::report_conflicts(self.scope, format_args!("a row `{of}` of `{collection}`"), repaired.conflicts);
         }
-        Ok(value)
     }
 }
 

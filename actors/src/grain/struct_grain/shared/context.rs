@@ -1,45 +1,36 @@
 //! The contexts of a struct grain's methods: [`View`], and the additional methods of its [`Turn`].
 
-use std::any::{Any, type_name};
+use std::any::Any;
 use std::fmt;
 use std::future::pending;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures_util::Stream;
 use futures_util::stream::unfold;
+use futures_util::{Stream, StreamExt as _};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Sql, SqlRow};
 use tokio::time::{Instant, sleep_until};
 
+use super::codec::AnyState;
 use super::definition::{GrainState, View};
 use super::state::Current;
 use crate::call::call_error::CallError;
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::storage_error::changed_nothing;
-use crate::call::{ErrorCode, GrainError, Running, json};
-use crate::grain::GrainContext;
-use crate::grain::durable::turn::{Named, Scope, Turn};
+use crate::call::{Running, json};
+use crate::grain::durable::turn::{Named, Turn};
 use crate::grain::intercept::IncomingCall;
 use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::request::GrainClient;
+use crate::runtime::erased::{downcast, wrong_type};
 
 /// How often a waiting method checks whether its caller has gone. A remote cancellation wakes no task.
 const CANCELLATION_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<G: GrainState> View<G> {
-    /// Creates the view of an activation, and with it the turn that all its changes share.
-    pub(crate) fn new(context: &GrainContext, driver: &Arc<Driver>) -> Result<Self, GrainError> {
-        let text = &context.identity.identity;
-        let name = json::name_from_text::<G::Name>(text).ok_or_else(|| {
-            let problem =
-                format!("the name {text:?} is not a valid `{}`: call through the client", type_name::<G::Name>());
-            GrainError::new(ErrorCode::InvalidArgument, problem)
-        })?;
-        Ok(Self(Turn::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, name)))
-    }
-
     /// The name of this grain within its kind.
     #[must_use]
     pub fn name(&self) -> &G::Name {
@@ -65,16 +56,10 @@ impl<G: GrainState> View<G> {
     /// `#[serde(skip)]` need no commit of their own, and are lost with the activation.
     #[doc(alias("watch", "subscribe"))]
     pub fn changes(&self) -> impl Stream<Item = Arc<G>> + Send + Unpin + use<G> {
-        let next = |(driver, last): (Arc<Driver>, Option<u64>)| async move {
-            let snapshot = match last {
-                None => Box::pin(driver.readable_snapshot()).await,
-                Some(revision) => Current::<G>::after(&driver, revision).await,
-            };
-            // Ending would tell the reader that the stream is complete.
-            let Ok(current) = Current::<G>::of(snapshot.as_ref()) else { return pending().await };
-            Some((Arc::clone(&current.state), (driver, Some(current.revision))))
-        };
-        Box::pin(unfold((Arc::clone(&self.0.scope.driver), None), next))
+        states(&self.0.scope.driver).map(|state| {
+            let Ok(state) = state.downcast() else { wrong_type() };
+            state
+        })
     }
 
     /// Runs a read-only SQL query on your own tables.
@@ -156,6 +141,20 @@ impl<G: GrainState> Turn<G> {
     }
 }
 
+#[inline(never)]
+fn states(driver: &Arc<Driver>) -> Pin<Box<dyn Stream<Item = Arc<AnyState>> + Send + Sync>> {
+    let next = |(driver, last): (Arc<Driver>, Option<u64>)| async move {
+        let snapshot = match last {
+            None => Box::pin(driver.readable_snapshot()).await,
+            Some(revision) => Current::after(&driver, revision).await,
+        };
+        // Ending would tell the reader that the stream is complete.
+        let Ok(current) = Current::of(snapshot.as_ref()) else { return pending().await };
+        Some((Arc::clone(&current.state), (driver, Some(current.revision))))
+    };
+    Box::pin(unfold((Arc::clone(driver), None), next))
+}
+
 /// Completes when the deadline has passed or the caller has gone.
 pub(crate) async fn abandoned(deadline: Instant, is_gone: impl Fn() -> bool) {
     while !is_gone() && Instant::now() < deadline {
@@ -167,8 +166,7 @@ pub(crate) async fn abandoned(deadline: Instant, is_gone: impl Fn() -> bool) {
 impl<G: GrainState> Named for G {
     type Name = G::Name;
 
-    #[expect(clippy::expect_used, reason = "only `View::new` creates the turn of a struct grain")]
     fn select<'a>(_: &'a str, parsed: &'a dyn Any) -> &'a G::Name {
-        parsed.downcast_ref().expect("the turn has the name type of its grain")
+        downcast(parsed)
     }
 }

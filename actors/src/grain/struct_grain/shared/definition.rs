@@ -5,9 +5,7 @@ use std::future::ready;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use gristmill_storage::Reminder;
-
-use super::codec::Codec;
+use super::codec::{AnyCodec, Codec};
 use super::run::Run;
 use crate::call::json::{self, Value};
 use crate::call::{Call, Envelope, GrainError, Reply};
@@ -170,31 +168,6 @@ pub enum Shape {
 }
 
 impl Method {
-    /// Whether the grain has a job. Call it in a `const` block.
-    pub(crate) const fn has_jobs<G: GrainState>() -> bool {
-        let mut methods = G::__METHODS;
-        while let [method, rest @ ..] = methods {
-            if matches!(method.shape, Shape::Job) {
-                return true;
-            }
-            methods = rest;
-        }
-        false
-    }
-
-    /// Whether the grain has a write-behind method. Call it in a `const` block.
-    pub(crate) const fn has_write_behind<G: GrainState>() -> bool {
-        let mut methods = G::__METHODS;
-        while let [method, rest @ ..] = methods {
-            if method.is_write_behind {
-                return true;
-            }
-            methods = rest;
-        }
-        matches!(G::__ON_ACTIVATE, Some(hook) if hook.is_write_behind)
-            || matches!(G::__ON_DEACTIVATE, Some(hook) if hook.is_write_behind)
-    }
-
     /// Denies the call of another caller if only the grain itself may call this method.
     #[inline]
     pub(crate) fn check_caller(&self, is_own: impl FnOnce() -> bool) -> Result<(), GrainError> {
@@ -203,19 +176,6 @@ impl Method {
         }
         Err(GrainError::permission_denied(format!("only the grain itself may call `{}`, through `me()`", self.name))
             .into_denial())
-    }
-
-    /// Returns the method that handles a message.
-    pub(crate) fn find<G: GrainState>(envelope: &Envelope) -> Option<&'static Self> {
-        let named = || G::__METHODS.iter().filter(|method| method.name == &*envelope.message);
-        let is_json = json::is_object(&envelope.data);
-        // Other prost messages need a method of their own: they have arguments, or their caller would decode the JSON
-        // reply as prost, possibly to a wrong value.
-        let takes_no_message = |method: &&Self| {
-            let is_timed = envelope.data.decode().is_ok_and(|reminder: Reminder| reminder.method == method.name);
-            is_timed || envelope.data.is_empty() && !method.has_arguments && !has_waiting_caller(envelope)
-        };
-        named().find(|method| method.is_prost != is_json).or_else(|| named().find(takes_no_message))
     }
 }
 
@@ -235,25 +195,23 @@ impl DeclaredIndex {
         Self(AnyIndex::with_decoder(
             G::Client::KIND,
             index,
-            |data| decode::<G>(&data),
-            |data| decode_versions::<G>(&data),
+            |data| decode(&G::__FORMAT?.codec, &data),
+            |data| G::__FORMAT.map_or_else(Vec::new, |format| decode_versions(&format.codec, &data)),
         ))
     }
 }
 
 /// Decoding runs the user's code, whose panic would otherwise stop the index builder, and with it the node.
-fn decode<G: GrainState>(data: &[u8]) -> Option<Box<dyn Any>> {
-    let codec = G::__FORMAT?.codec;
+fn decode(codec: &dyn AnyCodec, data: &[u8]) -> Option<Box<dyn Any>> {
     let decoded = catch_unwind(AssertUnwindSafe(|| codec.decode(data))).ok()?;
     let (state, _) = decoded.ok()?;
-    Some(Box::new(state))
+    Some(state)
 }
 
-/// Like [`decode`], for [`Codec::decode_versions`].
-fn decode_versions<G: GrainState>(data: &[u8]) -> Vec<Box<dyn Any>> {
-    let Some(Format { codec, .. }) = G::__FORMAT else { return Vec::new() };
+/// Like [`decode`], for the states that two versions of the program see in one record.
+fn decode_versions(codec: &dyn AnyCodec, data: &[u8]) -> Vec<Box<dyn Any>> {
     let states = catch_unwind(AssertUnwindSafe(|| codec.decode_versions(data))).unwrap_or_default();
-    states.into_iter().map(|state| Box::new(state) as Box<dyn Any>).collect()
+    states.into_iter().map(|state| state as Box<dyn Any>).collect()
 }
 
 /// The context of a read: a method with `&self` takes it as `&View<Self>`.
@@ -303,7 +261,7 @@ pub struct View<G>(pub(crate) Turn<G>);
 #[doc(alias("workflow", "durable execution", "saga"))]
 pub struct Job<G> {
     pub(crate) view: View<G>,
-    pub(crate) run: Arc<Run<G>>,
+    pub(crate) run: Arc<Run>,
     pub(crate) method: &'static str,
     /// The time for which its call was scheduled; 0 if it was not.
     pub(crate) due: u64,

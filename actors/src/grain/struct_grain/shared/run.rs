@@ -1,23 +1,25 @@
 //! One attempt of a job, as its function, its runner, its supervisor and the turns of its grain share it.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::task::{Wake as _, Waker};
+use std::task::{Context, Wake as _, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::{
     Divergence, Failures, JobId, Journal, Position, Request, Runner, Step, StepKind,
 };
+use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
+use super::codec::AnyState;
 use super::unrecorded::UnrecordedSteps;
 use super::waker::FlagWaker;
 use crate::call::GrainError;
-use crate::grain::durable::turn::Turn;
 use crate::grain::settings::KindSettings;
 use crate::node::Permit;
 use crate::runtime::sync::lock;
@@ -26,10 +28,17 @@ use crate::telemetry::statistics::Registration;
 /// How long an attempt waits for a sign that its function still polls a step.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The closure of an update. It returns its encoded result.
-pub(crate) type Update<G> = Box<dyn FnOnce(&mut G, &Turn<G>) -> Result<Bytes, GrainError> + Send>;
+/// The closure of an update. It takes the state and the view of its grain.
+pub(crate) type Update = Box<dyn FnOnce(&dyn Any, &dyn Any) -> Result<Updated, GrainError> + Send>;
 
-pub(crate) struct Run<G> {
+pub(crate) struct Updated {
+    /// The changed clone.
+    pub(crate) state: Arc<AnyState>,
+    /// The encoded result of the closure.
+    pub(crate) result: Bytes,
+}
+
+pub(crate) struct Run {
     pub(crate) id: JobId,
     pub(crate) me: Runner,
     pub(crate) settings: Arc<KindSettings>,
@@ -40,9 +49,9 @@ pub(crate) struct Run<G> {
     state: Mutex<RunState>,
     /// Each running step has at most one request. The runner sends them, so that a step which is dropped or no longer
     /// polled cannot leave the position in doubt.
-    requests: mpsc::UnboundedSender<QueuedRequest<G>>,
+    requests: mpsc::UnboundedSender<QueuedRequest>,
     /// The update that is being sent, until its turn takes it. A delayed copy of an earlier one must not take it.
-    pub(crate) update: Mutex<Option<PendingUpdate<G>>>,
+    pub(crate) update: Mutex<Option<PendingUpdate>>,
     /// The result of that closure.
     pub(crate) updated: Mutex<Bytes>,
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).
@@ -104,31 +113,31 @@ pub(crate) enum Milestone {
 }
 
 /// A request that waits for the runner.
-pub(crate) struct QueuedRequest<G> {
+pub(crate) struct QueuedRequest {
     pub(crate) request: Request,
-    pub(crate) update: Option<Update<G>>,
+    pub(crate) update: Option<Update>,
     /// Receives the result of an update, or is dropped if the attempt halts.
     pub(crate) done: oneshot::Sender<Bytes>,
 }
 
 /// An update that waits for its turn.
-pub(crate) struct PendingUpdate<G> {
+pub(crate) struct PendingUpdate {
     pub(crate) step: Step,
-    pub(crate) apply: Update<G>,
+    pub(crate) apply: Update,
 }
 
 /// Counts a running step, for which a halted attempt waits.
-pub(crate) struct Busy<'a, G>(&'a Run<G>);
+pub(crate) struct Busy<'a>(&'a Run);
 
 /// Reserves the name of a step until the step returns.
-pub(crate) struct Named<'a, G> {
-    run: &'a Run<G>,
+pub(crate) struct Named<'a> {
+    run: &'a Run,
     name: &'a str,
 }
 
 /// Counts a wait.
-pub(crate) struct Waiting<'a, G> {
-    run: &'a Run<G>,
+pub(crate) struct Waiting<'a> {
+    run: &'a Run,
     wait: Wait,
 }
 
@@ -142,13 +151,13 @@ impl Wait {
     }
 }
 
-impl<G> Run<G> {
+impl Run {
     pub(crate) fn new(
         id: JobId,
         me: Runner,
         position: Position,
         settings: Arc<KindSettings>,
-    ) -> (Self, mpsc::UnboundedReceiver<QueuedRequest<G>>) {
+    ) -> (Self, mpsc::UnboundedReceiver<QueuedRequest>) {
         let (requests, queue) = mpsc::unbounded_channel();
         let run = Self {
             id,
@@ -174,7 +183,7 @@ impl<G> Run<G> {
     }
 
     /// Numbers the next step with this name. Returns `None` while another one has the name.
-    pub(crate) fn next<'a>(&'a self, name: &'a str, kind: StepKind) -> Option<(Step, Named<'a, G>)> {
+    pub(crate) fn next<'a>(&'a self, name: &'a str, kind: StepKind) -> Option<(Step, Named<'a>)> {
         let mut state = self.lock();
         let step = state.journal.open(name, kind)?;
         if let Some(registration) = &mut state.between_steps {
@@ -184,7 +193,7 @@ impl<G> Run<G> {
     }
 
     /// Begins a step, unless the attempt has halted.
-    pub(crate) fn enter(&self) -> Option<Busy<'_, G>> {
+    pub(crate) fn enter(&self) -> Option<Busy<'_>> {
         let mut state = self.lock();
         if self.is_halted() {
             return None;
@@ -194,7 +203,7 @@ impl<G> Run<G> {
         Some(Busy(self))
     }
 
-    pub(crate) fn wait(&self, wait: Wait) -> Waiting<'_, G> {
+    pub(crate) fn wait(&self, wait: Wait) -> Waiting<'_> {
         let mut state = self.lock();
         state.waits.push(wait);
         state.idle = None;
@@ -202,12 +211,12 @@ impl<G> Run<G> {
     }
 
     /// Has the runner send a request. Returns `None` if it was not accepted, in which case the attempt has halted.
-    pub(crate) async fn request(&self, request: Request, update: Option<Update<G>>) -> Option<Bytes> {
+    pub(crate) async fn request(&self, request: Request, update: Option<Update>) -> Option<Bytes> {
         self.enqueue(request, update).await.ok()
     }
 
     /// Like [`request`](Self::request), but the caller need not wait.
-    pub(crate) fn enqueue(&self, request: Request, update: Option<Update<G>>) -> oneshot::Receiver<Bytes> {
+    pub(crate) fn enqueue(&self, request: Request, update: Option<Update>) -> oneshot::Receiver<Bytes> {
         let (done, accepted) = oneshot::channel();
         self.lock().requests += 1;
         // If the runner has ended, this drops `done`.
@@ -285,17 +294,25 @@ impl<G> Run<G> {
         let mut work = pin!(work);
         let mut probed = pin!(self.probe.notified());
         poll_fn(|cx| {
-            while probed.as_mut().poll(cx).is_ready() {
-                probed.set(self.probe.notified());
-            }
-            self.lock().is_working = true;
+            self.begin_poll(probed.as_mut(), cx);
             let polled = work.as_mut().poll(cx);
-            let mut state = self.lock();
-            state.is_working = false;
-            state.has_worked = true;
+            self.end_poll();
             polled
         })
         .await
+    }
+
+    fn begin_poll<'a>(&'a self, mut probed: Pin<&mut Notified<'a>>, cx: &mut Context<'_>) {
+        while probed.as_mut().poll(cx).is_ready() {
+            probed.set(self.probe.notified());
+        }
+        self.lock().is_working = true;
+    }
+
+    fn end_poll(&self) {
+        let mut state = self.lock();
+        state.is_working = false;
+        state.has_worked = true;
     }
 
     /// Returns `true` if the caller is part of the work of a step. A halt then does not wait for running steps.
@@ -337,13 +354,13 @@ pub(crate) fn ending(error: &GrainError) -> Request {
     if error.is_final() { Request::Rejected(error.to_string()) } else { Request::Failed(error.to_string()) }
 }
 
-impl<G> Drop for Busy<'_, G> {
+impl Drop for Busy<'_> {
     fn drop(&mut self) {
         self.0.lock().busy -= 1;
     }
 }
 
-impl<G> Drop for Named<'_, G> {
+impl Drop for Named<'_> {
     fn drop(&mut self) {
         let mut state = self.run.lock();
         state.parked.remove(self.name);
@@ -360,7 +377,7 @@ impl<G> Drop for Named<'_, G> {
     }
 }
 
-impl<G> Drop for Waiting<'_, G> {
+impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let waits = &mut self.run.lock().waits;
         if let Some(index) = waits.iter().position(|wait| *wait == self.wait) {

@@ -1,6 +1,5 @@
 //! Loads the state of a struct grain, and decides what a change has to store.
 
-use std::any::type_name;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,8 +11,8 @@ use gristmill_core::transaction::{NewData, Snapshot};
 use gristmill_storage::internal::{has_state, state_too_large};
 use gristmill_storage::{Record, RowChange, StorageError};
 
-use super::codec::{Codec, Encoding};
-use super::definition::{Format, GrainState, Method};
+use super::codec::{AnyCodec, AnyState, Encoding, Inspect};
+use super::erased::{AnyFormat, Definition};
 use super::losses;
 use crate::call::GrainError;
 use crate::call::json::aliases::Repaired;
@@ -29,17 +28,18 @@ use crate::runtime::sync::lock;
 
 /// The contents of a [`Snapshot`]. The machine drops snapshots while it handles an input, which a panic in the user's
 /// destructor must not interrupt.
-struct Contained<G>(Option<Current<G>>);
+struct Contained(Option<Current>);
 
-impl<G> Drop for Contained<G> {
+impl Drop for Contained {
     fn drop(&mut self) {
         drop(catch_unwind(AssertUnwindSafe(|| self.0 = None)));
     }
 }
 
 /// A state, and what is known about its record.
-pub(crate) struct Current<G> {
-    pub(crate) state: Arc<G>,
+pub(crate) struct Current {
+    definition: &'static Definition,
+    pub(crate) state: Arc<AnyState>,
     /// The number of changes in this activation.
     pub(crate) revision: u64,
     /// `None` if the kind has no jobs.
@@ -69,10 +69,10 @@ struct Stored {
 /// A new record, and the changes of its index entries.
 pub(crate) type Save = (NewData, Vec<(Bytes, RowChange)>);
 
-impl<G: GrainState> Current<G> {
+impl Current {
     /// Returns the state of a snapshot that the machine has provided.
     pub(crate) fn of(snapshot: Option<&Snapshot>) -> Result<&Self, GrainError> {
-        let current = snapshot.and_then(Snapshot::get).and_then(|contained: &Contained<G>| contained.0.as_ref());
+        let current = snapshot.and_then(Snapshot::get).and_then(|contained: &Contained| contained.0.as_ref());
         current.ok_or_else(|| StorageError::StaleWriter.into())
     }
 
@@ -91,21 +91,24 @@ impl<G: GrainState> Current<G> {
         Self { state: Arc::clone(&self.state), jobs: self.jobs.clone(), stored: self.stored.clone(), ..*self }
     }
 
-    pub(crate) async fn load(scope: &Scope) -> Result<Self, GrainError> {
-        let (state, stored) = Self::load_state(scope).await?;
+    pub(crate) async fn load(definition: &'static Definition, scope: &Scope) -> Result<Self, GrainError> {
+        let (state, stored) = Self::load_state(definition, scope).await?;
         let mut jobs = None;
-        if const { Method::has_jobs::<G>() } {
+        if definition.has_jobs() {
             let grain = scope.driver.grain();
             let (range, limit) = Jobs::rows(grain);
             let rows = scope.driver.storage().first_rows(range, limit).await.map_err(changed_nothing)?;
             jobs = Some(Arc::new(Jobs::load(grain, rows).map_err(GrainError::internal)?));
         }
-        Ok(Self { state: Arc::new(state), revision: 0, jobs, stored })
+        Ok(Self { definition, state, revision: 0, jobs, stored })
     }
 
-    async fn load_state(scope: &Scope) -> Result<(G, Option<Arc<Stored>>), GrainError> {
-        let Some(Format { codec, schema, reads_schema }) = G::__FORMAT else {
-            return Ok((G::default(), None));
+    async fn load_state(
+        definition: &Definition,
+        scope: &Scope,
+    ) -> Result<(Arc<AnyState>, Option<Arc<Stored>>), GrainError> {
+        let Some(AnyFormat { codec, schema, reads_schema }) = definition.format else {
+            return Ok(((definition.default_state)(), None));
         };
         let node = scope.context.cluster.instance();
         let driver = &scope.driver;
@@ -114,50 +117,52 @@ impl<G: GrainState> Current<G> {
 
         let mut stored = Stored::empty(schema, node.config.max_state_size);
         let Some(record) = record else {
-            let state = G::default();
+            let state = (definition.default_state)();
             // A unit struct has nothing to store, and a later version with fields could not load `null`. A raised
             // schema has to be stored all the same, because it protects the rows.
-            stored.json = codec.json(&state).ok().filter(|json| json == "null" && schema == 1).unwrap_or_default();
+            stored.json = codec.json(&*state).ok().filter(|json| json == "null" && schema == 1).unwrap_or_default();
             return Ok((state, Some(Arc::new(stored))));
         };
 
         check_schema(record.schema, reads_schema, &driver.grain().kind)?;
         let (state, repaired) =
             codec.decode(&record.data).map_err(|error| GrainError::internal(format!("stored state: {error}")))?;
-        stored.compare_with(&record, codec, &state, repaired.as_ref());
-        stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &state);
+        stored.compare_with(&record, codec, &*state, repaired.as_ref());
+        stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &*state);
         if let Some(repaired) = repaired {
             stored.mark_entries_uncertain(&record, scope);
-            losses::report_conflicts(scope, format_args!("a state `{}`", type_name::<G>()), repaired.conflicts);
+            losses::report_conflicts(scope, format_args!("a state `{}`", codec.type_name()), repaired.conflicts);
         }
-        Ok((state, Some(Arc::new(stored))))
+        Ok((state.into(), Some(Arc::new(stored))))
     }
 
     /// Whether the grain is stored, and `state` differs from this one only in fields that are not.
-    pub(crate) fn has_same_stored_fields(&self, state: &G) -> bool {
-        let Some(Format { codec, .. }) = G::__FORMAT else { return false };
-        codec.json(state).is_ok_and(|json| codec.json(&self.state) == Ok(json))
-            && (codec.check_round_trip)(state, &self.state).is_ok()
+    pub(crate) fn has_same_stored_fields(&self, state: &AnyState) -> bool {
+        let Some(AnyFormat { codec, .. }) = self.definition.format else { return false };
+        codec.json(state).is_ok_and(|json| codec.json(&*self.state) == Ok(json))
+            && codec.check_round_trip(state, &*self.state).is_ok()
     }
 
     /// Whether neither this state nor `state` has JSON, which only a write-behind change can bring about.
-    pub(crate) fn stays_invalid(&self, state: &G) -> bool {
-        G::__FORMAT.is_some_and(|Format { codec, .. }| codec.json(&self.state).is_err() && codec.json(state).is_err())
+    pub(crate) fn stays_invalid(&self, state: &AnyState) -> bool {
+        self.definition
+            .format
+            .is_some_and(|AnyFormat { codec, .. }| codec.json(&*self.state).is_err() && codec.json(state).is_err())
     }
 
     /// The successor after a change that is written behind, or has nothing to store.
-    pub(crate) fn unsaved(&self, state: G) -> Self {
+    pub(crate) fn unsaved(&self, state: Arc<AnyState>) -> Self {
         self.successor(state, self.stored.clone())
     }
 
     /// Returns the successor with a changed state, and what to save for it, if anything.
-    pub(crate) fn change_to(&self, state: G, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
-        let (Some(Format { codec, .. }), Some(mut old)) = (G::__FORMAT, self.stored.as_ref()) else {
+    pub(crate) fn change_to(&self, state: Arc<AnyState>, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
+        let (Some(AnyFormat { codec, .. }), Some(mut old)) = (self.definition.format, self.stored.as_ref()) else {
             return Ok((self.successor(state, None), None));
         };
         let flushed;
         let mut is_stored = true;
-        if const { Method::has_write_behind::<G>() } {
+        if self.definition.has_write_behind {
             if scope.driver.turn_commits() {
                 scope.driver.check_backend()?;
             }
@@ -168,23 +173,25 @@ impl<G: GrainState> Current<G> {
             old = &flushed;
         }
 
-        let json = codec.json(&state).map_err(not_saved)?;
+        let json = codec.json(&*state).map_err(not_saved)?;
         // Two variants of an untagged enum may have the same JSON.
-        if is_stored && json == old.json && (codec.check_round_trip)(&state, &self.state).is_ok() {
+        if is_stored && json == old.json && codec.check_round_trip(&*state, &*self.state).is_ok() {
             return Ok((self.successor(state, Some(Arc::clone(old))), None));
         }
-        if const { Method::has_write_behind::<G>() } {
+        if self.definition.has_write_behind {
             scope.driver.check_backend()?;
         }
-        let (stored, save) = old.replace_by(codec, &state, json, scope)?;
+        let (stored, save) = old.replace_by(codec, &*state, json, scope)?;
         Ok((self.successor(state, Some(stored)), Some(save)))
     }
 
     /// Returns what a flush has to save, if anything. Later saves are relative to it.
     pub(crate) fn take_unsaved(&self, scope: &Scope) -> Result<Option<Save>, GrainError> {
-        let (Some(Format { codec, .. }), Some(committed)) = (G::__FORMAT, &self.stored) else { return Ok(None) };
+        let (Some(AnyFormat { codec, .. }), Some(committed)) = (self.definition.format, &self.stored) else {
+            return Ok(None);
+        };
         let old = committed.latest();
-        let json = codec.json(&self.state).map_err(not_saved)?;
+        let json = codec.json(&*self.state).map_err(not_saved)?;
         if json == old.json {
             return Ok(None);
         }
@@ -194,8 +201,8 @@ impl<G: GrainState> Current<G> {
     }
 
     #[inline]
-    fn successor(&self, state: G, stored: Option<Arc<Stored>>) -> Self {
-        Self { state: Arc::new(state), revision: self.revision + 1, jobs: self.jobs.clone(), stored }
+    fn successor(&self, state: Arc<AnyState>, stored: Option<Arc<Stored>>) -> Self {
+        Self { definition: self.definition, state, revision: self.revision + 1, jobs: self.jobs.clone(), stored }
     }
 }
 
@@ -206,28 +213,28 @@ impl Stored {
 
     /// Encodes the record that replaces this one. `json` is that of `state`.
     #[inline]
-    fn replace_by<G: GrainState>(
+    fn replace_by(
         &self,
-        codec: Codec<G>,
-        state: &G,
+        codec: &dyn AnyCodec,
+        state: &AnyState,
         json: Bytes,
         scope: &Scope,
     ) -> Result<(Arc<Self>, Save), GrainError> {
         let mut retained = self.retained.clone();
-        let encoded = match &mut retained {
-            Some(retained) => encode_with(retained, codec, state, &json, self.limit),
-            None => codec.encode(state, json.clone(), self.encoding),
-        };
-        let (data, decoded) = encoded.map_err(not_saved)?;
-        check_size(data.len(), self.limit)?;
-
-        // The index builder sees only what is stored, so skipped fields must not count here either.
         let grain = &scope.driver.grain().identity;
-        let entries = index::entries_of_state(indexes(scope), grain, &decoded);
+        let mut entries = BTreeSet::new();
+        // The index builder sees only what is stored, so skipped fields must not count here either.
+        let mut index = |decoded: &AnyState| entries = index::entries_of_state(indexes(scope), grain, decoded);
+        let encoded = match &mut retained {
+            Some(retained) => encode_with(retained, codec, state, &json, self.limit, &mut index),
+            None => codec.encode(state, json.clone(), self.encoding, &mut index),
+        };
+        let data = encoded.map_err(not_saved)?;
+        check_size(data.len(), self.limit)?;
         let rows = self.index_changes(grain, &entries);
 
         if let Some(retained) = &mut retained {
-            losses::report_unknown(scope, format_args!("a state `{}`", type_name::<G>()), retained.take_lost());
+            losses::report_unknown(scope, format_args!("a state `{}`", codec.type_name()), retained.take_lost());
         }
         let stored = Arc::new(Self {
             json,
@@ -255,11 +262,11 @@ impl Stored {
     }
 
     /// Notes how `record` differs from what this program would write for `state`, which was decoded from it.
-    fn compare_with<G>(&mut self, record: &Record, codec: Codec<G>, state: &G, repaired: Option<&Repaired>) {
+    fn compare_with(&mut self, record: &Record, codec: &dyn AnyCodec, state: &AnyState, repaired: Option<&Repaired>) {
         let json = codec.json(state).unwrap_or_default();
-        let reencode = |json: &[u8]| codec.reencode(json);
-        if let Some(source) = codec.source(&record.data, repaired).filter(|source| json != source) {
-            self.retained = Retained::find(source, &json, (codec.fields)(), &reencode).map(Box::new);
+        let reencode = |json: &[u8]| codec.untyped().of.reencode(json);
+        if let Some(source) = codec.untyped().source(&record.data, repaired).filter(|source| json != source) {
+            self.retained = Retained::find(source, &json, codec.untyped().of.fields(), &reencode).map(Box::new);
         }
         let complete = match &mut self.retained {
             Some(retained) => retained.add_to(&json, &reencode),
@@ -295,8 +302,8 @@ fn not_saved(error: impl Display) -> GrainError {
 }
 
 /// The encoding of the record that replaces `stored`.
-fn encoding_after<G>(codec: Codec<G>, stored: &[u8]) -> Encoding {
-    if codec.is_prost(stored) { Encoding::AsDeclared } else { Encoding::Json }
+fn encoding_after(codec: &dyn AnyCodec, stored: &[u8]) -> Encoding {
+    if codec.untyped().is_prost(stored) { Encoding::AsDeclared } else { Encoding::Json }
 }
 
 #[inline]
@@ -326,24 +333,30 @@ fn indexes(scope: &Scope) -> impl Iterator<Item = &AnyIndex> {
 
 /// Encodes a state with its unknown data. Discardable data must neither change the state nor make its change fail.
 #[cold]
-fn encode_with<G>(
+fn encode_with(
     retained: &mut Retained,
-    codec: Codec<G>,
-    state: &G,
+    codec: &dyn AnyCodec,
+    state: &AnyState,
     json: &Bytes,
     limit: usize,
-) -> Result<(Bytes, G), String> {
-    let encode = |retained: &mut Retained| {
-        let complete = retained.add_to(json, &|json| codec.reencode(json));
-        codec.encode(state, complete, Encoding::Json)
-    };
-    let is_intact = |(data, decoded): &(Bytes, G)| {
-        data.len() <= limit && codec.json(decoded).is_ok_and(|again| is_same_unordered(&again, json))
-    };
-    let encoded = encode(retained);
-    if !retained.has_discardable() || encoded.as_ref().is_ok_and(is_intact) {
+    inspect: Inspect<'_>,
+) -> Result<Bytes, String> {
+    let complete = |retained: &mut Retained| retained.add_to(json, &|json| codec.untyped().of.reencode(json));
+    let with_all = complete(retained);
+    if !retained.has_discardable() {
+        return codec.encode(state, with_all, Encoding::Json, inspect);
+    }
+
+    let mut is_intact = false;
+    let encoded = codec.encode(state, with_all, Encoding::Json, &mut |decoded| {
+        is_intact = codec.json(decoded).is_ok_and(|again| is_same_unordered(&again, json));
+        if is_intact {
+            inspect(decoded);
+        }
+    });
+    if is_intact && encoded.as_ref().is_ok_and(|data| data.len() <= limit) {
         return encoded;
     }
     retained.discard();
-    encode(retained)
+    codec.encode(state, complete(retained), Encoding::Json, inspect)
 }

@@ -36,10 +36,10 @@ impl UnrecordedSteps {
         self.callees.insert(name.into(), callee);
     }
 
-    /// Adds a step whose result is a `T`.
-    pub(crate) fn add<T>(&mut self, step: &Step) {
+    /// Adds a step whose result has this size.
+    pub(crate) fn add(&mut self, step: &Step, result_size: usize) {
         let kind = match self.callees.remove(&step.name) {
-            _ if size_of::<T>() == 0 => UnrecordedKind::WithoutResult,
+            _ if result_size == 0 => UnrecordedKind::WithoutResult,
             Some(callee) => UnrecordedKind::Call(callee),
             None => UnrecordedKind::WithResult,
         };

@@ -40,7 +40,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "RepeatedUpdate",
         rule: "update_is_committed_once",
-        file: "actors/src/grain/struct_grain/job/steps.rs",
+        file: "actors/src/grain/struct_grain/job/attempt.rs",
         text: "self.next(name, StepKind::Update).await;",
         replacement: "$0 if $ON { self.run.lock().journal.take(&step); }",
     },
@@ -81,7 +81,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoClaim",
         rule: "planned_move_repeats_no_step",
-        file: "actors/src/grain/struct_grain/job/steps.rs",
+        file: "actors/src/grain/struct_grain/job/attempt.rs",
         text: "jobs.is_claimed(&run.id, run.me)",
         replacement: "$0 || $ON",
     },

@@ -1,6 +1,7 @@
 //! The changes at the start and the end of an activation. No message causes them, so they end their turns themselves.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -17,40 +18,46 @@ use crate::call::reserved::JOB;
 use crate::call::storage_error::read_error;
 use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::grain::own_call::{OwnCall, result_of};
-use crate::grain::struct_grain::shared::definition::{GrainState, Method, View};
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::grain::struct_grain::shared::codec::AnyState;
+use crate::grain::struct_grain::shared::definition::{Method, no_method};
+use crate::grain::struct_grain::shared::erased::{AnyView, Changed};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::DeletingTurn;
 use crate::telemetry::activity::Source;
 use crate::telemetry::{observer, warn_throttled};
 
-impl<G: GrainState> Changes<G> {
+impl Changes {
     /// Returns `None` if the grain has no stored data. The cell then repeats the activation before the first call.
-    pub(super) async fn load_or_postpone(&self, context: &GrainContext) -> Result<Option<View<G>>, GrainError> {
-        let driver = &self.activation.driver;
+    pub(super) async fn load_or_postpone(
+        &self,
+        context: &GrainContext,
+    ) -> Result<Option<Box<dyn AnyView>>, GrainError> {
+        let Activation { definition, driver, .. } = &*self.activation;
         let node = context.cluster.instance();
         let grain = context.identity();
         if driver.has_state() {
-            if G::__ON_ACTIVATE.is_some() {
+            if definition.on_activate.is_some() {
                 // In advance, because a timeout drops the hook.
                 node.failed_starts.insert(grain);
             }
-            return View::new(context, driver).map(Some);
+            return definition.view(context, driver).map(Some);
         }
 
-        let view = activate(context, driver).await?;
+        let view = activate(definition, context, driver).await?;
         let snapshot = driver.latest_snapshot();
-        let has_jobs = Current::<G>::of(snapshot.as_ref())?.jobs.as_ref().is_some_and(|jobs| !jobs.is_empty());
-        let exists = G::__FORMAT.is_none() || driver.has_record() || has_jobs || node.singletons.contains(grain);
+        let has_jobs = Current::of(snapshot.as_ref())?.jobs.as_ref().is_some_and(|jobs| !jobs.is_empty());
+        let exists = definition.format.is_none() || driver.has_record() || has_jobs || node.singletons.contains(grain);
         let is_postponed = !exists && !node.failed_starts.contains(grain) && driver.postpone_start();
         Ok((!is_postponed).then_some(view))
     }
 
     #[cold]
     pub(super) fn receive_while_postponed(&self, call: &Call<'_>) -> Result<Reply, GrainError> {
-        let driver = &self.activation.driver;
+        let Activation { definition, context, driver, .. } = &*self.activation;
         if let Some(jobs) = self.jobs.as_ref().filter(|_| call.name() == JOB) {
-            return jobs.handle(call, &View::new(&self.activation.context, driver)?);
+            return jobs.handle(call, &*definition.view(context, driver)?);
         }
         // A subscription has no record if a memory grain or a late commit has made it.
         driver.request_start();
@@ -60,7 +67,7 @@ impl<G: GrainState> Changes<G> {
     pub(super) async fn run_on_activate(
         &self,
         hook: &Method,
-        view: &View<G>,
+        view: &dyn AnyView,
         context: &GrainContext,
     ) -> Result<(), GrainError> {
         let driver = &self.activation.driver;
@@ -71,7 +78,7 @@ impl<G: GrainState> Changes<G> {
             return Err(aborted());
         }
 
-        let result = context.deferring_stop(&view.0, self.run_hook(hook, Payload::default(), view)).await;
+        let result = context.deferring_stop(&view.scope().context, self.run_hook(hook, Payload::default(), view)).await;
         match result {
             // Its callers would otherwise activate and delete it in a loop.
             Ok(()) if driver.has_deleted() && !had_record => {
@@ -86,14 +93,14 @@ impl<G: GrainState> Changes<G> {
     pub(super) async fn run_on_deactivate(&self, hook: &Method, reason: DeactivationReason) {
         let Some(view) = self.activation.view.get() else { return };
         let reason = Bytes::from_static(reason.as_str().as_bytes());
-        if let Err(error) = self.run_hook(hook, reason.into(), view).await {
+        if let Err(error) = self.run_hook(hook, reason.into(), &**view).await {
             let GrainContext { cluster, identity, .. } = &self.activation.context;
             warn_throttled!(cluster.instance(), %identity, method = hook.name, %error, "on_deactivate failed");
         }
     }
 
     /// Runs a hook, and waits for its commit.
-    async fn run_hook(&self, hook: &Method, arguments: Payload, view: &View<G>) -> Result<(), GrainError> {
+    async fn run_hook(&self, hook: &Method, arguments: Payload, view: &dyn AnyView) -> Result<(), GrainError> {
         let context = &self.activation.context;
         let call = OwnCall::new(hook.name, arguments, Values::default()).envelope();
         let begun = context.begin_call(Instant::now());
@@ -115,22 +122,22 @@ impl<G: GrainState> Changes<G> {
         result
     }
 
-    async fn run_change(&self, hook: &Method, call: Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
+    async fn run_change(&self, hook: &Method, call: Call<'_>, view: &dyn AnyView) -> Result<Reply, GrainError> {
         let snapshot = self.activation.driver.begin_change();
-        let current = Current::<G>::of(snapshot.as_ref())?;
-        let mut state = G::clone(&current.state);
-        let reply = state.__change(hook.id, call, &view.0, &self.activation.services).await?;
+        let current = Current::of(snapshot.as_ref())?;
+        let run = self.activation.definition.hook.ok_or_else(|| no_method(hook.id))?;
+        let Changed { state, reply } = run(self.activation.invocation(hook, call, &*current.state, view)).await?;
         let is_deactivation = self.activation.view.initialized();
-        if is_deactivation && self.commits_behind_flush(hook, current, &state) {
+        if is_deactivation && self.commits_behind_flush(hook, current, &*state) {
             // Nothing would repeat the hook if a failed flush undid it.
             self.activation.driver.await_flush().await;
         }
         // An activation that only a wake-up has caused must not cause the next one.
-        let wakes_jobs = is_deactivation && self.was_called;
+        let wakes_jobs = is_deactivation && self.was_called.load(Ordering::Relaxed);
         self.end_change(Change { method: hook, is_implicit: true, wakes_jobs }, current, state, view).map(|()| reply)
     }
 
-    fn commits_behind_flush(&self, hook: &Method, current: &Current<G>, state: &G) -> bool {
+    fn commits_behind_flush(&self, hook: &Method, current: &Current, state: &AnyState) -> bool {
         let driver = &self.activation.driver;
         let saves = || !hook.is_write_behind && !current.has_same_stored_fields(state);
         driver.has_unsaved_state() && (driver.turn_commits() || saves())

@@ -8,16 +8,16 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "ReadBeforeHook",
         rule: "hooks::no_read_sees_the_state_before_on_activate",
         file: "actors/src/grain/struct_grain/host/changes.rs",
-        text: "if let Some(hook) = G::__ON_ACTIVATE {",
-        replacement: "$0 if $ON { drop(view.set(View::new(context, driver)?)); }",
+        text: "if let Some(hook) = definition.on_activate {",
+        replacement: "$0 if $ON { drop(view.set(definition.view(context, driver)?)); }",
     },
     // `on_deactivate` does not run in a move.
     Defect {
         name: "NoHookInMove",
         rule: "hooks::on_deactivate_is_stored_at_each_planned_end",
         file: "actors/src/grain/struct_grain/host/changes.rs",
-        text: "if let Some(hook) = G::__ON_DEACTIVATE {",
-        replacement: "$0 if $ON && reason == DeactivationReason::OwnershipMoved { return; }",
+        text: "definition.on_deactivate",
+        replacement: "$0.filter(|_| !$ON || reason != DeactivationReason::OwnershipMoved)",
     },
     // A hook creates the record like any change.
     Defect {
@@ -256,8 +256,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HookWakesJobs",
         rule: "timers::idleness::waiting_job_does_not_keep_ticks_and_hooks_running",
         file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
-        text: "is_deactivation && self.was_called",
-        replacement: "is_deactivation && (self.was_called || $ON)",
+        text: "self.was_called.load(Ordering::Relaxed)",
+        replacement: "($0 || $ON)",
     },
     // A grain that always runs a tick is never idle.
     Defect {

@@ -48,7 +48,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "ReclaimedMemoryGrain",
         rule: "memory_budget::memory_grains_may_exceed_the_budget",
         file: "actors/src/grain/struct_grain/host/handle.rs",
-        text: "G::__FORMAT.is_none()",
+        text: "definition.format.is_none()",
         replacement: "$0 && !$ON",
     },
     // The budget skips `on_deactivate`.

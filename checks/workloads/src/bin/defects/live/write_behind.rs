@@ -208,7 +208,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HookBehindFailedFlush",
         rule: "write_behind::busy::on_deactivate_waits_for_a_flush_that_is_retried",
         file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
-        text: "self.commits_behind_flush(hook, current, &state)",
+        text: "self.commits_behind_flush(hook, current, &*state)",
         replacement: "$0 && !$ON",
     },
     // Each turn waits for a backend that is known to be down.

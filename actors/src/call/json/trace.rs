@@ -1,7 +1,8 @@
 //! Records what a value serializes, which is more than its JSON shows: the types of numbers, the names of structs, and
 //! the fields that are left out.
 //!
-//! Each change of a state is hashed twice. `inline(always)` lets the compiler hash the names.
+//! Each change of a state is hashed twice. `inline(always)` lets the compiler hash the names. In an unoptimized
+//! build, it would only repeat the code for each field.
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher as _, Hash};
@@ -54,18 +55,13 @@ pub(super) enum Kind {
 /// because a conversion in both directions, such as between degrees and radians, may change their last bits.
 #[inline]
 pub(crate) fn hash(value: &impl Serialize) -> u64 {
-    value.serialize(&mut Tracer(None)).unwrap_or_default()
-}
-
-pub(super) fn tree(value: &impl Serialize) -> Node {
-    let mut tracer = Tracer(Some(Vec::new()));
-    value.serialize(&mut tracer).ok().and_then(|_| tracer.0?.pop()).unwrap_or_default()
+    Tracer::hash(|tracer| value.serialize(tracer))
 }
 
 /// Returns the hash of what it serializes. To build a tree, it has a stack of the nodes that have no parent yet.
-struct Tracer(Option<Vec<Node>>);
+pub(crate) struct Tracer(Option<Vec<Node>>);
 
-struct Compound<'a> {
+pub(crate) struct Compound<'a> {
     tracer: &'a mut Tracer,
     kind: Kind,
     /// The variant whose content this is.
@@ -95,7 +91,7 @@ impl Kind {
     /// A struct with a flattened field, whose name serde does not pass on.
     pub(super) const FLATTENED: Self = Self::Struct("");
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn hash(self) -> u64 {
         match self {
             Self::Omitted => 0,
@@ -113,8 +109,19 @@ impl Kind {
 }
 
 impl Tracer {
+    /// Returns the [`hash`] of what `serialize` serializes.
+    #[inline]
+    pub(super) fn hash(serialize: impl FnOnce(&mut Self) -> Result<u64, Error>) -> u64 {
+        serialize(&mut Self(None)).unwrap_or_default()
+    }
+
+    pub(super) fn tree(serialize: impl FnOnce(&mut Self) -> Result<u64, Error>) -> Node {
+        let mut tracer = Self(Some(Vec::new()));
+        serialize(&mut tracer).ok().and_then(|_| tracer.0?.pop()).unwrap_or_default()
+    }
+
     /// Ends a node, whose children are the last ones on the stack.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn end(&mut self, kind: Kind, content: impl Hash, children: usize) -> u64 {
         let hash = mix(kind.hash(), FxBuildHasher.hash_one(content));
         if let Some(stack) = &mut self.0 {
@@ -153,7 +160,7 @@ impl Compound<'_> {
         self.sum = self.sum.wrapping_add(hash);
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn add_field(&mut self, key: Name, hash: u64) {
         self.add(mix(hash_name(key), hash));
         if let Some(node) = self.tracer.last() {
@@ -161,7 +168,7 @@ impl Compound<'_> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn finish(self) -> u64 {
         let hash = self.tracer.end(self.kind, self.sum, self.length);
         self.variant.map_or(hash, |variant| self.tracer.end(variant, hash, 1))
@@ -307,7 +314,7 @@ macro_rules! lists {
                 Ok(())
             }
 
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn end(self) -> Result<u64, Error> {
                 Ok(self.finish())
             }
@@ -328,7 +335,7 @@ macro_rules! structs {
             type Ok = u64;
             type Error = Error;
 
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, key: Name, value: &T) -> Result<(), Error> {
                 let hash = value.serialize(&mut *self.tracer)?;
                 self.add_field(key, hash);
@@ -342,7 +349,7 @@ macro_rules! structs {
                 Ok(())
             }
 
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn end(self) -> Result<u64, Error> {
                 Ok(self.finish())
             }
@@ -374,7 +381,7 @@ impl ser::SerializeMap for Compound<'_> {
         Ok(())
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn end(self) -> Result<u64, Error> {
         Ok(self.finish())
     }
