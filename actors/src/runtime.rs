@@ -7,6 +7,7 @@ mod calendar;
 pub(crate) mod clock;
 pub(crate) mod control;
 pub(crate) mod counts;
+pub(crate) mod environment;
 pub(crate) mod erased;
 pub(crate) mod hash;
 pub(crate) mod ractor_features;

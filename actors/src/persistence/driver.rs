@@ -26,7 +26,7 @@ use gristmill_core::transaction::{
     self, Due, Environment, Event, Machine, Scan, Snapshot, StoredAnswer, StoredCall, Verdict,
 };
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
-use gristmill_storage::internal::{Priority, random};
+use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
 use gristmill_transport::watch;
 use tokio::sync::{Notify, SetOnce, oneshot};
@@ -51,6 +51,7 @@ use crate::call::{EarlierCommits, Envelope, ErrorCode, GrainError, Reply, ReplyT
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
+use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;

@@ -13,7 +13,6 @@ mod tests;
 use std::time::Duration;
 
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::random;
 use gristmill_storage::{Order, StorageError};
 use prost::{Message, Oneof};
 use tokio::time::timeout;
@@ -28,6 +27,7 @@ use crate::call::reserved::{SWEEPER_KIND, is_reserved};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::boxed::BoxFuture;
+use crate::runtime::environment::random;
 
 /// The method by which a request is sent to a grain of [`SWEEPER_KIND`].
 pub(crate) const METHOD: &str = "inspect";

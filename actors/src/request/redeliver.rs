@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::random;
 use gristmill_transport::{Lane, Target};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -18,6 +17,7 @@ use crate::call::Envelope;
 use crate::call::reserved::FLUSH;
 use crate::node::context::ClusterContext;
 use crate::node::{BacklogEntry, Node, Pid};
+use crate::runtime::environment::random;
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_after;
 use crate::telemetry::warn_throttled;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
-use gristmill_storage::internal::random;
 use tokio::time::{Instant, timeout};
 
 use super::attempt::{Attempts, NotDispatched};
@@ -15,6 +14,7 @@ use super::{GrainRef, RequestError, Undelivered};
 use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND};
 use crate::call::{ErrorCode, KEYED, Reply};
 use crate::node::{Dequeued, Dispatched, Node, Pid, Retries};
+use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 
 /// The state of an attempt.

@@ -1,7 +1,7 @@
 //! The wall clock. It is defined in the storage crate, whose backends need the same one.
 
 use gristmill_core::work::recurrence::Calendar;
-pub(crate) use gristmill_storage::internal::{milliseconds, since_1970, wall_clock};
+pub(crate) use gristmill_storage::internal::{milliseconds, since_1970, system_time, wall_clock};
 
 /// A wall clock that may lag by up to [`Self::RESOLUTION`], for a caller that has just read the monotonic one.
 #[cfg(feature = "serde")]

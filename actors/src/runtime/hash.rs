@@ -8,7 +8,8 @@ use std::hash::{BuildHasher, DefaultHasher, Hash, RandomState};
 use std::ops::Deref;
 
 use dashmap::DashMap;
-use gristmill_storage::internal::is_simulated;
+
+use crate::runtime::environment::is_simulated;
 
 /// By default, the number of shards depends on the number of cores.
 const SIMULATED_SHARDS: usize = 4;

@@ -4,11 +4,12 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use gristmill_storage::internal::is_simulated;
 use ractor::ActorRef;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+use crate::runtime::environment::is_simulated;
 
 /// An aborted task ends at its next await, unless code of the user blocks it, such as a synchronous database driver.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,7 +7,6 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use gristmill_core::transaction::{StoredCall, encode_canonical};
-use gristmill_storage::internal::random;
 use pin_project_lite::pin_project;
 use prost::Message;
 
@@ -15,6 +14,7 @@ use crate::call::metadata::{MAX_METADATA_BYTES, size_of_entries};
 use crate::call::request_error::BLOB_ADVICE;
 use crate::call::{ErrorCode, GrainError, Running};
 use crate::request::GrainRef;
+use crate::runtime::environment::random;
 
 /// The maximum size of the message of a durable call.
 pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;

@@ -8,7 +8,6 @@ use arc_swap::ArcSwapOption;
 use futures_util::FutureExt as _;
 use gristmill_core::Address;
 use gristmill_messages::MemberId;
-use gristmill_storage::internal::random;
 use gristmill_transport::{
     CallError, ConnectError, Connection, Handler, Lane, Local, Network, PendingCall, RefusalKind, Request,
 };
@@ -17,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::runtime::control::ControlRuntime;
+use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::spawn_boxed_on;
 

@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use dashmap::mapref::entry::Entry as Slot;
 use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, StableHasher};
-use gristmill_storage::internal::random;
 use tokio::time::Instant;
 
 use crate::call::ActivationHandle;
 use crate::node::peers::Endpoint;
+use crate::runtime::environment::random;
 use crate::runtime::hash::ConcurrentMap;
 
 /// An activation and the route to it, as of the last lookup.

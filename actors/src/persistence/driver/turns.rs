@@ -10,7 +10,6 @@ use gristmill_core::transaction::{
     IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredCall, StoredTrace, Transaction, keys,
 };
 use gristmill_messages::{Payload, logging};
-use gristmill_storage::internal::random;
 use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -26,6 +25,7 @@ use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, Rep
 use crate::node::index;
 use crate::persistence::index_status::scan_entries;
 use crate::runtime::clock::wall_clock;
+use crate::runtime::environment::random;
 use crate::telemetry::warn_throttled;
 
 /// A running transactional turn.

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use gristmill_core::transaction::keys;
-use gristmill_storage::internal::random_range;
 use gristmill_storage::{Order, StorageError};
 use prost::Message;
 
@@ -16,6 +15,7 @@ use crate::node::store::Store;
 use crate::persistence::index_status::IndexRecord;
 use crate::request::GrainRef;
 use crate::request::Typed;
+use crate::runtime::environment::random_range;
 
 pub(crate) const METHOD: &str = "find";
 

@@ -4,7 +4,6 @@
 use std::sync::atomic::Ordering;
 
 use gristmill_core::stream::FollowerBackoff;
-use gristmill_storage::internal::random;
 use tokio::time::{Instant, timeout};
 
 use super::puller::{Pulled, Puller, Reader, interrupted, result_of};
@@ -14,6 +13,7 @@ use crate::node::Node;
 use crate::node::settings::OnEviction;
 use crate::request::GrainRef;
 use crate::request::message::Outgoing;
+use crate::runtime::environment::random;
 use crate::telemetry::warn_throttled;
 
 pub(super) struct Follower {

@@ -9,7 +9,6 @@ use gristmill_core::{Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{GossipRequest, GossipResponse};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{MemberId, TopologyHash, logging};
-use gristmill_storage::internal::random;
 use gristmill_transport::Lane;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::node::peers::ContactError;
 use crate::node::{GossipExport, GossipMessage, Node, PeerRequest, PlacementMessage, Role, Values, refuse_unknown};
+use crate::runtime::environment::random;
 use crate::runtime::tasks::spawn_boxed;
 use crate::system::gossip::keys::{heartbeat, topology_hash, topology_value};
 use crate::system::gossip::watchers::Watchers;

@@ -14,7 +14,6 @@ use gristmill_messages::cluster::TopologyRequest;
 use gristmill_messages::membership as wire;
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{MemberId, cluster, logging};
-use gristmill_storage::internal::random;
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -22,6 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
+use crate::runtime::environment::random;
 use crate::runtime::hash::HashSet;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::{Tasks, spawn_boxed};

@@ -6,7 +6,6 @@ use gristmill_core::{Address, Member, MemberStatus};
 use gristmill_messages::cluster::{ClusterTopology, TopologyRequest};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{MemberId, TopologyHash, logging};
-use gristmill_storage::internal::random_range;
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -16,6 +15,7 @@ use crate::node::peers::ContactError;
 use crate::node::{
     MemberInfo, MemberListMessage, Node, NotJoined, TopologyAnswer, TopologyRequestError, refuse_unknown,
 };
+use crate::runtime::environment::random_range;
 use crate::runtime::tasks::spawn_boxed;
 use crate::runtime::timer::deadline_in;
 use crate::system::member_list::publish::publish;

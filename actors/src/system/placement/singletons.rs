@@ -11,12 +11,12 @@ use futures_util::future::join_all;
 use gristmill_core::Member;
 use gristmill_core::singleton::SingletonBackoff;
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::random;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::pid_cache::request_activation;
 use crate::node::Node;
+use crate::runtime::environment::random;
 
 /// How often the request is repeated for an active grain, because the announcement of its end may be lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

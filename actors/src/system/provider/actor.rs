@@ -3,11 +3,11 @@ use std::time::Duration;
 
 use gristmill_core::Address;
 use gristmill_messages::logging;
-use gristmill_storage::internal::random_range;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::{oneshot, watch};
 
 use crate::node::{MemberListMessage, Node, Role};
+use crate::runtime::environment::random_range;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::tasks::{TaskPanic, Tasks, spawn_boxed};
 use crate::system::provider::names::{NameResolver, ResolvedAddresses};

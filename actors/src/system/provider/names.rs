@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use gristmill_core::Address;
 use gristmill_messages::logging;
-use gristmill_storage::internal::is_simulated;
 use gristmill_transport::Network;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::runtime::environment::is_simulated;
 use crate::runtime::hash::HashSet;
 use crate::system::provider::ProviderError;
 

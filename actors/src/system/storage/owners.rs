@@ -8,13 +8,14 @@ use futures_util::future::join_all;
 use gristmill_core::Address;
 use gristmill_core::ownership::{self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading};
 use gristmill_messages::MemberId;
-use gristmill_storage::internal::{is_simulated, version};
+use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::Node;
 use crate::node::store::ControlStore;
+use crate::runtime::environment::is_simulated;
 
 /// The addresses of the owners, if they answer a challenge. If they do not, they are removed from the record. Owners
 /// that use the witness are neither challenged nor returned.

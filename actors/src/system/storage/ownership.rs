@@ -11,13 +11,13 @@ use gristmill_core::membership::Downing;
 use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
-use gristmill_storage::internal::random;
 use tokio::time::{Instant, sleep_until};
 
 use super::comparison::{BackendComparison, compare};
 use super::owners::{self, poll_interval, this_process};
 use crate::node::Node;
 use crate::node::store::ControlStore;
+use crate::runtime::environment::random;
 
 /// The reason that a member must not use its storage backend.
 #[derive(Debug, thiserror::Error)]

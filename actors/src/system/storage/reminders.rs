@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_messages::{ClusterIdentity, logging};
-use gristmill_storage::internal::{random_range, version};
+use gristmill_storage::internal::version;
 use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -26,6 +26,7 @@ use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::request::GrainRef;
 use crate::runtime::clock::{milliseconds, since_1970};
+use crate::runtime::environment::random_range;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::{TaskPanic, supervised};

@@ -15,7 +15,6 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use gristmill_core::Outbox;
 use gristmill_core::transaction::{Job, Request, Response, Sweep, Sweeper, Upkeep, keys};
-use gristmill_storage::internal::{milliseconds, random, random_range};
 use tokio::time::sleep;
 
 use self::requests::{MachineKind, NoTransactions, RequestExecutor};
@@ -23,7 +22,8 @@ use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::persistence::effects::report;
-use crate::runtime::clock::wall_clock;
+use crate::runtime::clock::{milliseconds, wall_clock};
+use crate::runtime::environment::{random, random_range};
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use gristmill_core::MemberStatus;
 use gristmill_core::membership::{Evidence, SuspicionOutcome};
 use gristmill_messages::MemberId;
-use gristmill_storage::internal::{is_simulated, random};
 use prost::Message;
 
 use super::diagnostics::Diagnostics;
@@ -14,6 +13,7 @@ use crate::call::reserved::is_reserved;
 use crate::node::context::ClusterContext;
 use crate::node::{MemberInfo, Node, PlacementMessage, Role};
 use crate::runtime::clock::milliseconds;
+use crate::runtime::environment::{is_simulated, random};
 use crate::runtime::sync::lock;
 use crate::system::admin::health::warnings;
 use crate::telemetry::statistics::{CallCounts, Failure, Minute, Note, Pauses, time_of_day};

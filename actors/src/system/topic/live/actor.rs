@@ -9,7 +9,6 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::topic::live::{LiveTopic, Read, TICK};
 use gristmill_core::topic::log::Subscription;
 use gristmill_messages::{MemberId, TopologyVersion};
-use gristmill_storage::internal::random;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -21,6 +20,7 @@ use crate::call::{Call, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall};
 use crate::node::Block;
 use crate::node::topics::work::{TopicWork, WorkGuard};
+use crate::runtime::environment::random;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
 use crate::system::topic::protocol::max_call_bytes;

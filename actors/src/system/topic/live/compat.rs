@@ -19,7 +19,6 @@ use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};
 use gristmill_messages::cluster::{
     PubSubBatchTransport, PublicationsResponse, PublishResponse, SubscribeResponse, UnsubscribeResponse,
 };
-use gristmill_storage::internal::random;
 use tokio::time::{Instant, sleep_until};
 
 use super::protocol::{self, decode_copy, is_valid_name};
@@ -31,6 +30,7 @@ use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::outbox::Outbox;
 use crate::request::GrainRef;
+use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 #[cfg(feature = "serde")]
 use crate::runtime::timer::deadline_in;

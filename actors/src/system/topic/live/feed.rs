@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::topic::live::{Messages, Read, TICK};
-use gristmill_storage::internal::random;
 use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -22,6 +21,7 @@ use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::feed::Feed;
 use crate::request::GrainRef;
+use crate::runtime::environment::random;
 
 /// The topic answers a read at its next tick at the latest.
 const READ_TIMEOUT: Duration = TICK.saturating_mul(2);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use gristmill_core::topic::live::{Publication, Publisher, TICK};
-use gristmill_storage::internal::random;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
@@ -12,6 +11,7 @@ use super::protocol::{self, PUBLISH};
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
+use crate::runtime::environment::random;
 use crate::runtime::timer::deadline_in;
 
 pub(super) const BACKOFF: Duration = Duration::from_millis(50);

@@ -11,7 +11,6 @@ use gristmill_core::transaction::subscription::{Unsubscribe, topic_name};
 use gristmill_core::transaction::{Due, Outgoing, StoredCall, Transaction};
 use gristmill_messages::ClusterIdentity;
 use gristmill_messages::cluster::Subscribers;
-use gristmill_storage::internal::random;
 use gristmill_storage::{Order, Sql, StorageError};
 use prost::Message as _;
 
@@ -24,6 +23,7 @@ use crate::grain::{DeactivationReason, Grain, GrainContext, Kind};
 use crate::persistence::OpenTurn;
 use crate::persistence::effects::wake;
 use crate::runtime::clock::wall_clock;
+use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::system::topic::CONFIG;

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use gristmill_core::topic::Subscriber;
 use gristmill_core::topic::handover::Sessions;
 use gristmill_messages::MemberId;
-use gristmill_storage::internal::random;
 
 use super::queue::deliver;
 use crate::grain::GrainContext;
+use crate::runtime::environment::random;
 use crate::runtime::tasks::spawn_boxed;
 use crate::system::topic::handover;
 
