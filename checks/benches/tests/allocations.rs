@@ -3,7 +3,8 @@
 
 use std::alloc::System;
 
-use gristmill::{ClusterActor, ClusterConfig, ClusterContext, GrainRef, Kind};
+use gristmill::storage::MemoryStorage;
+use gristmill::{ClusterActor, ClusterConfig, ClusterContext, GrainRef, Kind, Shutdown};
 use gristmill_benches::{Number, NumberGrain, Told};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -11,6 +12,33 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const CALLS: usize = 20_000;
+
+/// For the slower cases, whose member has no peer and so little background work.
+const FEW_CALLS: usize = 500;
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Counter {
+    sum: u64,
+}
+
+#[gristmill::grain]
+impl Counter {
+    fn add(&mut self, amount: u64) {
+        self.sum += amount;
+    }
+
+    async fn add_async(&mut self, amount: u64) {
+        self.sum += amount;
+    }
+
+    fn get(&self) -> u64 {
+        self.sum
+    }
+
+    async fn get_async(&self) -> u64 {
+        self.sum
+    }
+}
 
 async fn member(seeds: &[&str]) -> ClusterContext {
     let kind = Kind::new("number", NumberGrain::default);
@@ -23,19 +51,43 @@ async fn call(grain: &GrainRef) {
 }
 
 /// Returns the allocations per call, averaged over many calls. Rounding removes the members' background work.
-async fn allocations(mut call: impl AsyncFnMut()) -> usize {
-    for _ in 0..1_000 {
+async fn allocations(calls: usize, mut call: impl AsyncFnMut()) -> usize {
+    for _ in 0..calls / 20 {
         call().await;
     }
     let region = Region::new(ALLOCATOR);
-    for _ in 0..CALLS {
+    for _ in 0..calls {
         call().await;
     }
-    region.change().allocations / CALLS
+    region.change().allocations / calls
 }
 
+/// One test, because the allocator counts for the whole process.
 #[tokio::test]
-async fn a_call_allocates_at_most_once() {
+async fn calls_keep_their_number_of_allocations() {
+    struct_grains().await;
+    untyped_grains().await;
+}
+
+async fn struct_grains() {
+    let config = ClusterConfig::builder("structs").storage(MemoryStorage::new()).kind(Kind::of::<Counter>());
+    let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+    let counter = CounterClient::new(&context, "warm");
+    assert_eq!(allocations(FEW_CALLS, async || counter.add(1).await.unwrap()).await, 23);
+    assert_eq!(allocations(FEW_CALLS, async || counter.add_async(1).await.unwrap()).await, 24);
+    assert_eq!(allocations(FEW_CALLS, async || _ = counter.get().await.unwrap()).await, 2);
+    assert_eq!(allocations(FEW_CALLS, async || _ = counter.get_async().await.unwrap()).await, 4);
+
+    // The first call activates a grain, and the second one finds it cold.
+    let counters: Vec<_> = (0..2 * FEW_CALLS).map(|name| CounterClient::new(&context, name.to_string())).collect();
+    for expected in [52, 27] {
+        let mut counters = counters.iter();
+        assert_eq!(allocations(FEW_CALLS, async || counters.next().unwrap().add(1).await.unwrap()).await, expected);
+    }
+    cluster.shutdown(Shutdown::immediate()).await.unwrap();
+}
+
+async fn untyped_grains() {
     let context = member(&[]).await;
     member(&[&context.address().to_string()]).await;
     let grains = (0..100).map(|index| context.grain(("number", index.to_string())));
@@ -50,12 +102,12 @@ async fn a_call_allocates_at_most_once() {
     let here = here.unwrap();
     let there = there.unwrap();
     // The reply channel.
-    assert_eq!(allocations(async || call(&here).await).await, 1);
+    assert_eq!(allocations(CALLS, async || call(&here).await).await, 1);
     let tell = async || {
         here.notify(Told { value: 1 }).await.unwrap();
         tokio::task::yield_now().await;
     };
-    assert_eq!(allocations(tell).await, 0);
+    assert_eq!(allocations(CALLS, tell).await, 0);
     // The total of both nodes.
-    assert_eq!(allocations(async || call(&there).await).await, 1);
+    assert_eq!(allocations(CALLS, async || call(&there).await).await, 1);
 }
