@@ -11,6 +11,9 @@ on:
 permissions:
   contents: read
 
+env:
+  GRISTMILL_REQUIRE_NETNS: 1
+
 jobs:
   check:
     strategy:
@@ -36,5 +39,6 @@ jobs:
       # The checkout belongs to the runner's user.
       - run: chown -R root .
       - run: rustup component add clippy rustfmt
-      - run: .ci/setup
+      - run: rustup target add x86_64-pc-windows-msvc
+      - run: micromamba --version && .ci/setup
       - run: ${{ matrix.command }}

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) use futures_util::future::BoxFuture;
 
 /// Keeps the future of a public function `Sync`, which programs may rely on.
 pub(crate) type SyncFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;

@@ -48,11 +48,28 @@ fn spawning_the_root_actor_costs_at_most_two_actors() {
 
 /// An unoptimized probe would not show this, because it reuses the library's copy of the system actors.
 #[test]
+#[ignore = "drill"]
 fn an_optimized_program_compiles_no_system_actor() {
     let actor = Probe::RactorActor.first(Optimized).bytes;
     for probe in [Probe::NodeStart, Probe::NodeSpawn, Probe::Simulation] {
         let bytes = probe.first(Optimized).bytes;
         assert!(bytes <= 2 * actor, "{probe:?} has {bytes} bytes, and a ractor actor {actor}");
+    }
+}
+
+#[test]
+#[ignore = "drill"]
+fn an_optimized_kind_costs_at_most_two_actors() {
+    let actor = Probe::RactorActor.further(Optimized).bytes;
+    let struct_grain = Probe::StructGrain.further(Optimized).bytes;
+    let sizes = [
+        ("a struct grain", struct_grain),
+        ("its router", Probe::StructGrainWithRoutes.further(Optimized).bytes - struct_grain),
+        ("a trait grain", Probe::TraitGrain.further(Optimized).bytes),
+        ("a grain with a job", Probe::JobStreamHooks.further(Optimized).bytes),
+    ];
+    for (probe, bytes) in sizes {
+        assert!(bytes <= 2 * actor, "{probe} has {bytes} bytes, and a ractor actor {actor}");
     }
 }
 

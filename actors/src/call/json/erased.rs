@@ -82,7 +82,7 @@ impl ValueType {
     }
 }
 
-/// Whether each value of a type that has JSON is known to be decoded unchanged. The compiler evaluates this.
+/// Whether each value of a type that has JSON is known to be decoded unchanged. The optimizer evaluates this.
 #[inline]
 pub(crate) fn is_lossless<T: 'static>() -> bool {
     is_lossless_type(TypeId::of::<T>())

@@ -22,7 +22,7 @@ impl<G: Grain> AnyGrain for G {
         Box::pin(async move {
             loop {
                 // The blocks keep the reply out of this future, which is the memory of a warm grain.
-                let rest = {
+                let slow_path = {
                     let handled = {
                         let ReadyTurn { grain, call, execution } = match turns.begin().await {
                             Continue(turn) => turn,
@@ -31,10 +31,10 @@ impl<G: Grain> AnyGrain for G {
                         let code = pin!(async move { downcast_mut::<G>(grain).receive(call, &cell.context).await });
                         RunningTurn { execution, code }.await
                     };
-                    let Some(rest) = turns.end(handled) else { continue };
-                    rest
+                    let Some(slow_path) = turns.end(handled) else { continue };
+                    slow_path
                 };
-                if let Break(reason) = rest.await {
+                if let Break(reason) = slow_path.await {
                     cell.context.interrupt_streams();
                     return TaskExit::Deactivated(reason);
                 }

@@ -60,7 +60,7 @@ fn a_minority_stops_and_its_successor_joins() {
 
 // proves FT-3: fault 5, loss
 #[test]
-#[ignore = "long"]
+#[ignore = "drill"]
 fn losing_a_fifth_of_packets_kills_no_member() {
     on_hosts(&[], |lab, nodes| {
         let call = format!("call {} 5000", grains_of(&nodes[1], &nodes[0], 1)[0]);
@@ -104,7 +104,7 @@ const FAKETIME: [&str; 2] =
 
 // proves FT-3: fault 10
 #[test]
-#[ignore = "long"]
+#[ignore = "drill"]
 fn a_jump_of_the_wall_clock_changes_nothing() {
     let Some(library) = FAKETIME.into_iter().find(|path| Path::new(path).exists()) else {
         return skip("libfaketime is not installed");

@@ -25,7 +25,7 @@ fn package_of(file: &Path, schema: &[SourceFile]) -> String {
     format!("(no file has the line `// Rust: {}`)", module.display())
 }
 
-/// The files that may declare prost types. The messages of the test kit are those of its sample grains.
+/// The files that may declare prost types. The test kit and the simulator have only sample messages.
 fn library_files() -> Vec<SourceFile> {
     let libraries = LIBRARIES.iter().filter(|name| !["simulator", "testkit"].contains(name));
     let files = libraries.flat_map(|name| read_files(format!("{name}/src"), "rs"));

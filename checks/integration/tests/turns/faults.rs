@@ -279,7 +279,7 @@ async fn each_payment_is_made_once() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "long"]
+#[ignore = "drill"]
 async fn each_defect_is_detected() {
     use Defect::{AnyVersion, Early, Half, KeepsCalls, LosesAnswers, LosesCalls};
     for defect in [AnyVersion, KeepsCalls, LosesCalls, LosesAnswers, Half, Early] {

@@ -239,7 +239,7 @@ fn check(event: Event, includes: impl Fn(Case) -> bool) {
 }
 
 macro_rules! columns {
-    ($($name:ident: $event:ident),+) => {$(
+    ($($name:ident: $event:ident, $reason:literal);+) => {$(
         mod $name {
             use super::*;
 
@@ -250,7 +250,7 @@ macro_rules! columns {
 
             /// A crash would change the status of all other work, so each case has its own world.
             #[test]
-            #[ignore = "long"]
+            #[ignore = $reason]
             fn work_in_a_crash_backoff_has_its_expected_outcome() {
                 for work in [DurableCall, ScheduledCall, Job, Subscription] {
                     check(Event::$event, |case| case == Case { work, status: CrashBackoff });
@@ -260,4 +260,10 @@ macro_rules! columns {
     )+};
 }
 
-columns!(deletion: Deletion, rolling_restart: Move, rollback: Rollback, restore: Restore, discard: Discard);
+columns! {
+    deletion: Deletion, "long";
+    rolling_restart: Move, "drill";
+    rollback: Rollback, "long";
+    restore: Restore, "long";
+    discard: Discard, "long"
+}

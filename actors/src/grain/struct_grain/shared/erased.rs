@@ -1,4 +1,4 @@
-//! A struct grain without its type, so that the host and the jobs are compiled once and not for each kind.
+//! A struct grain without its type, so that the host and the job supervisor are compiled once and not for each kind.
 //!
 //! The generic functions here restore the types and call the generated code. Keep them small.
 
@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use gristmill_storage::Reminder;
 
 use super::codec::{AnyCodec, AnyState};
-use super::definition::{DeclaredIndex, GrainState, Job, Method, Shape, View, has_waiting_caller};
+use super::definition::{DeclaredIndex, Format, GrainState, Job, Method, Shape, View, has_waiting_caller};
 use super::run::Run;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, json};
 use crate::grain::GrainContext;
@@ -56,7 +56,7 @@ pub(crate) struct Definition {
 type RunStream = fn(Invocation<'_>, Outlet) -> BoxFuture<'_, Answer>;
 type RunHook = fn(Invocation<'_>) -> BoxFuture<'_, Result<Changed, GrainError>>;
 
-/// The [`Format`](super::definition::Format) of any state.
+/// The [`Format`] of any state.
 #[derive(Clone, Copy)]
 pub(crate) struct AnyFormat {
     pub(crate) codec: &'static dyn AnyCodec,
@@ -91,7 +91,7 @@ pub(crate) struct Changed {
 }
 
 /// The sorts of methods that a grain has.
-struct Features {
+struct MethodShapes {
     sync_reads: bool,
     async_reads: bool,
     streams: bool,
@@ -103,7 +103,7 @@ struct Features {
 impl Definition {
     pub(crate) const fn of<G: GrainState>() -> &'static Self {
         &const {
-            let has = Features::of(G::__METHODS);
+            let has = MethodShapes::of(G::__METHODS);
             let has_hooks = G::__ON_ACTIVATE.is_some() || G::__ON_DEACTIVATE.is_some();
             Self {
                 kind: G::Client::KIND,
@@ -115,7 +115,9 @@ impl Definition {
                     || matches!(G::__ON_DEACTIVATE, Some(hook) if hook.is_write_behind),
                 has_self_only: has.self_only,
                 format: match &G::__FORMAT {
-                    Some(it) => Some(AnyFormat { codec: &it.codec, schema: it.schema, reads_schema: it.reads_schema }),
+                    Some(Format { codec, schema, reads_schema }) => {
+                        Some(AnyFormat { codec, schema: *schema, reads_schema: *reads_schema })
+                    }
                     None => None,
                 },
                 indexes: G::__indexes,
@@ -164,7 +166,7 @@ impl Definition {
     }
 }
 
-impl Features {
+impl MethodShapes {
     const fn of(mut methods: &[Method]) -> Self {
         let mut has = Self {
             sync_reads: false,
@@ -197,39 +199,43 @@ impl<G: 'static> AnyView for View<G> {
 }
 
 /// Runs a change on a clone of the state.
-pub(crate) async fn change<G: GrainState>(it: Invocation<'_>) -> Result<Changed, GrainError> {
-    let mut state = G::clone(downcast(it.state));
-    let view: &View<G> = downcast(it.view);
-    let reply = state.__change(it.method, it.call, &view.0, downcast(it.services)).await?;
+pub(crate) async fn change<G: GrainState>(invocation: Invocation<'_>) -> Result<Changed, GrainError> {
+    let mut state = G::clone(downcast(invocation.state));
+    let view: &View<G> = downcast(invocation.view);
+    let reply = state.__change(invocation.method, invocation.call, &view.0, downcast(invocation.services)).await?;
     Ok(Changed { state: Arc::new(state), reply })
 }
 
-fn hook<G: GrainState>(it: Invocation<'_>) -> BoxFuture<'_, Result<Changed, GrainError>> {
-    Box::pin(change::<G>(it))
+fn hook<G: GrainState>(invocation: Invocation<'_>) -> BoxFuture<'_, Result<Changed, GrainError>> {
+    Box::pin(change::<G>(invocation))
 }
 
-fn read<G: GrainState>(it: Invocation<'_>) -> impl Future<Output = Answer> + Send {
-    G::__read(downcast(it.state), it.method, it.call, downcast(it.view), downcast(it.services))
+fn read<G: GrainState>(
+    Invocation { method, call, state, view, services }: Invocation<'_>,
+) -> impl Future<Output = Answer> + Send {
+    G::__read(downcast(state), method, call, downcast(view), downcast(services))
 }
 
-fn read_now<G: GrainState>(it: Invocation<'_>) -> Answer {
-    match pin!(read::<G>(it)).poll(&mut Context::from_waker(Waker::noop())) {
+fn read_now<G: GrainState>(invocation: Invocation<'_>) -> Answer {
+    match pin!(read::<G>(invocation)).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(answer) => answer,
         Poll::Pending => unreachable!("the generated code awaits only `async` methods"),
     }
 }
 
-fn read_async<G: GrainState>(it: Invocation<'_>) -> BoxFuture<'_, Answer> {
-    Box::pin(read::<G>(it))
+fn read_async<G: GrainState>(invocation: Invocation<'_>) -> BoxFuture<'_, Answer> {
+    Box::pin(read::<G>(invocation))
 }
 
-fn stream<G: GrainState>(it: Invocation<'_>, outlet: Outlet) -> BoxFuture<'_, Answer> {
-    Box::pin(G::__stream(downcast(it.state), it.method, it.call, downcast(it.view), downcast(it.services), outlet))
+fn stream<G: GrainState>(invocation: Invocation<'_>, outlet: Outlet) -> BoxFuture<'_, Answer> {
+    let Invocation { method, call, state, view, services } = invocation;
+    Box::pin(G::__stream(downcast(state), method, call, downcast(view), downcast(services), outlet))
 }
 
-fn job<G: GrainState>(it: JobInvocation<'_>) -> BoxFuture<'_, Answer> {
-    let job = Job { view: View(Turn::new(it.scope, it.name)), run: it.run, method: it.method.name, due: it.due };
-    Box::pin(async move { G::__job(it.method.id, it.call, &job, downcast(it.services)).await })
+fn job<G: GrainState>(invocation: JobInvocation<'_>) -> BoxFuture<'_, Answer> {
+    let JobInvocation { method, call, scope, name, run, due, services } = invocation;
+    let job = Job { view: View(Turn::new(scope, name)), run, method: method.name, due };
+    Box::pin(async move { G::__job(method.id, call, &job, downcast(services)).await })
 }
 
 fn default_state<G: GrainState>() -> Arc<AnyState> {
