@@ -269,7 +269,12 @@ impl GrainContext {
         self.spawn_boxed(Box::pin(work))
     }
 
+    #[inline(never)]
     fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> AbortHandle {
+        self.spawn_unboxed(work)
+    }
+
+    fn spawn_unboxed(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         let mut background = lock(&self.background);
         let runtime = &self.cluster.node().runtime;
         if background.ended {

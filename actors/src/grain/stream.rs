@@ -23,6 +23,7 @@ use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Runni
 use crate::grain::{GrainContext, panic_message};
 use crate::node::Node;
 use crate::runtime::blocking;
+use crate::runtime::boxed::BoxFuture;
 use crate::runtime::counts::Counted;
 use crate::runtime::environment::random;
 use crate::runtime::hash::HashMap;
@@ -276,18 +277,16 @@ impl Opening {
     }
 
     /// Moves the future that [serves](Outlet::serve) the stream to a task, and returns the reply to the running call.
-    pub(crate) fn start<F: Future + Send + ?Sized + 'static>(
-        self,
-        context: &GrainContext,
-        serve: Pin<Box<F>>,
-    ) -> Reply {
+    pub(crate) fn start<T: 'static>(self, context: &GrainContext, serve: BoxFuture<'static, T>) -> Reply {
         let origin = Origin { metadata: Running::metadata(), ..Origin::traced(&Running::trace()) };
         // The stream of a trait grain has not been polled yet, and must not act before the commits of earlier turns.
         let earlier = Running::earlier();
         let running = Running { origin, earlier, ..Running::new(Arc::clone(&context.identity), context.cluster.id()) };
         let running = Box::new(running);
         let method = blocking::current_method();
-        context.spawn(async move { drop(running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await) });
+        context.spawn_unboxed(async move {
+            drop(running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await)
+        });
         let wants_heartbeats = lock(&self.inbox).first_pull.is_some();
         let opened = Pull::new(self.id, 0, wants_heartbeats.then(|| context.cluster.instance().me.id));
         Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&opened) }

@@ -22,7 +22,6 @@ use self::puller::{Pulled, Puller, Reader, interrupted, result_of};
 use super::message::{Encoded, Outgoing};
 use super::{GrainRef, RequestError};
 use crate::runtime::boxed::SyncFuture;
-use crate::runtime::tasks::spawn_boxed_on;
 
 /// The encoded items of a streaming reply, from [`GrainRef::stream_encoded`]. Dropping it ends the stream.
 ///
@@ -52,12 +51,15 @@ impl GrainRef {
         &'a self,
         message: &'a dyn Outgoing,
     ) -> SyncFuture<'a, Result<EncodedStream, RequestError>> {
-        Box::pin(async move {
-            let puller = Puller::open(self, message).await?;
-            let (reader, stream) = EncodedStream::channel();
-            spawn_boxed_on(&self.cluster.node().runtime, puller.run(reader));
-            Ok(stream)
-        })
+        Box::pin(self.open_stream_unboxed(message))
+    }
+
+    /// For a caller whose own future is compiled in this crate.
+    pub(crate) async fn open_stream_unboxed(&self, message: &dyn Outgoing) -> Result<EncodedStream, RequestError> {
+        let puller = Puller::open(self, message).await?;
+        let (reader, stream) = EncodedStream::channel();
+        self.cluster.node().runtime.spawn(puller.run(reader));
+        Ok(stream)
     }
 
     /// Like [`open_stream`](Self::open_stream), for a stream that is opened again after transient failures.
@@ -65,7 +67,7 @@ impl GrainRef {
     pub(crate) async fn follow_stream(&self, message: Box<dyn Outgoing + Send>) -> Result<EncodedStream, RequestError> {
         let first = Puller::open(self, &*message).await?;
         let (reader, stream) = EncodedStream::channel();
-        spawn_boxed_on(&self.cluster.node().runtime, follower::Follower::new(self, message).run(first, reader));
+        self.cluster.node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
         Ok(stream)
     }
 }

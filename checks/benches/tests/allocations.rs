@@ -80,7 +80,7 @@ async fn struct_grains() {
 
     // The first call activates a grain, and the second one finds it cold.
     let counters: Vec<_> = (0..2 * FEW_CALLS).map(|name| CounterClient::new(&context, name.to_string())).collect();
-    for expected in [52, 27] {
+    for expected in [53, 27] {
         let mut counters = counters.iter();
         assert_eq!(allocations(FEW_CALLS, async || counters.next().unwrap().add(1).await.unwrap()).await, expected);
     }

@@ -56,7 +56,8 @@ impl Cell {
     async fn main_loop(&self, start: TaskStart) -> TaskExit {
         let grain = match start {
             TaskStart::Resume(grain) => grain,
-            TaskStart::Activate => match self.activate().await {
+            // Boxed, because this future is a part of the memory of a warm grain.
+            TaskStart::Activate => match Box::pin(self.activate()).await {
                 Ok(grain) => grain,
                 Err(refusal) => return TaskExit::NotActivated(refusal),
             },

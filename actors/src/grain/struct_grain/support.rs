@@ -65,7 +65,11 @@ impl Address {
 
     /// Creates the request for a change.
     pub fn change<A, T, E>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> Request<T, E> {
-        Request::new(self.request(method, (signature.codec.encode)(signature.codec.names, values)))
+        let arguments = match &self.name_error {
+            None => (signature.codec.encode)(signature.codec.names, values),
+            Some(problem) => Err(String::from(&**problem)),
+        };
+        Request::new(self.request(method, arguments))
     }
 
     /// Creates the request for a read.
@@ -89,10 +93,6 @@ impl Address {
     }
 
     fn request(&self, method: &'static str, arguments: Result<Payload, String>) -> UntypedRequest {
-        let arguments = match &self.name_error {
-            None => arguments,
-            Some(problem) => Err(problem.to_string()),
-        };
         UntypedRequest::new(Arc::clone(&self.grain), method, arguments)
     }
 

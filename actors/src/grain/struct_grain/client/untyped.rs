@@ -98,7 +98,7 @@ impl UntypedRequest {
             match progress {
                 Progress::Invalid(problem) => Err(message.invalid(problem)),
                 _ if on_interruption == OnInterruption::Reopen => grain.follow_stream(Box::new(message)).await,
-                _ => grain.open_stream(&message).await,
+                _ => grain.open_stream_unboxed(&message).await,
             }
         })
     }

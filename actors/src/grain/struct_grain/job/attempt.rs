@@ -55,26 +55,16 @@ impl Attempt<'_> {
         RunningStep { registration, permit, busy, id }
     }
 
-    /// Records the result of a step's work. It does not return after a failure.
-    pub(super) async fn end_work<T: Value>(
-        &self,
-        RunningStep { registration, permit, busy, id }: RunningStep<'_>,
-        name: &str,
-        step: Step,
-        result: Result<T, GrainError>,
-    ) -> T {
+    /// Ends the work of a step, which counts as running until its result is recorded.
+    pub(super) fn end_work<'a>(&self, running: RunningStep<'a>, name: &str, error: Option<&GrainError>) -> Busy<'a> {
+        let RunningStep { registration, permit, busy, id } = running;
         drop(permit);
-        observer::step_ended(self.scope.context.identity(), self.method, name, result.as_ref().err());
+        observer::step_ended(self.scope.context.identity(), self.method, name, error);
         drop(registration);
-        match result {
-            Ok(value) => {
-                self.run.lock().unfinished.remove(&id);
-                let value = self.record(busy, step, value).await;
-                self.run.ready_to_return(name).await;
-                value
-            }
-            Err(error) => self.fail(Some(busy), name, error).await,
+        if error.is_none() {
+            self.run.lock().unfinished.remove(&id);
         }
+        busy
     }
 
     pub(super) async fn update<T: Value>(&self, name: &str, update: Update) -> T {
@@ -282,7 +272,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the value as a later attempt will decode it.
-    async fn record<T: Value>(&self, busy: Busy<'_>, mut step: Step, value: T) -> T {
+    pub(super) async fn record<T: Value>(&self, busy: Busy<'_>, mut step: Step, value: T) -> T {
         let (json, value) = match encode(&value) {
             Ok(encoded) => encoded,
             Err(error) => return self.fail(Some(busy), &step.name, error).await,

@@ -81,8 +81,14 @@ impl<G: GrainState> Job<G> {
         }
         let running = attempt.begin_work(&step, size_of::<T>()).await;
         let context = StepContext::new(&self.run, &step);
-        let result = self.run.work(within(self.run.settings.step_timeout, || work(context))).await;
-        attempt.end_work(running, name, step, result).await
+        match self.run.work(within(self.run.settings.step_timeout, || work(context))).await {
+            Ok(value) => {
+                let value = attempt.record(attempt.end_work(running, name, None), step, value).await;
+                self.run.ready_to_return(name).await;
+                value
+            }
+            Err(error) => attempt.fail(Some(attempt.end_work(running, name, Some(&error))), name, error).await,
+        }
     }
 
     /// Calls a change of any grain exactly once, and records its result or its refusal.

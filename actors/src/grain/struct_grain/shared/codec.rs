@@ -47,12 +47,12 @@ pub(crate) type AnyState = dyn Any + Send + Sync;
 pub(crate) trait AnyCodec: Sync {
     fn untyped(&self) -> &UntypedCodec;
     fn as_value<'a>(&self, state: &'a AnyState) -> &'a dyn AnyValue;
-    /// Like [`Codec::encode`]. It passes the decoded value to `inspect`.
+    /// Like [`Codec::encode`]. It passes the bytes and the decoded value to `inspect`.
     fn encode(&self, state: &AnyState, json: Bytes, encoding: Encoding, inspect: Inspect<'_>) -> Result<Bytes, String>;
     fn decode_strictly(&self, stored: &[u8]) -> Result<Box<AnyState>, String>;
 }
 
-pub(crate) type Inspect<'a> = &'a mut dyn FnMut(&AnyState);
+pub(crate) type Inspect<'a> = &'a mut dyn FnMut(&[u8], &AnyState);
 
 /// The form in which a value is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,7 +130,7 @@ impl<T: Any + Send + Sync> AnyCodec for Codec<T> {
 
     fn encode(&self, state: &AnyState, json: Bytes, encoding: Encoding, inspect: Inspect<'_>) -> Result<Bytes, String> {
         let (stored, decoded) = self.encode(downcast(state), json, encoding)?;
-        inspect(&decoded);
+        inspect(&stored, &decoded);
         Ok(stored)
     }
 

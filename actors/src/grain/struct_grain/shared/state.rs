@@ -224,7 +224,11 @@ impl Stored {
         let grain = &scope.driver.grain().identity;
         let mut entries = BTreeSet::new();
         // The index builder sees only what is stored, so skipped fields must not count here either.
-        let mut index = |decoded: &AnyState| entries = index::entries_of_state(indexes(scope), grain, decoded);
+        let mut index = |data: &[u8], decoded: &AnyState| {
+            if data.len() <= self.limit {
+                entries = index::entries_of_state(indexes(scope), grain, decoded);
+            }
+        };
         let encoded = match &mut retained {
             Some(retained) => encode_with(retained, codec, state, &json, self.limit, &mut index),
             None => codec.encode(state, json.clone(), self.encoding, &mut index),
@@ -348,13 +352,13 @@ fn encode_with(
     }
 
     let mut is_intact = false;
-    let encoded = codec.encode(state, with_all, Encoding::Json, &mut |decoded| {
-        is_intact = codec.json(decoded).is_ok_and(|again| is_same_unordered(&again, json));
+    let encoded = codec.encode(state, with_all, Encoding::Json, &mut |data, decoded| {
+        is_intact = data.len() <= limit && codec.json(decoded).is_ok_and(|again| is_same_unordered(&again, json));
         if is_intact {
-            inspect(decoded);
+            inspect(data, decoded);
         }
     });
-    if is_intact && encoded.as_ref().is_ok_and(|data| data.len() <= limit) {
+    if is_intact {
         return encoded;
     }
     retained.discard();
