@@ -74,6 +74,7 @@ pub(crate) fn describe(error: &serde_json::Error) -> String {
 }
 
 /// Appends the JSON of a value, unless that would lose a part of it.
+#[inline(always)]
 pub(crate) fn write(value: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), String> {
     let start = to.len();
     value.write_unchecked(to).map_err(|error| error.to_string())?;

@@ -133,7 +133,7 @@ impl Running {
     }
 
     /// Moves the context to the heap, into a [recycled](Self::recycle) allocation if there is one.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn boxed(self) -> Box<Self> {
         let Some(mut spare) = SPARE.with_borrow_mut(Vec::pop) else { return Box::new(self) };
         *spare = self;

@@ -32,6 +32,9 @@ pub trait Arguments: Sized {
     /// Decodes the next value of the map into a slot.
     fn fill<'de, M: MapAccess<'de>>(slots: &mut Self::Slots, index: usize, map: &mut M) -> Result<(), M::Error>;
 
+    /// Decodes the first value from its own JSON. Returns `false` if that fails.
+    fn fill_first(slots: &mut Self::Slots, json: &[u8]) -> bool;
+
     /// Decodes each missing value from `null`.
     fn finish(slots: Self::Slots, names: &[&str]) -> Result<Self, String>;
 
@@ -51,6 +54,10 @@ impl Arguments for () {
 
     fn fill<'de, M: MapAccess<'de>>((): &mut (), _: usize, _: &mut M) -> Result<(), M::Error> {
         Err(de::Error::custom("too many arguments"))
+    }
+
+    fn fill_first((): &mut (), _: &[u8]) -> bool {
+        false
     }
 
     fn finish((): (), _: &[&str]) -> Result<Self, String> {
@@ -84,6 +91,11 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
                 Ok(())
             }
         }
+    }
+
+    fn fill_first(slots: &mut Self::Slots, json: &[u8]) -> bool {
+        slots.0 = super::decode(json).ok();
+        slots.0.is_some()
     }
 
     fn finish((first, others): Self::Slots, names: &[&str]) -> Result<Self, String> {
@@ -171,6 +183,7 @@ fn describe_unknown(names: Names, json: &[u8], own: Encoded, reencode: &dyn Fn(&
     super::unknown::describe(json.trim_ascii_end(), &own, names, &|json| Some(reencode(json).ok()?.to_vec()))
 }
 
+#[inline]
 fn no_arguments() -> Payload {
     Payload::copy_to(&mut BytesMut::new(), NO_ARGUMENTS)
 }
@@ -201,7 +214,9 @@ fn encode_object(write_members: &dyn Fn(&mut Vec<u8>) -> Result<(), String>, suf
         write_members(to)?;
         to.pop_if(|last| *last == b',');
         to.push(b'}');
-        to.extend(suffix);
+        if let Some(suffix) = suffix {
+            to.push(suffix);
+        }
         Ok(())
     })
 }
@@ -209,10 +224,20 @@ fn encode_object(write_members: &dyn Fn(&mut Vec<u8>) -> Result<(), String>, suf
 /// Decodes arguments. An unknown argument is an error, because the method would run without it.
 pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, String> {
     let mut slots = A::Slots::default();
-    if json != NO_ARGUMENTS {
+    // Parsing the object would cost more than a single number or text in it.
+    let is_decoded = json == NO_ARGUMENTS
+        || A::is_lossless() && matches!(only_value(names, json), Some(value) if A::fill_first(&mut slots, value));
+    if !is_decoded {
         parse(json, &mut |parser, current| parser.deserialize_map(Object::<A> { names, current, slots: &mut slots }))?;
     }
     A::finish(slots, names)
+}
+
+/// Returns what follows the key, if a generated client has sent the only argument of a method.
+#[inline]
+fn only_value(names: Names, json: &[u8]) -> Option<&[u8]> {
+    let ([name], [b'{', b'"', member @ .., b'}', TYPED_CALLER]) = (names, json) else { return None };
+    member.strip_prefix(name.as_bytes())?.strip_prefix(b"\":")
 }
 
 /// Reads an object, and notes the argument whose value it is decoding.
@@ -297,6 +322,24 @@ mod tests {
         assert_eq!(*json, *b"{}\t");
         assert_eq!(decode(&["note"], &json), Ok((None::<u8>, ())));
         assert_eq!(decode::<Pay>(NAMES, &json), Err("`to` is missing".into()));
+    }
+
+    #[test]
+    fn only_argument_decodes_alike_with_and_without_the_shortcut() {
+        assert_eq!(only_value(&["to"], b"{\"to\":7}\t"), Some(&b"7"[..]));
+        for json in [
+            r#"{"to":7}"#,
+            r#"{"to": 7 }"#,
+            r#"{"to":7,"to":8}"#,
+            r#"{"to":7,"fee":8}"#,
+            r#"{"to":7}}"#,
+            r#"{"to":-7}"#,
+            r#"{"to":}"#,
+            r#"{"top":7}"#,
+        ] {
+            let decoded = |json: &str| decode::<(u8, ())>(&["to"], json.as_bytes());
+            assert_eq!(decoded(&format!("{json}\t")), decoded(json), "{json}");
+        }
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Checks that decoding has undone encoding.
 //!
-//! Values need not implement `PartialEq`, so they are compared by what they [serialize](super::trace). Usually the two hashes
-//! are equal, and nothing is allocated. A value that differs may still be what its author intended, for example through
-//! `skip_deserializing`, or a `deserialize_with` that trims a text. It is rejected only if:
+//! Values need not implement `PartialEq`, so they are compared by what they [serialize](super::trace). Usually the two
+//! hashes are equal, and nothing is allocated. A value that differs may still be what its author intended, for example
+//! through `skip_deserializing`, or a `deserialize_with` that trims a text. It is rejected only if:
 //!
 //! - a part has another structure, as when an untagged enum decodes as an earlier variant;
 //! - a field that was left out comes back with a value;
@@ -56,9 +56,11 @@ pub(crate) fn check_decoding<T: Value>(value: &T, decoded: serde_json::Result<T>
 /// Like [`check`], for the JSON of `value`.
 #[inline]
 pub(crate) fn check_json(value: &dyn AnyValue, json: &[u8]) -> Result<(), String> {
-    if value.is_lossless() {
-        return Ok(());
-    }
+    if value.is_lossless() { Ok(()) } else { decode_and_check(value, json) }
+}
+
+#[inline(never)]
+fn decode_and_check(value: &dyn AnyValue, json: &[u8]) -> Result<(), String> {
     match value.value_type().decode(json, |decoded| check(value, decoded).err()) {
         Ok(None) => Ok(()),
         Ok(Some(difference)) => Err(difference),
@@ -90,6 +92,7 @@ fn check_differences(value: &dyn AnyValue, decoded: &dyn AnyValue) -> Result<(),
     RoundTrip { of: value.value_type(), json, decoded_json, before, after }.check()
 }
 
+#[inline(always)]
 fn hash_of(value: &dyn AnyValue) -> u64 {
     Tracer::hash(|tracer| value.trace(tracer))
 }

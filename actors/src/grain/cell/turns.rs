@@ -10,7 +10,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -67,13 +67,17 @@ pub(super) struct RunningTurn<'a> {
     pub(super) code: Pin<&'a mut (dyn Future<Output = Result<Reply, GrainError>> + Send + 'a)>,
 }
 
-/// The result of [`Cell::poll_turn`].
-#[derive(PartialEq, Eq)]
-enum NextStep {
-    /// [`Turns`] says whether to run a turn, to go cold or to deactivate.
+/// What a task does next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextStep {
+    /// A turn has begun, and is [ready](Turns::ready) to run.
+    Run,
+    /// [`Turns`] says whether to prepare a turn, to go cold or to deactivate.
     Proceed,
     /// No turn may start, because the node's lease has expired.
     AwaitLease,
+    /// The task has used up its [`TURN_BUDGET`].
+    Yield,
 }
 
 /// The answer of a turn, unless it was interrupted.
@@ -95,46 +99,31 @@ impl<'c> Turns<'c> {
         }
     }
 
-    /// Waits until a turn can begin, or the task has to exit.
-    pub(super) async fn begin(&mut self) -> ControlFlow<TaskExit, ReadyTurn<'_>> {
-        let cell = self.cell;
-        let source = loop {
-            // The task yields between messages, so that a discard in the meantime returns all that have not run.
-            if self.budget == 0 {
-                self.budget = TURN_BUDGET;
-                tokio::task::yield_now().await;
-            }
-            if poll_fn(|_| cell.poll_turn(self)).await == NextStep::AwaitLease {
-                cell.await_lease().await;
-                continue;
-            }
-            let Some(grain) = &mut self.grain else {
-                Running::recycle(self.running.take());
-                return Break(TaskExit::Cold);
-            };
-            let Some(message) = &self.message else { return Break(cell.deactivate(&mut **grain).await) };
+    /// Waits for a message, and begins its turn if nothing has to precede that.
+    #[inline]
+    pub(super) fn next_step(&mut self) -> impl Future<Output = NextStep> {
+        poll_fn(|_| self.poll_next_step())
+    }
 
-            // Before a reserved message begins its turn, which cannot be put back.
-            if let Some(driver) = cell.context.known_driver().filter(|driver| !driver.is_ready())
-                && !cell.prepare_turn(driver, message).await
-            {
-                continue;
-            }
+    /// Performs a step, and returns whether a turn has begun.
+    pub(super) async fn perform(&mut self, step: NextStep) -> ControlFlow<TaskExit, bool> {
+        match step {
+            NextStep::Run => return Continue(true),
+            NextStep::Proceed => return self.proceed().await,
+            NextStep::AwaitLease => self.cell.await_lease().await,
+            NextStep::Yield => tokio::task::yield_now().await,
+        }
+        Continue(false)
+    }
 
-            // Before the lookup of an idempotency key, or the rejection would be stored.
-            if message.origin.metadata.calling_job().is_some_and(|job| cell.reject_if_deleted(job)) {
-                continue;
-            }
-
-            if !message.is_reserved() {
-                break Source::Direct;
-            }
-            let InternalStep::Call(call, source) = cell.handle_internal(message).await else { continue };
-            self.begun = cell.begin_unwrapped(&call);
-            self.message = Some(*call);
-            break source;
+    /// The turn that has begun.
+    #[inline(always)]
+    pub(super) fn ready(&mut self) -> ReadyTurn<'_> {
+        let Self { cell, grain: Some(grain), message: Some(message), running, .. } = self else {
+            unreachable!("a turn begins only with a grain and a message");
         };
-        Continue(self.start(source))
+        let execution = Execution::new(cell, &message.message, cell.settings.turn_timeout, running);
+        ReadyTurn { grain: &mut **grain, call: Call::new(message), execution }
     }
 
     /// Ends the turn. If a part of that has to wait, returns it as a future, which must complete before the next turn.
@@ -147,22 +136,70 @@ impl<'c> Turns<'c> {
         self.cell.finish_turn(message, handled, &mut self.grain)
     }
 
-    fn start(&mut self, source: Source) -> ReadyTurn<'_> {
-        let Self { cell, grain: Some(grain), message: Some(message), running, .. } = self else {
-            unreachable!("`begin` has found the grain and a message");
+    fn poll_next_step(&mut self) -> Poll<NextStep> {
+        // The task yields between messages, so that a discard in the meantime returns all that have not run.
+        if self.budget == 0 {
+            self.budget = TURN_BUDGET;
+            return Poll::Ready(NextStep::Yield);
+        }
+        let step = ready!(self.cell.poll_turn(self));
+        // These are the checks of `proceed`.
+        if let Some(message) = &self.message
+            && self.cell.context.known_driver().is_none_or(|driver| driver.is_ready())
+            && message.origin.metadata.calling_job().is_none()
+            && !message.is_reserved()
+        {
+            self.begin(Source::Direct);
+            return Poll::Ready(NextStep::Run);
+        }
+        Poll::Ready(step)
+    }
+
+    async fn proceed(&mut self) -> ControlFlow<TaskExit, bool> {
+        let cell = self.cell;
+        let Some(grain) = &mut self.grain else {
+            Running::recycle(self.running.take());
+            return Break(TaskExit::Cold);
         };
+        let Some(message) = &self.message else { return Break(cell.deactivate(&mut **grain).await) };
+
+        // Before a reserved message begins its turn, which cannot be put back.
+        if let Some(driver) = cell.context.known_driver().filter(|driver| !driver.is_ready())
+            && !cell.prepare_turn(driver, message).await
+        {
+            return Continue(false);
+        }
+
+        // Before the lookup of an idempotency key, or the rejection would be stored.
+        if message.origin.metadata.calling_job().is_some_and(|job| cell.reject_if_deleted(job)) {
+            return Continue(false);
+        }
+
+        let mut source = Source::Direct;
+        if message.is_reserved() {
+            let InternalStep::Call(call, from) = cell.handle_internal(message).await else { return Continue(false) };
+            self.begun = cell.begin_unwrapped(&call);
+            self.message = Some(*call);
+            source = from;
+        }
+        self.begin(source);
+        Continue(true)
+    }
+
+    #[inline(always)]
+    fn begin(&mut self, source: Source) {
+        let Some(message) = &self.message else { return };
         self.budget -= 1;
-        cell.set_call_context(message, source, running);
-        observer::turn_began(&cell.context.identity, message, source);
-        self.counted = Some(cell.context.begin_call(self.begun));
-        let execution = Execution::new(cell, &message.message, cell.settings.turn_timeout, running);
-        ReadyTurn { grain: &mut **grain, call: Call::new(message), execution }
+        self.cell.set_call_context(message, source, &mut self.running);
+        observer::turn_began(&self.cell.context.identity, message, source);
+        self.counted = Some(self.cell.context.begin_call(self.begun));
     }
 }
 
 impl Future for RunningTurn<'_> {
     type Output = Handled;
 
+    #[inline(always)]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Handled> {
         let Self { execution, code } = self.get_mut();
         execution.poll(code.as_mut(), cx)
@@ -324,6 +361,7 @@ impl Cell {
     }
 
     /// Takes the next message. If there is none, the task parks, or the grain goes cold or is to be deactivated.
+    #[inline(always)]
     fn poll_turn(&self, turn: &mut Turns<'_>) -> Poll<NextStep> {
         turn.message = None;
         let mut slot = lock(&self.work);

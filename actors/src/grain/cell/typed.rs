@@ -6,7 +6,7 @@ use std::pin::pin;
 use futures_util::future::BoxFuture;
 use gristmill_core::placement::DeactivationReason;
 
-use super::turns::{ReadyTurn, RunningTurn, Turns};
+use super::turns::{NextStep, ReadyTurn, RunningTurn, Turns};
 use super::{AnyGrain, Cell, TaskExit};
 use crate::call::GrainError;
 use crate::grain::{Grain, GrainContext};
@@ -21,13 +21,19 @@ impl<G: Grain> AnyGrain for G {
         let mut turns = Turns::new(cell, self);
         Box::pin(async move {
             loop {
+                let step = turns.next_step().await;
+                if step != NextStep::Run {
+                    match turns.perform(step).await {
+                        Continue(true) => {}
+                        Continue(false) => continue,
+                        Break(exit) => return exit,
+                    }
+                }
+
                 // The blocks keep the reply out of this future, which is the memory of a warm grain.
                 let slow_path = {
                     let handled = {
-                        let ReadyTurn { grain, call, execution } = match turns.begin().await {
-                            Continue(turn) => turn,
-                            Break(exit) => return exit,
-                        };
+                        let ReadyTurn { grain, call, execution } = turns.ready();
                         let code = pin!(async move { downcast_mut::<G>(grain).receive(call, &cell.context).await });
                         RunningTurn { execution, code }.await
                     };

@@ -51,7 +51,7 @@ impl<'a> Execution<'a> {
         Self { cell, method, limit, running, has_waited: false, timer: None }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn poll<T>(
         &mut self,
         code: Pin<&mut (dyn Future<Output = T> + '_)>,

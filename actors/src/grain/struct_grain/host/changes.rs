@@ -15,7 +15,7 @@ use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::definition::{Method, Shape};
-use crate::grain::struct_grain::shared::erased::{Answer, AnyView, Changed, Definition, Invocation};
+use crate::grain::struct_grain::shared::erased::{Answer, AnyView, Definition, Invocation};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{DeactivationReason, GrainContext};
 use crate::persistence::Driver;
@@ -194,15 +194,15 @@ impl<'a> OpenChange<'a> {
         self.changes.activation.invocation(self.method, Call::new(self.message), &*self.current.state, self.view)
     }
 
-    pub(super) fn end(&self, changed: Result<Changed, GrainError>) -> Answer {
-        let Changed { state, reply } = changed?;
+    /// Takes the state of a method that has succeeded.
+    pub(super) fn end(&self, state: Arc<AnyState>) -> Result<(), GrainError> {
         let Self { changes, method, message, view, current } = *self;
         let is_implicit = message.origin.metadata.is_implicit();
         changes.end_change(Change { method, is_implicit, wakes_jobs: !is_implicit }, current, state, view)?;
         if !is_implicit {
             changes.was_called.store(true, Ordering::Relaxed);
         }
-        Ok(reply)
+        Ok(())
     }
 }
 

@@ -93,9 +93,11 @@ impl StructHandle {
     /// Does what cannot wait for the mailbox. Returns `false` if the message is answered.
     #[inline]
     fn admit(&self, envelope: &mut Envelope) -> bool {
-        if !envelope.is_reserved() {
-            return true;
-        }
+        !envelope.is_reserved() || self.admit_reserved(envelope)
+    }
+
+    #[inline(never)]
+    fn admit_reserved(&self, envelope: &mut Envelope) -> bool {
         if let Some(jobs) = &self.jobs
             && envelope.message == JOB
         {

@@ -9,10 +9,11 @@ use crate::call::{Call, GrainError};
 use crate::grain::cell::AnyGrain;
 use crate::grain::kind::{Factory, HandleFactory, Kind};
 use crate::grain::settings::OnPanic;
-use crate::grain::struct_grain::shared::definition::GrainState;
-use crate::grain::struct_grain::shared::erased::{self, Answer, AnyServices, Definition};
+use crate::grain::struct_grain::shared::definition::{GrainState, View};
+use crate::grain::struct_grain::shared::erased::{Answer, AnyServices, Definition, Invocation};
 use crate::grain::{DeactivationReason, Grain, GrainContext};
 use crate::node::context::ClusterContext;
+use crate::runtime::erased::downcast;
 
 impl Kind {
     /// Creates the kind of a [struct grain](macro@crate::grain), with the indexes that its block declares.
@@ -96,7 +97,15 @@ impl<G: GrainState> Grain for TypedChanges<G> {
     async fn receive(&mut self, call: Call<'_>, _: &GrainContext) -> Answer {
         let mut snapshot = None;
         match self.0.dispatch(call, &mut snapshot)? {
-            Dispatch::Change(change) => change.end(erased::change::<G>(change.invocation()).await),
+            Dispatch::Change(change) => {
+                let Invocation { method, call, state, view, services } = change.invocation();
+                let mut state = G::clone(downcast(state));
+                let answer = state.__change(method, call, &downcast::<View<G>>(view).0, downcast(services)).await;
+                if answer.is_ok() {
+                    change.end(Arc::new(state))?;
+                }
+                answer
+            }
             Dispatch::Read(read) => read.await,
             Dispatch::Done(reply) => Ok(reply),
         }

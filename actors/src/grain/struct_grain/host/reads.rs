@@ -5,7 +5,7 @@
 //! or the activation has ended.
 
 use std::future::poll_fn;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,7 +33,7 @@ use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
 use crate::telemetry::observer::struct_grain as observer;
-use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
+use crate::telemetry::statistics::{Begun, LONG_RUNNING, RunningWork};
 use crate::telemetry::warn_throttled;
 
 /// Ends the count of a read that is in flight.
@@ -93,7 +93,15 @@ impl Activation {
         if !may_begin || is_abandoned(envelope, now) {
             return None;
         }
-        self.run(method, envelope, now, self.read(view, &snapshot, method, envelope)).now_or_never()
+        if let Err(denial) = method.check_caller(|| envelope.origin.metadata.is_own()) {
+            return Some(Err(denial));
+        }
+
+        let begun = self.context.begin_call(now);
+        let mut running = self.enter(envelope);
+        let read = AssertUnwindSafe(|| self.read_now(view, &snapshot, method, envelope));
+        let ended = Running::run(&mut running, method.name, || catch_unwind(read));
+        Some(self.leave(envelope, begun, running, ended))
     }
 
     /// Waits for the activation, a stored snapshot and the lease, and runs the read until it has a failure.
@@ -148,12 +156,17 @@ impl Activation {
         method: &Method,
         envelope: &Envelope,
     ) -> Answer {
-        let invocation = self.invocation(method, Call::new(envelope), &*Current::of(Some(snapshot))?.state, view);
-        if method.is_async {
-            self.definition.read_async.ok_or_else(|| no_method(method.id))?(invocation).await
-        } else {
-            self.definition.read_now.ok_or_else(|| no_method(method.id))?(invocation)
+        if !method.is_async {
+            return self.read_now(view, snapshot, method, envelope);
         }
+        let read = self.definition.read_async.ok_or_else(|| no_method(method.id))?;
+        read(self.invocation(method, Call::new(envelope), &*Current::of(Some(snapshot))?.state, view)).await
+    }
+
+    #[inline(always)]
+    fn read_now(&self, view: &dyn AnyView, snapshot: &Snapshot, method: &Method, envelope: &Envelope) -> Answer {
+        let read = self.definition.read_now.ok_or_else(|| no_method(method.id))?;
+        read(self.invocation(method, Call::new(envelope), &*Current::of(Some(snapshot))?.state, view))
     }
 
     /// Runs the method until it has returned its stream. The future that owns what the stream borrows then moves to a
@@ -193,16 +206,34 @@ impl Activation {
         let begun = self.context.begin_call(since);
         method.check_caller(|| envelope.origin.metadata.is_own())?;
 
+        let mut running = self.enter(envelope);
+        let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
+        let ended = poll_fn(|cx| Running::run(&mut running, method.name, || code.as_mut().poll(cx))).await;
+        self.leave(envelope, begun, running, ended)
+    }
+
+    /// Creates the context in which a read runs.
+    #[inline(always)]
+    fn enter(&self, envelope: &Envelope) -> Option<Box<Running>> {
         let GrainContext { cluster, identity, .. } = &self.context;
         let name = &*envelope.message;
         observer::read(identity, name);
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
         let origin = envelope.origin.clone();
-        let mut running =
-            Some(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }.boxed());
-        let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
-        let ended = poll_fn(|cx| Running::run(&mut running, method.name, || code.as_mut().poll(cx))).await;
+        Some(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }.boxed())
+    }
 
+    /// Counts a read that has returned or panicked, and records its error.
+    #[inline(always)]
+    fn leave(
+        &self,
+        envelope: &Envelope,
+        begun: Begun,
+        mut running: Option<Box<Running>>,
+        ended: std::thread::Result<Answer>,
+    ) -> Answer {
+        let GrainContext { cluster, identity, .. } = &self.context;
+        let name = &*envelope.message;
         let span = running.as_mut().and_then(|running| running.span.take());
         Running::recycle(running);
         let answer = match ended {

@@ -84,7 +84,7 @@ pub(crate) struct JobInvocation<'a> {
     pub(crate) services: &'a AnyServices,
 }
 
-/// The result of a change that has succeeded.
+/// The result of a hook that has succeeded.
 pub(crate) struct Changed {
     pub(crate) state: Arc<AnyState>,
     pub(crate) reply: Reply,
@@ -143,16 +143,22 @@ impl Definition {
     }
 
     /// Returns the method that handles a message.
+    #[inline(always)]
     pub(crate) fn find(&self, envelope: &Envelope) -> Option<&'static Method> {
-        let named = || self.methods.iter().filter(|method| method.name == &*envelope.message);
+        let name = &*envelope.message;
         let is_json = json::is_object(&envelope.data);
-        // Other prost messages need a method of their own: they have arguments, or their caller would decode the JSON
-        // reply as prost, possibly to a wrong value.
-        let takes_no_message = |method: &&Method| {
+        let exact = self.methods.iter().find(|method| method.name == name && method.is_prost != is_json);
+        exact.or_else(|| self.find_without_message(envelope))
+    }
+
+    /// Other prost messages need a method of their own: they have arguments, or their caller would decode the JSON
+    /// reply as prost, possibly to a wrong value.
+    #[inline(never)]
+    fn find_without_message(&self, envelope: &Envelope) -> Option<&'static Method> {
+        self.methods.iter().filter(|method| method.name == &*envelope.message).find(|method| {
             let is_timed = envelope.data.decode().is_ok_and(|reminder: Reminder| reminder.method == method.name);
             is_timed || envelope.data.is_empty() && !method.has_arguments && !has_waiting_caller(envelope)
-        };
-        named().find(|method| method.is_prost != is_json).or_else(|| named().find(takes_no_message))
+        })
     }
 
     /// Parses the name of a grain.
@@ -198,16 +204,13 @@ impl<G: 'static> AnyView for View<G> {
     }
 }
 
-/// Runs a change on a clone of the state.
-pub(crate) async fn change<G: GrainState>(invocation: Invocation<'_>) -> Result<Changed, GrainError> {
-    let mut state = G::clone(downcast(invocation.state));
-    let view: &View<G> = downcast(invocation.view);
-    let reply = state.__change(invocation.method, invocation.call, &view.0, downcast(invocation.services)).await?;
-    Ok(Changed { state: Arc::new(state), reply })
-}
-
 fn hook<G: GrainState>(invocation: Invocation<'_>) -> BoxFuture<'_, Result<Changed, GrainError>> {
-    Box::pin(change::<G>(invocation))
+    let Invocation { method, call, state, view, services } = invocation;
+    Box::pin(async move {
+        let mut state = G::clone(downcast(state));
+        let reply = state.__change(method, call, &downcast::<View<G>>(view).0, downcast(services)).await?;
+        Ok(Changed { state: Arc::new(state), reply })
+    })
 }
 
 fn read<G: GrainState>(

@@ -156,6 +156,7 @@ impl Current {
     }
 
     /// Returns the successor with a changed state, and what to save for it, if anything.
+    #[inline(always)]
     pub(crate) fn change_to(&self, state: Arc<AnyState>, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
         let (Some(AnyFormat { codec, .. }), Some(mut old)) = (self.definition.format, self.stored.as_ref()) else {
             return Ok((self.successor(state, None), None));
