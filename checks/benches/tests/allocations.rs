@@ -11,10 +11,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-const CALLS: usize = 20_000;
-
-/// For the slower cases, whose member has no peer and so little background work.
-const FEW_CALLS: usize = 500;
+const CALLS: usize = 500;
 
 #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
 struct Counter {
@@ -50,16 +47,15 @@ async fn call(grain: &GrainRef) {
     let _: Number = grain.request(Number { value: 1 }).await.unwrap();
 }
 
-/// Returns the allocations per call, averaged over many calls. Rounding removes the members' background work.
-async fn allocations(calls: usize, mut call: impl AsyncFnMut()) -> usize {
-    for _ in 0..calls / 20 {
+/// Returns the median number of allocations of a call. Unlike the mean, it ignores the members' background work.
+async fn allocations(mut call: impl AsyncFnMut()) -> usize {
+    let mut counts = Vec::new();
+    for _ in 0..CALLS {
+        let region = Region::new(ALLOCATOR);
         call().await;
+        counts.push(region.change().allocations);
     }
-    let region = Region::new(ALLOCATOR);
-    for _ in 0..calls {
-        call().await;
-    }
-    region.change().allocations / calls
+    *counts.select_nth_unstable(CALLS / 2).1
 }
 
 /// One test, because the allocator counts for the whole process.
@@ -73,16 +69,16 @@ async fn struct_grains() {
     let config = ClusterConfig::builder("structs").storage(MemoryStorage::new()).kind(Kind::of::<Counter>());
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     let counter = CounterClient::new(&context, "warm");
-    assert_eq!(allocations(FEW_CALLS, async || counter.add(1).await.unwrap()).await, 23);
-    assert_eq!(allocations(FEW_CALLS, async || counter.add_async(1).await.unwrap()).await, 24);
-    assert_eq!(allocations(FEW_CALLS, async || _ = counter.get().await.unwrap()).await, 2);
-    assert_eq!(allocations(FEW_CALLS, async || _ = counter.get_async().await.unwrap()).await, 4);
+    assert_eq!(allocations(async || counter.add(1).await.unwrap()).await, 23);
+    assert_eq!(allocations(async || counter.add_async(1).await.unwrap()).await, 23);
+    assert_eq!(allocations(async || _ = counter.get().await.unwrap()).await, 2);
+    assert_eq!(allocations(async || _ = counter.get_async().await.unwrap()).await, 4);
 
     // The first call activates a grain, and the second one finds it cold.
-    let counters: Vec<_> = (0..2 * FEW_CALLS).map(|name| CounterClient::new(&context, name.to_string())).collect();
-    for expected in [53, 27] {
+    let counters: Vec<_> = (0..CALLS).map(|name| CounterClient::new(&context, name.to_string())).collect();
+    for expected in [51, 27] {
         let mut counters = counters.iter();
-        assert_eq!(allocations(FEW_CALLS, async || counters.next().unwrap().add(1).await.unwrap()).await, expected);
+        assert_eq!(allocations(async || counters.next().unwrap().add(1).await.unwrap()).await, expected);
     }
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
 }
@@ -102,12 +98,12 @@ async fn untyped_grains() {
     let here = here.unwrap();
     let there = there.unwrap();
     // The reply channel.
-    assert_eq!(allocations(CALLS, async || call(&here).await).await, 1);
+    assert_eq!(allocations(async || call(&here).await).await, 1);
     let tell = async || {
         here.notify(Told { value: 1 }).await.unwrap();
         tokio::task::yield_now().await;
     };
-    assert_eq!(allocations(CALLS, tell).await, 0);
+    assert_eq!(allocations(tell).await, 0);
     // The total of both nodes.
-    assert_eq!(allocations(CALLS, async || call(&there).await).await, 1);
+    assert_eq!(allocations(async || call(&there).await).await, 1);
 }
