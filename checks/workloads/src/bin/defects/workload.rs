@@ -76,7 +76,8 @@ impl<'a> Workload<'a> {
     }
 
     fn cargo_test(&self, target: &str) -> Command {
-        let mut command = Command::new(env!("CARGO"));
+        // Through rustup, which then selects one toolchain for all crates. Some dependencies name their own.
+        let mut command = Command::new("cargo");
         command.current_dir(self.folder).args(["test", "--locked", "--target-dir", "target"]);
         command.args(["--profile", "simulation", "-p", "gristmill-workloads", "--test", target]);
         command
