@@ -236,7 +236,8 @@ pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, Strin
 /// Returns what follows the key, if a generated client has sent the only argument of a method.
 #[inline]
 fn only_value(names: Names, json: &[u8]) -> Option<&[u8]> {
-    let ([name], [b'{', b'"', member @ .., b'}', TYPED_CALLER]) = (names, json) else { return None };
+    let [name] = names else { return None };
+    let [b'{', b'"', member @ .., b'}', TYPED_CALLER] = json else { return None };
     member.strip_prefix(name.as_bytes())?.strip_prefix(b"\":")
 }
 
