@@ -60,6 +60,8 @@ impl Telemetry {
     pub(crate) fn new(has_metrics: bool, events: Events, statistics: Arc<Statistics>) -> Self {
         let mut metrics = Metrics::new(has_metrics);
         metrics.lost_unsaved_states = Arc::clone(&statistics.lost_unsaved_states);
+        metrics.lost_memory_states = Arc::clone(&statistics.lost_memory_states);
+        metrics.failed_deactivations = Arc::clone(&statistics.failed_deactivations);
         Self {
             metrics,
             statistics,

@@ -69,7 +69,7 @@ macro_rules! number {
 macro_rules! metrics {
     ($($(#[doc = $help:literal])* $metric:ident: $storage:ident as $value:ident $(in $unit:literal)?,)*) => {
         /// The metrics of a node since it started. A [rejoin](crate::OnEviction::Rejoin) resets them to zero, except
-        /// `lost_unsaved_states`.
+        /// `lost_unsaved_states`, `lost_memory_states` and `failed_deactivations`.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct MetricsSnapshot { $($(#[doc = $help])* pub $metric: $value),* }
@@ -174,6 +174,10 @@ metrics! {
     unsaved_state_age: AgeGauge as Duration in "seconds",
     /// Activations that ended on this member before their write-behind changes were known to be stored.
     lost_unsaved_states: SharedCounter as u64,
+    /// Memory grains on this member whose changed state was reset by a move or a failure.
+    lost_memory_states: SharedCounter as u64,
+    /// Activations on this member whose `on_deactivate` failed, was cut off or was skipped.
+    failed_deactivations: SharedCounter as u64,
     /// Messages that a system actor of this node refused because its queue was full.
     shed: Counter as u64,
     /// Malformed or unexpected messages from peers.

@@ -63,6 +63,8 @@ pub(crate) struct Statistics {
     pub(crate) cut_off: AtomicU64,
     /// Such a loss often ends the instance, before a scrape could see a counter of its own.
     pub(crate) lost_unsaved_states: SharedCounter,
+    pub(crate) lost_memory_states: SharedCounter,
+    pub(crate) failed_deactivations: SharedCounter,
     pub(crate) calls: Calls,
     pub(crate) served: Served,
     pub(crate) running: LongRunning,
