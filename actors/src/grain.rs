@@ -398,7 +398,8 @@ impl GrainContext {
     /// that activated it. If that message has expired, the grain is deactivated within 10 s.
     pub fn stop(&self) {
         // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
-        if self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE {
+        let is_active = self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE;
+        if is_active && !self.known_driver().is_some_and(|driver| driver.recovery().defer_stop()) {
             self.cluster.deactivate(self.activation);
         }
     }

@@ -18,5 +18,5 @@ pub(crate) use self::driver::deletion::DeletingTurn;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::deletion::DeletionHooks;
 #[cfg(feature = "serde")]
-pub(crate) use self::driver::write_behind::SnapshotEncoder;
+pub(crate) use self::driver::flusher::{Flusher, SnapshotEncoder};
 pub(crate) use self::driver::{CommitStatus, Driver, KeyedStep, OpenTurn, TurnEnd};

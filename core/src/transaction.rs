@@ -9,6 +9,7 @@
 //!   the row, and fails if the row is gone. So the call takes effect once, however often it is attempted.
 //! - Each commit is conditional on the version of the grain's record that it replaces (optimistic concurrency). An
 //!   activation that has seen another version makes no further commits.
+//! - A grain with snapshots outlives a failed commit: see [`recovery`].
 //! - A read gets the [`Snapshot`] of the last turn that has succeeded, once that turn is stored. It waits for two
 //!   commits at most, and passes turns that need more, or that are still running.
 //!
@@ -39,6 +40,7 @@ mod interface;
 pub mod job;
 mod machine;
 mod outcome;
+pub mod recovery;
 mod retry;
 mod row_read;
 pub mod series;

@@ -71,6 +71,8 @@ pub(crate) struct Running {
     pub(crate) is_read: bool,
     /// Set during the turns of a [local](crate::Kind::local) grain.
     pub(crate) is_local: bool,
+    /// Set during a turn that would delay changes which need no backend. Its reads fail in a known outage.
+    pub(crate) fails_in_outage: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
     /// Set during a durable call, for which no caller waits.
@@ -125,6 +127,7 @@ impl Running {
             activates: false,
             is_read: false,
             is_local: false,
+            fails_in_outage: false,
             panic: String::new(),
             background: None,
             job: None,
@@ -260,6 +263,25 @@ impl Running {
             background,
             is_control_plane: false,
         }
+    }
+
+    pub(crate) fn fails_in_outage() -> bool {
+        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|it| it.fails_in_outage && !it.activates))
+    }
+
+    pub(crate) fn wait_in_outage() {
+        RUNNING.with_borrow_mut(|running| {
+            if let Some(running) = running {
+                running.fails_in_outage = false;
+            }
+        });
+    }
+
+    /// Whether the running code is a turn of this grain, rather than a read, a job or a task.
+    pub(crate) fn is_turn_of(member: MemberId, grain: &ClusterIdentity) -> bool {
+        RUNNING.with_borrow(|running| {
+            running.as_ref().is_some_and(|it| !it.is_read && it.member == member && *it.grain == *grain)
+        })
     }
 
     /// Commits that must finish before the running grain sends anything.

@@ -24,6 +24,11 @@ pub(crate) fn after_activation(error: StorageError) -> StorageError {
     if let StorageError::Unavailable(failure) = error { StorageError::NotSaved(failure) } else { error }
 }
 
+/// The error of an operation that is given up, because the others of this member have shown an outage.
+pub(crate) fn outage() -> StorageError {
+    StorageError::Unavailable("the storage backend does not respond".into())
+}
+
 impl From<StorageError> for GrainError {
     fn from(error: StorageError) -> Self {
         let code = match &error {

@@ -155,6 +155,15 @@ impl Cell {
         self.lock().idle_sweeps = 0;
     }
 
+    /// Whether the grain may have memory that a deactivation would lose, because it could not be stored now.
+    fn awaits_backend(&self) -> bool {
+        let driver = self.context.known_driver();
+        let may_save =
+            || driver.map_or(self.settings.is_local, |driver| driver.saves_at_end()) || self.context.has_timers();
+        let storage = self.context.cluster.instance().config.storage.as_ref();
+        storage.is_some_and(|storage| storage.monitor().had_outage()) && may_save()
+    }
+
     fn lock(&self) -> MutexGuard<'_, CellState> {
         lock(&self.inner)
     }
@@ -414,11 +423,12 @@ impl ActivationHandle for Cell {
 
     fn sweep(&self, every: Duration) -> bool {
         let awaits_permit = self.awaits_permit();
+        let awaits_backend = self.awaits_backend();
         let mut inner = self.lock();
         let is_busy = inner.is_busy() || awaits_permit;
         // A long turn is not idle, unless it is a tick. The grain is then deactivated before the next one.
         let is_in_use = inner.is_busy() && (inner.is_in_use || inner.drain.is_some()) || awaits_permit;
-        inner.idle_sweeps = if is_in_use { 0 } else { inner.idle_sweeps.saturating_add(1) };
+        inner.idle_sweeps = if is_in_use || awaits_backend { 0 } else { inner.idle_sweeps.saturating_add(1) };
         inner.reclaim_sweeps = inner.reclaim_sweeps.saturating_sub(1);
         if is_busy {
             // Its callers time out on schedule, even if the turn blocks the thread.

@@ -5,6 +5,7 @@ mod control;
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -16,7 +17,11 @@ use gristmill_storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlR
 
 pub(crate) use self::control::ControlStore;
 use crate::call::Running;
+use crate::call::storage_error::outage;
 use crate::telemetry::statistics::{Operations, StorageMonitor, StorageReport};
+
+/// How long a read that must not wait is attempted in a known outage, which may have just ended.
+const OUTAGE_READ_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Wraps the configured [`GrainStorage`] and mirrors its methods. It passes the caller's context to the backend, by
 /// default that of the running grain, measures its operations, and turns a backend panic into [`StorageError::Failed`].
@@ -33,9 +38,9 @@ struct Shared {
 }
 
 macro_rules! forward {
-    ($counted_as:expr => $(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {$(
+    ($run:ident, $counted_as:expr => $(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {$(
         pub(crate) async fn $name(&self, $($argument: $type),*) -> Result<$output, StorageError> {
-            self.run($counted_as, || self.shared.backend.$name($($argument),*)).await
+            self.$run($counted_as, || self.shared.backend.$name($($argument),*)).await
         }
     )*};
 }
@@ -86,7 +91,7 @@ impl Store {
     }
 
     forward! {
-        Self::reads =>
+        read, Self::reads =>
         fn load(grain: &ClusterIdentity) -> Option<Record>;
         fn load_many(kind: &str, names: &[String]) -> Vec<Option<Record>>;
         fn scan(keys: Range<&[u8]>, order: Order, limit: usize) -> Rows;
@@ -98,7 +103,7 @@ impl Store {
     }
 
     forward! {
-        Self::writes =>
+        run, Self::writes =>
         fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
         fn commit(commit: &Commit) -> ();
         fn commit_and_locate(commit: &Commit) -> Vec<Appended>;
@@ -107,7 +112,7 @@ impl Store {
 
     // These may succeed without reaching the database, or without writing to it, and would hide an outage.
     forward! {
-        |_| None =>
+        run, |_| None =>
         fn scan_index(scan: &IndexScan) -> Option<Rows>;
         fn due_reminders(now: u64, again: u64, limit: usize) -> Vec<(ClusterIdentity, Reminder)>;
         fn check_configuration() -> Vec<String>;
@@ -136,6 +141,26 @@ impl Store {
 
     fn writes(&self) -> Option<&Operations> {
         Some(&self.monitor().writes)
+    }
+
+    /// Like [`run`](Self::run), but gives up in an outage if the running turn [must not wait](Running::fails_in_outage).
+    async fn read<'a, T: Send + 'a>(
+        &'a self,
+        counted_as: fn(&Self) -> Option<&Operations>,
+        begin: impl FnOnce() -> StorageFuture<'a, T>,
+    ) -> Result<T, StorageError> {
+        let must_not_wait = Running::fails_in_outage();
+        self.run(counted_as, || if must_not_wait { Box::pin(self.until_outage(begin())) } else { begin() }).await
+    }
+
+    async fn until_outage<T>(&self, mut read: StorageFuture<'_, T>) -> Result<T, StorageError> {
+        loop {
+            match tokio::time::timeout(OUTAGE_READ_TIMEOUT, &mut read).await {
+                Ok(result) => return result,
+                Err(_) if self.monitor().is_down() => return Err(outage()),
+                Err(_) => {}
+            }
+        }
     }
 
     /// Takes a closure because a backend may read its caller, or panic, before it returns its future.

@@ -2,18 +2,19 @@
 
 mod actions;
 pub(super) mod deletion;
+pub(super) mod flusher;
 mod footprint;
 mod io;
 mod permit;
 mod published;
 mod read;
+mod recovery;
 mod series;
 #[cfg(feature = "serde")]
 mod snapshots;
 mod startup;
 mod subscriptions;
 mod turns;
-pub(super) mod write_behind;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,9 +23,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::request::{Failure, NotDeliveredReason};
-use gristmill_core::transaction::{
-    self, Due, Environment, Event, Machine, Scan, Snapshot, StoredAnswer, StoredCall, Verdict,
-};
+use gristmill_core::transaction::recovery::Resolution;
+use gristmill_core::transaction::{self, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
 use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
@@ -35,6 +35,7 @@ use tokio::time::Instant;
 use self::actions::Actions;
 pub(crate) use self::actions::CommitStatus;
 use self::deletion::DeletionHooks;
+use self::flusher::FlusherState;
 use self::footprint::Footprint;
 use self::io::Io;
 use self::permit::{MessageQueue, TurnPermit};
@@ -43,7 +44,6 @@ pub(crate) use self::snapshots::Watched;
 use self::startup::Startup;
 use self::subscriptions::SubscriptionCache;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
-use self::write_behind::Flusher;
 use super::effects::report;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
@@ -54,6 +54,7 @@ use crate::runtime::clock::wall_clock;
 use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 
+type Machine = transaction::Machine<CommitWaiter, Sql, StorageError>;
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
 type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
 
@@ -68,6 +69,8 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Mirrors whether there are earlier commits or a postponed hook, so that most turns begin without the lock.
     may_delay_turn: AtomicBool,
+    /// Mirrors the machine too.
+    serves_from_memory: AtomicBool,
     /// The activation may be stale, so no read and no step of a job may begin.
     ///
     /// Only struct grains use this flag and the next two. They are stored here so that most calls avoid a cache miss on
@@ -83,12 +86,15 @@ pub(crate) struct Driver {
     /// `None` if the member has no memory budget.
     footprint: Option<Box<Footprint>>,
     struct_grain: Option<Box<StructGrain>>,
+    flusher: OnceLock<Box<FlusherState>>,
 }
 
 /// What only the driver of a struct grain has.
 struct StructGrain {
     /// Converts the message of a call with an idempotency key before it is hashed.
     canonical: fn(&[u8]) -> Vec<u8>,
+    /// The kind has `on_deactivate`.
+    has_last_turn: bool,
     /// The failure of the reads that are in flight when the activation ends.
     ended: SetOnce<Failure>,
     /// Notified after each turn, once the driver [is watched](Driver::is_watched).
@@ -99,7 +105,7 @@ struct StructGrain {
 }
 
 struct DriverState {
-    machine: Machine<CommitWaiter, Sql, StorageError>,
+    machine: Machine,
     /// `Some` while commits are pending, and after turns were lost.
     earlier: Option<watch::Sender<EarlierCommits>>,
     /// The running transactional turn.
@@ -113,6 +119,8 @@ struct DriverState {
     has_state: bool,
     /// The grain has opened [`Rows`](crate::Rows).
     has_collections: bool,
+    /// A change has run, and nothing has [released](recovery::Recovery::release_memory) its state since.
+    holds_memory: bool,
     must_reload: bool,
     startup: Startup,
     /// Set while the ticket waits for a permit.
@@ -120,8 +128,8 @@ struct DriverState {
     /// Set once a message of a topic has waited for a permit. Each waiting message has a reference.
     message_queue: Option<Arc<MessageQueue>>,
     subscriptions: Option<Arc<SubscriptionCache>>,
-    /// Set if the kind has write-behind methods.
-    flusher: Option<Box<Flusher>>,
+    /// The actions of the turns whose commit is in doubt.
+    in_doubt: Option<Box<Actions>>,
 }
 
 /// A caller that is waiting for the machine's verdict.
@@ -183,12 +191,13 @@ impl Driver {
             clock: Default::default(),
             has_state: false,
             has_collections: false,
+            holds_memory: false,
             must_reload: false,
             startup: Startup::Undecided,
             awaited_permit: None,
             message_queue: None,
             subscriptions: None,
-            flusher: None,
+            in_doubt: None,
         };
         Self {
             storage,
@@ -199,11 +208,13 @@ impl Driver {
             inner: Mutex::new(inner),
             is_closed: AtomicBool::new(false),
             may_delay_turn: AtomicBool::new(false),
+            serves_from_memory: AtomicBool::new(false),
             is_discarded: AtomicBool::new(false),
             has_ended_reads: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
             priority: OnceLock::new(),
             struct_grain: None,
+            flusher: OnceLock::new(),
         }
     }
 
@@ -219,6 +230,17 @@ impl Driver {
     #[inline]
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// See [`Machine::serves_from_memory`].
+    #[inline]
+    pub(crate) fn serves_from_memory(&self) -> bool {
+        self.serves_from_memory.load(Ordering::Relaxed)
+    }
+
+    /// Whether the deactivation may have to store something. Any trait grain may do so in `on_deactivate`.
+    pub(crate) fn saves_at_end(&self) -> bool {
+        self.flusher.get().is_some() || self.struct_grain.as_ref().is_none_or(|it| it.has_last_turn)
     }
 
     /// The priority of background work, for which no caller waits.
@@ -248,7 +270,7 @@ impl Driver {
         Some(self.lock().earlier.as_ref()?.subscribe())
     }
 
-    /// Whether the next turn need wait neither for too many pending commits nor for a postponed hook.
+    /// Whether the next turn need not wait for pending commits, a recovery or a postponed hook.
     #[inline]
     pub(crate) fn is_ready(&self) -> bool {
         if !self.may_delay_turn.load(Ordering::Acquire) {
@@ -256,7 +278,12 @@ impl Driver {
         }
         let inner = self.lock();
         let is_full = inner.earlier.is_some() && inner.machine.is_full();
-        !is_full && inner.startup != Startup::Postponed
+        !is_full && !inner.machine.is_suspended() && inner.startup != Startup::Postponed
+    }
+
+    /// Whether all finished turns have committed or failed for good.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.lock().machine.is_settled()
     }
 
     /// Waits until all finished turns have committed or failed for good.
@@ -273,14 +300,24 @@ impl Driver {
         self.submit(self.lock(), Input::Close);
     }
 
+    /// Prevents further turns, and waits until all that have finished are stored or have failed for good.
+    pub(crate) async fn finish(self: &Arc<Self>) {
+        self.close();
+        self.settled().await;
+        if let Some(flusher) = self.flusher() {
+            flusher.flush().await;
+        }
+    }
+
     /// Called when the activation has ended. Calls that are still waiting fail with an unknown outcome.
     pub(crate) fn abort(self: &Arc<Self>) {
         let node = self.cluster.instance();
         // Only an immediate shutdown is treated like a crash.
         let is_crash = node.is_stopping() && !node.is_draining.load(Ordering::SeqCst) && node.fenced().is_none();
-        self.end_write_behind();
-        let input = if is_crash { Input::Abort } else { Input::Close };
-        self.submit(self.lock(), input);
+        if is_crash {
+            self.submit(self.lock(), Input::Abort);
+        }
+        self.recovery().end();
 
         let mut inner = self.lock();
         let replies: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
@@ -298,7 +335,7 @@ impl Driver {
     /// otherwise keep alive.
     pub(crate) fn end_reads(self: &Arc<Self>, failure: Failure) {
         let Some(struct_grain) = &self.struct_grain else { return };
-        self.end_write_behind();
+        self.recovery().end();
         // The first failure is the cause.
         drop(struct_grain.ended.set(failure));
         self.has_ended_reads.store(true, Ordering::Release);
@@ -331,8 +368,9 @@ impl Driver {
         lock(&self.inner)
     }
 
-    fn update_may_delay_turn(&self, inner: &DriverState) {
+    fn update_mirrors(&self, inner: &DriverState) {
         self.may_delay_turn.store(inner.earlier.is_some() || inner.startup == Startup::Postponed, Ordering::Release);
+        self.serves_from_memory.store(inner.machine.serves_from_memory(), Ordering::Relaxed);
     }
 
     /// Like [`handle`](Self::handle), but spawns all I/O in other tasks.
@@ -351,25 +389,19 @@ impl Driver {
         let environment =
             Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
         let was_broken = inner.machine.is_broken();
+        let unsaved_since = inner.machine.unsaved_since();
         inner.machine.handle(environment, input, &mut out);
         let has_broken = inner.machine.is_broken() && !was_broken;
         self.is_closed.store(!inner.machine.is_open(), Ordering::Release);
         for effect in out.effects() {
-            match effect {
-                Effect::Reload => inner.must_reload = true,
-                Effect::Reply(CommitWaiter { actions: Some(actions), .. }, verdict) => match verdict {
-                    Verdict::Confirmed => actions.run(CommitStatus::Confirmed),
-                    Verdict::Failed(StorageError::Failed(_)) => actions.run(CommitStatus::InDoubt),
-                    _ => {}
-                },
-                _ => {}
-            }
+            inner.perform(effect);
         }
-        if let DriverState { machine, flusher: Some(flusher), .. } = &mut *inner {
-            flusher.update(machine.unsaved_since(), &self.cluster.instance().telemetry.metrics);
+        let flusher = self.flusher();
+        if let Some(flusher) = flusher {
+            flusher.observe(unsaved_since, inner.machine.unsaved_since());
         }
         inner.publish();
-        self.update_may_delay_turn(&inner);
+        self.update_mirrors(&inner);
         drop(inner);
 
         // The steps of jobs must not continue until the activation has ended.
@@ -399,7 +431,12 @@ impl Driver {
                 ) => self.answer_after_publications(*actions, reply, deadline, answer),
                 Effect::Reply(caller, verdict) => caller.answer(verdict),
                 Effect::Deactivate => self.cluster.deactivate(self.activation),
-                Effect::WriteBehind(effect) => self.perform_write_behind(effect, &mut next),
+                Effect::WriteBehind(effect) => {
+                    if let Some(flusher) = flusher {
+                        flusher.perform(effect);
+                    }
+                }
+                Effect::Recovery(effect) => self.recovery().perform(effect, &mut next),
                 // Handled above, under the lock, so that the cell sees it as soon as the machine has settled.
                 Effect::Reload => {}
             }
@@ -432,7 +469,8 @@ impl Driver {
             Event::Call(event) => report(node, event),
             Event::ScanFailed(error) => logging::warn!(%identity, %error, "failed to read durable calls"),
             Event::CommitFailed(error) => self.report_deactivation(&after_activation(error).into()),
-            Event::WriteBehind(event) => self.report_write_behind(event),
+            Event::WriteBehind(event) => flusher::report(self, event),
+            Event::Recovery(event) => recovery::report(self, event),
             Event::FoundStale => self.report_deactivation(&StorageError::StaleWriter.into()),
         }
     }
@@ -445,6 +483,30 @@ impl Driver {
 }
 
 impl DriverState {
+    /// Performs the part of an effect that a later input must not overtake.
+    #[inline]
+    fn perform(&mut self, effect: &Effect) {
+        match effect {
+            Effect::Reload => self.must_reload = true,
+            Effect::Reply(CommitWaiter { actions: Some(actions), .. }, verdict) => match verdict {
+                Verdict::Confirmed => actions.run(CommitStatus::Confirmed),
+                Verdict::Failed(_) if self.machine.is_in_doubt() => {
+                    self.in_doubt.get_or_insert_default().take_over(actions)
+                }
+                Verdict::Failed(StorageError::Failed(_)) => actions.run(CommitStatus::InDoubt),
+                _ => {}
+            },
+            Effect::Recovery(transaction::recovery::Effect::Complete(resolution)) => {
+                match (self.in_doubt.take(), resolution) {
+                    (Some(actions), Resolution::Stored) => actions.run(CommitStatus::Confirmed),
+                    (Some(actions), Resolution::Unknown) => actions.run(CommitStatus::InDoubt),
+                    (None, _) | (_, Resolution::Undone) => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Notifies waiters whether commits are pending.
     fn publish(&mut self) {
         let state = if !self.machine.is_settled() {

@@ -110,6 +110,9 @@ impl LiveTopic {
 
     /// What the inputs since the last call have caused.
     pub fn take_work(&mut self) -> Work {
+        if cfg!(debug_assertions) {
+            self.buffer.check_invariants();
+        }
         take(&mut self.work)
     }
 

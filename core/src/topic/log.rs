@@ -331,7 +331,21 @@ impl Log {
         if step.is_idle {
             self.tail.shrink_to_fit();
         }
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
         Ok(step)
+    }
+
+    /// Its cost is constant, so that it does not distort the tests of scaling.
+    fn check_invariants(&self) {
+        if let (Some(oldest), Some(newest)) = (self.tail.front(), self.tail.back()) {
+            assert_eq!(newest.number, self.last, "the tail lacks the latest message");
+            assert_eq!(newest.number - oldest.number + 1, self.tail.len() as u64, "the tail has a gap");
+        }
+        assert_eq!(self.tail.is_empty(), self.tail_bytes == 0, "the size of the tail is wrong");
+        assert!(self.tail.len() <= MAX_TAIL && self.tail_bytes <= MAX_TAIL_BYTES, "the tail exceeds its limits");
+        assert!(self.broadcast <= self.last, "the streams are ahead of the topic");
     }
 
     /// Takes as many reports as fit into the turn.

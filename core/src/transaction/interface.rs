@@ -16,7 +16,7 @@ use super::batch::turn::Transaction;
 use super::outcome::{CallEvent, Outcome, Verdict};
 use super::stored::commit::{Appended, NewData, RowChange, Rows, Write};
 use super::stored::format::{Due, StoredCall};
-use super::write_behind;
+use super::{recovery, write_behind};
 
 /// The external state that a machine may read while it handles an input.
 #[derive(Clone, Copy)]
@@ -60,12 +60,16 @@ pub enum Input<C, S, E> {
     Scanned(Scan, Result<Rows, E>),
     /// The version of the grain's record, if it has one.
     Loaded(Load, Result<Option<u64>, E>),
+    /// A stream or a job watches the state, which a late commit may have outdated.
+    Watched,
     /// The grain is deactivating. Finished turns are still committed, and attempt markers are removed.
     Close,
     /// Like `Close`, but the process is exiting too, so attempt markers stay.
     Abort,
     /// Concerns changes that are written behind.
     WriteBehind(write_behind::Input<E>),
+    /// Concerns a failed commit that the activation outlives.
+    Recovery(recovery::Input),
 }
 
 /// Why a commit was not confirmed.
@@ -92,6 +96,8 @@ pub enum Scan {
     Answers,
     /// The rows that the next commit replaces.
     Commit,
+    /// The receipt of the commit in doubt.
+    Receipt,
 }
 
 /// The purpose of a load.
@@ -102,8 +108,12 @@ pub enum Load {
     Grain(u64),
     /// Checks whether the activation is stale. The number is as for `Grain`.
     Check(u64),
-    /// Determines whether a save or a flush with an unknown outcome was applied.
+    /// Determines whether a save with an unknown outcome was applied.
     Resolve,
+    /// Determines whether the record or a row has caused a conflict.
+    Conflict,
+    /// Determines whether the commit in doubt or its fence was applied.
+    Doubt,
 }
 
 /// An action for the driver to perform.
@@ -137,7 +147,9 @@ pub enum Effect<C, S, E> {
     /// Deactivates the grain, without calling `on_deactivate`.
     Deactivate,
     /// Concerns changes that are written behind.
-    WriteBehind(write_behind::Effect<S>),
+    WriteBehind(write_behind::Effect),
+    /// Concerns a failed commit that the activation outlives.
+    Recovery(recovery::Effect<S>),
 }
 
 /// An event emitted by the machine of an activation.
@@ -153,6 +165,8 @@ pub enum Event<E> {
     ScanFailed(E),
     /// Concerns changes that are written behind.
     WriteBehind(write_behind::Event<E>),
+    /// Concerns a failed commit that the activation outlives.
+    Recovery(recovery::Event<E>),
 }
 
 impl fmt::Debug for Environment<'_> {

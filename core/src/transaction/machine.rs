@@ -3,6 +3,7 @@
 mod committing;
 mod flushing;
 mod reads;
+mod recovering;
 mod turns;
 
 use alloc::boxed::Box;
@@ -21,6 +22,7 @@ use super::delivery::inbox::Inbox;
 use super::delivery::schedule::Schedule;
 use super::interface::{Effect, Environment, Event, Input, Load, Scan};
 use super::outcome::Verdict;
+use super::recovery::{Receipt, Recovery, Stage};
 use super::row_read::{RowRead, RowScan};
 use super::snapshot::Snapshot;
 use super::stored::commit::{RowChange, Rows};
@@ -38,8 +40,8 @@ type Waiter<C, E> = (C, Verdict<E>);
 
 /// Decides what an activation commits and when, which durable calls it runs, and what its callers receive.
 ///
-/// Commits are pipelined: the next turn may begin before the last one is stored. If a commit fails, the grain is
-/// deactivated, and nothing that ran on top of that commit is stored or confirmed.
+/// Commits are pipelined: the next turn may begin before the last one is stored. If a commit fails, nothing that ran on
+/// top of it is stored or confirmed. The grain is deactivated, unless it can [recover](super::recovery).
 ///
 /// `C` is a caller, `S` an SQL statement, and `E` a storage error.
 #[derive(Debug)]
@@ -49,7 +51,7 @@ pub struct Machine<C, S, E> {
     status: Status,
     version: Version,
     pipeline: Pipeline<Waiter<C, E>, S>,
-    /// The error of a save whose outcome is being resolved.
+    /// The error of a save whose outcome is being resolved, or of a conflict whose cause is.
     unresolved: Option<Box<E>>,
     /// The cause of the running turn.
     running: Option<Box<Cause>>,
@@ -58,8 +60,11 @@ pub struct Machine<C, S, E> {
     /// The grain's in-memory state differs from the stored state.
     is_void: bool,
     has_deleted: bool,
-    /// See [`commit_turns_singly`](Self::commit_turns_singly).
-    commits_singly: bool,
+    /// See [`is_suspended`](Self::is_suspended).
+    is_suspended: bool,
+    /// A turn has needed no commit.
+    has_plain_turns: bool,
+    recovery: Recovery<E>,
     /// The state after the last successful turn. None for a grain that keeps its own state.
     snapshot: Option<Snapshot>,
     /// None until the first lookup.
@@ -104,7 +109,7 @@ struct Calls {
     slice: TimeSlice,
 }
 
-impl<C, S, E: Clone> Machine<C, S, E> {
+impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// The versions of the record are derived from `random`.
     #[must_use]
     pub fn new(grain: Arc<ClusterIdentity>, member: MemberId, epoch: ActivationEpoch, random: u64) -> Self {
@@ -119,7 +124,9 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             has_saved: false,
             is_void: false,
             has_deleted: false,
-            commits_singly: false,
+            is_suspended: false,
+            has_plain_turns: false,
+            recovery: Recovery::new(),
             snapshot: None,
             lookups: None,
             activated: None,
@@ -147,18 +154,39 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Input::TurnEnded(caller, outcome, transaction) => self.end_turn(caller, outcome, transaction, now, out),
             Input::Read(caller) => self.read(caller, now, out),
             Input::Save(caller, state, entries) => self.save(caller, state, entries, out),
-            Input::Prepare => self.prepare(out),
+            Input::Prepare => self.prepare(now, out),
             Input::Committed(result) => self.committed(result, environment, out),
             Input::Scanned(scan, result) => self.scanned(scan, result, environment, out),
             Input::Loaded(load, result) => self.loaded(load, result, environment, out),
             Input::WriteBehind(input) => self.handle_write_behind(input, now, out),
-            Input::Close => self.status = self.status.max(Status::Closed),
+            Input::Recovery(input) => self.handle_recovery(input, environment, out),
+            Input::Watched => self.check_if_due(now, out),
+            Input::Close => {
+                self.status = self.status.max(Status::Closed);
+                self.advance_stage(Stage::Leaving, out);
+            }
             Input::Abort => {
                 self.status = self.status.max(Status::Closed);
                 self.calls = None;
             }
         }
         self.advance(environment, out);
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
+    }
+
+    fn check_invariants(&self) {
+        self.pipeline.check_invariants();
+        if let Some(write_behind) = &self.write_behind {
+            write_behind.check_invariants();
+        }
+        let is_sent = self.pipeline.phase > BatchPhase::Collecting;
+        assert!(is_sent || self.recovery.error().is_none() && self.unresolved.is_none(), "a failure has no commit");
+        assert!(is_sent || self.version.pending().is_none() || self.is_broken(), "a version has no commit");
+        let may_run_turns = !self.is_suspended && self.recovery.stage < Stage::Saving;
+        assert!(!may_run_turns || !self.is_in_doubt(), "turns may run on top of a commit in doubt");
+        assert!(!self.has_deleted || self.is_broken(), "a deleted grain may commit");
     }
 
     /// Whether turns may begin.
@@ -167,7 +195,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.status == Status::Open
     }
 
-    /// Whether the activation has deleted its grain, is stale, or has had a commit fail.
+    /// Whether the activation has deleted its grain, is stale, or cannot recover from a failed commit.
     #[must_use]
     pub fn is_broken(&self) -> bool {
         self.status == Status::Broken
@@ -202,23 +230,16 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Whether turns were lost, or the state is out of date. Nothing that the grain does may leave the member then.
     #[must_use]
     pub const fn is_void(&self) -> bool {
-        self.is_void
+        self.is_void || self.is_suspended
     }
 
     /// Whether the next turn has to wait until the machine is settled.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.pipeline.is_full() || self.undoes_unstored_turns() && self.has_exclusive_turn()
-    }
-
-    /// Gives each turn a commit of its own. If that is not stored, the turn is undone and the activation continues. For
-    /// a grain that collects a batch in memory, which the end of its activation would lose.
-    pub const fn commit_turns_singly(&mut self) {
-        self.commits_singly = true;
-    }
-
-    const fn undoes_unstored_turns(&self) -> bool {
-        self.commits_singly || self.write_behind.is_some()
+        // The next commit needs a flush, which cannot be queued behind a turn.
+        let awaits_flush = || self.write_behind.as_ref().is_some_and(|it| it.has_changes()) && self.pipeline.has_turn();
+        let must_wait = || self.pipeline.batches().any(Batch::is_exclusive) || awaits_flush();
+        self.pipeline.is_full() || self.serves_from_memory() && must_wait()
     }
 
     /// Whether the grain has loaded the version of its record, which it must do before it reads rows or tables.
@@ -244,9 +265,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// input is needed.
     #[inline]
     pub fn end_plain_turn(&mut self, now: impl FnOnce() -> u64) -> bool {
-        let is_done = self.running.is_none() && self.is_settled() && !self.is_void && !self.version.needs_check(now);
+        let is_done = self.running.is_none() && self.is_settled() && !self.is_void() && !self.version.needs_check(now);
         if is_done {
             self.has_saved = false;
+            self.has_plain_turns = true;
         }
         is_done
     }
@@ -325,7 +347,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     fn read_calls(&mut self, environment: Environment<'_>, out: &mut Out<C, S, E>) {
         let Some(calls) = &mut self.calls else { return };
         // Their turns could not commit.
-        if self.write_behind.as_ref().is_some_and(|it| it.failure.is_some()) {
+        if self.recovery.error().is_some() {
             return;
         }
         if let Some((range, limit)) = calls.inbox.scan(&self.grain, environment, &self.pipeline) {
@@ -344,7 +366,15 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     fn scanned(&mut self, scan: Scan, result: Result<Rows, E>, environment: Environment<'_>, out: &mut Out<C, S, E>) {
         let calls = self.calls.as_deref_mut().filter(|_| self.status == Status::Open);
+        // What the calls would add to the pipeline could not commit.
+        let is_blocked = self.recovery.error().is_some();
         match (scan, result, calls) {
+            (Scan::Receipt, result, _) => {
+                let applied = result.ok().map(|mut rows| Receipt::applied(rows.pop().map(|(_, value)| value)));
+                self.resolve_doubt(applied, environment, out);
+            }
+            (Scan::Inbox, _, Some(calls)) if is_blocked => calls.inbox.scan_failed(),
+            (Scan::Schedule, _, Some(calls)) if is_blocked => calls.schedule.scan_failed(),
             (Scan::Commit, result, _) => self.prepared(result, environment.now, out),
             (Scan::Answers, Ok(rows), _) => self.lookups.get_or_insert_default().scanned(rows),
             (Scan::Inbox, Ok(rows), Some(calls)) => {
@@ -374,8 +404,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         out: &mut Out<C, S, E>,
     ) {
         let commits = match load {
-            Load::Resolve if self.is_flushing() => {
-                self.flush_resolved(result, environment, out);
+            Load::Conflict => {
+                self.conflict_examined(result, environment, out);
+                return;
+            }
+            Load::Doubt => {
+                self.resolve_doubt(result.ok().map(|found| self.writer_of(found)), environment, out);
                 return;
             }
             Load::Resolve => {
@@ -385,6 +419,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Load::Grain(commits) | Load::Check(commits) => commits,
         };
         let is_stale = result.as_ref().is_ok_and(|found| !self.version.loaded(commits, *found, environment.now));
+        if result.is_err() && self.version.is_known() && !self.version.is_fenced() {
+            // Otherwise the next check would follow an outage only after its duration.
+            self.version.distrust(environment.now);
+        }
         if is_stale {
             out.event(Event::FoundStale);
             self.is_void = true;

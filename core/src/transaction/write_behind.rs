@@ -3,9 +3,6 @@
 //! A flush is a commit of its own, for which no caller waits. It is repeated with the same version until it is stored
 //! or another writer is found. A turn that commits is queued behind a flush of all earlier changes, so no failure of
 //! that turn can lose them.
-//!
-//! A commit with an unknown outcome may be applied late, and the next activation would then lose its unsaved changes.
-//! So an activation fences such a commit before it ends, with a flush that changes only the version.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,18 +10,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::batch::turn::Outgoing;
-use super::stored::commit::{NewData, RowChange, Write};
+use super::stored::commit::{NewData, RowChange};
 use crate::work::retry::jitter;
 
-/// The bounds of the backoff after a failed flush, in milliseconds. Turns that commit fail meanwhile, so it is short.
-const MIN_BACKOFF: u64 = 50;
-const MAX_BACKOFF: u64 = 2_000;
+/// The shortest delay after which an invalid state is encoded again, in milliseconds.
+const MIN_INVALID_DELAY: u64 = 2_000;
 
 /// The longest interval between the instants at which flushes begin, in milliseconds.
 const MAX_ALIGNMENT: u64 = 250;
-
-/// A commit that follows a successful one within this many milliseconds is pipelined.
-const BURST_GAP: u64 = 250;
 
 /// An input to the machine of an activation that writes behind.
 #[derive(Debug)]
@@ -39,28 +32,20 @@ pub enum Input<E> {
     Drain,
     /// The result for [`Machine::begin_flush`](super::Machine::begin_flush). `None` if that state is already stored.
     Encoded(Result<Option<Box<Flush>>, E>),
-    /// The activation has ended, so nothing more may be sent.
-    End,
 }
 
 /// An action for the driver to perform.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect<S> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
     /// Delivers [`Input::Timer`] after this many milliseconds.
     SetTimer(u64),
     /// Calls [`Machine::begin_flush`](super::Machine::begin_flush).
     Encode,
-    /// Like [`Effect::Commit`](super::Effect::Commit), once the member holds its lease.
-    Commit(Box<Write<S>>),
-    /// Delivers [`Input::Prepare`](super::Input::Prepare) after this many milliseconds.
-    Backoff(u64),
 }
 
 /// An event for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event<E> {
-    /// A flush has failed for the first time, and is retried.
-    Failed(E),
     /// The state cannot be encoded. Changes are no longer written behind until it can.
     Invalid(E),
     /// Acknowledged changes are given up. The error is the last reason for which they could not be stored.
@@ -87,70 +72,157 @@ pub struct Flush {
     pub wake_up: Option<Outgoing>,
 }
 
-/// What the activation of a kind with write-behind methods knows.
+/// Follows the changes of an activation until a flush in the pipeline has them.
 #[derive(Debug)]
 pub(crate) struct WriteBehind<E> {
     delay: u64,
-    /// The time of the oldest change that no flush has taken.
-    pub(crate) changed_since: Option<u64>,
-    /// The time of the oldest change in the snapshot that the driver is encoding.
-    pub(crate) encoding_since: Option<u64>,
-    pub(crate) has_timer: bool,
-    /// A flush begins as soon as the pipeline is empty.
-    pub(crate) is_due: bool,
+    phase: Phase,
+    /// A timer is never cancelled, so it may be left from an earlier change.
+    has_timer: bool,
     /// See [`Input::Drain`].
-    pub(crate) is_draining: bool,
-    /// [`Effect::Encode`] has not been performed yet.
-    pub(crate) is_requested: bool,
-    /// Why the last attempt of the first flush in the pipeline has failed.
-    pub(crate) failure: Option<E>,
-    pub(crate) failed_attempts: u32,
+    is_draining: bool,
     /// Why the latest state cannot be encoded.
-    pub(crate) invalid: Option<E>,
-    /// The time of the last commit of a turn, unless a change was written behind since.
-    pub(crate) last_commit: Option<u64>,
-    /// The version of a failed commit that may have been applied, or may still be.
-    pub(crate) unconfirmed_version: Option<u64>,
+    invalid: Option<E>,
+}
+
+/// `since` is the time of the oldest change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Clean,
+    /// The changes wait for the timer.
+    Delayed {
+        since: u64,
+    },
+    /// They wait until the pipeline is empty.
+    Due {
+        since: u64,
+    },
+    /// They wait for the driver to perform [`Effect::Encode`].
+    Requested {
+        since: u64,
+    },
+    /// The driver has their snapshot. `next` is the time of the first change after it.
+    Encoding {
+        since: u64,
+        next: Option<u64>,
+    },
 }
 
 impl<E> WriteBehind<E> {
     pub(crate) const fn new(delay: u64) -> Self {
-        Self {
-            delay,
-            changed_since: None,
-            encoding_since: None,
-            has_timer: false,
-            is_due: false,
-            is_draining: false,
-            is_requested: false,
-            failure: None,
-            failed_attempts: 0,
-            invalid: None,
-            last_commit: None,
-            unconfirmed_version: None,
+        Self { delay, phase: Phase::Clean, has_timer: false, is_draining: false, invalid: None }
+    }
+
+    /// The time of the oldest change.
+    pub(crate) const fn since(&self) -> Option<u64> {
+        match self.phase {
+            Phase::Clean => None,
+            Phase::Delayed { since }
+            | Phase::Due { since }
+            | Phase::Requested { since }
+            | Phase::Encoding { since, .. } => Some(since),
         }
+    }
+
+    /// Whether there is a change that is not being encoded.
+    pub(crate) const fn has_changes(&self) -> bool {
+        !matches!(self.phase, Phase::Clean | Phase::Encoding { next: None, .. })
+    }
+
+    pub(crate) const fn invalid(&self) -> Option<&E> {
+        self.invalid.as_ref()
+    }
+
+    pub(crate) const fn changed(&mut self, now: u64) {
+        match &mut self.phase {
+            Phase::Clean if self.is_draining => self.phase = Phase::Due { since: now },
+            Phase::Clean => self.phase = Phase::Delayed { since: now },
+            Phase::Encoding { next: next @ None, .. } => *next = Some(now),
+            Phase::Delayed { .. } | Phase::Due { .. } | Phase::Requested { .. } | Phase::Encoding { .. } => {}
+        }
+    }
+
+    pub(crate) const fn timer_expired(&mut self) {
+        self.has_timer = false;
+        self.expedite();
+    }
+
+    pub(crate) const fn expedite(&mut self) {
+        if let Phase::Delayed { since } = self.phase {
+            self.phase = Phase::Due { since };
+        }
+    }
+
+    pub(crate) const fn drain(&mut self) {
+        self.is_draining = true;
+        self.expedite();
+    }
+
+    /// Returns the effect for which the changes wait, unless it is in progress.
+    pub(crate) fn poll(&mut self, is_pipeline_empty: bool, now: u64, random: u64) -> Option<Effect> {
+        match self.phase {
+            Phase::Delayed { .. } if !self.has_timer => {
+                self.has_timer = true;
+                Some(Effect::SetTimer(self.time_until_flush(now, random)))
+            }
+            Phase::Due { since } if is_pipeline_empty => {
+                self.phase = Phase::Requested { since };
+                Some(Effect::Encode)
+            }
+            _ => None,
+        }
+    }
+
+    /// The driver cannot encode now, and has to be asked again.
+    pub(crate) const fn postpone(&mut self) {
+        if let Phase::Requested { since } = self.phase {
+            self.phase = Phase::Due { since };
+        }
+    }
+
+    /// Returns `false` if there is nothing to encode.
+    pub(crate) const fn begin_encoding(&mut self) -> bool {
+        let Some(since) = self.since() else { return false };
+        self.phase = Phase::Encoding { since, next: None };
+        true
+    }
+
+    /// Returns the time of the oldest change that was encoded. `None` if the changes were dropped meanwhile.
+    pub(crate) fn end_encoding(&mut self) -> Option<u64> {
+        let Phase::Encoding { since, next } = self.phase else { return None };
+        self.phase = Phase::Clean;
+        self.invalid = None;
+        if let Some(next) = next {
+            self.changed(next);
+        }
+        Some(since)
+    }
+
+    /// Takes back changes that could not be encoded.
+    pub(crate) fn invalidate(&mut self, since: u64, error: E) {
+        self.phase = Phase::Delayed { since };
+        self.invalid = Some(error);
+    }
+
+    /// Drops the changes. Returns the error if their state was invalid.
+    pub(crate) const fn clear(&mut self) -> Option<E> {
+        self.phase = Phase::Clean;
+        self.invalid.take()
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.invalid.is_none() || self.phase != Phase::Clean, "an invalid state is not unsaved");
+        assert!(self.has_timer || !matches!(self.phase, Phase::Delayed { .. }), "a delayed change has no timer");
     }
 
     /// Between 70 % and 90 % of the delay, which leaves time for the commit. The flushes of many grains are spread
     /// over common instants, so that the backend can store those of each instant in few transactions.
-    pub(crate) fn time_until_flush(&self, now: u64, random: u64) -> u64 {
-        // An invalid state is encoded again and again.
-        let delay = if self.invalid.is_some() { self.delay.max(MAX_BACKOFF) } else { self.delay };
+    fn time_until_flush(&self, now: u64, random: u64) -> u64 {
+        let delay = if self.invalid.is_some() { self.delay.max(MIN_INVALID_DELAY) } else { self.delay };
         let twentieth = delay / 20;
         let due = now.saturating_add(15 * twentieth + jitter(&random.to_be_bytes(), 0, 3 * twentieth));
         let aligned = due - due % twentieth.clamp(1, MAX_ALIGNMENT);
         aligned.saturating_sub(now)
-    }
-
-    pub(crate) fn backoff(&self, random: u64) -> u64 {
-        let half = (MIN_BACKOFF << self.failed_attempts.min(16)).min(MAX_BACKOFF) / 2;
-        half + jitter(&random.to_be_bytes(), self.failed_attempts, half)
-    }
-
-    /// Whether the next turn has to wait for the commit of this one. A failure then undoes only this turn, and the
-    /// grain stays active in an outage.
-    pub(crate) fn needs_exclusive_commit(&self, now: u64) -> bool {
-        self.last_commit.is_none_or(|last| now.abs_diff(last) > BURST_GAP)
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) struct Cell {
     pub(super) must_reload: bool,
     /// The calls for which the activation has sent an attempt marker.
     pub(super) marked: Vec<usize>,
+    /// The commit in flight is a fence.
+    pub(super) is_fencing: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

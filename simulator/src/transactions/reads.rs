@@ -40,6 +40,13 @@ pub(super) struct History {
     pub(super) waiting: usize,
 }
 
+impl Arrival {
+    /// A commit that is applied after its activation has looked for it may be missed.
+    pub(super) const fn before_late_commit(self) -> Self {
+        Self { visible: None, ..self }
+    }
+}
+
 impl History {
     pub(super) fn new(loaded: State) -> Self {
         Self { current: loaded, answered: loaded, ..Self::default() }
@@ -63,6 +70,20 @@ impl History {
     /// Records that the database has rejected a statement of the last turn, and returns the state of that turn.
     pub(super) fn rejected(&mut self) -> State {
         std::mem::replace(&mut self.current, self.earlier.pop().unwrap_or_default())
+    }
+
+    /// Checks that the state after a failed commit has every turn that is answered or stored, and no other.
+    pub(super) fn recovered(&mut self, kept: State, oracle: &mut Oracle) -> Checked {
+        let is_known = self.states().any(|state| *state == kept);
+        let is_stored = kept.last_turn.is_none_or(|turn| oracle.turns[turn].is_stored);
+        let holds = is_known && is_stored && kept.revision >= self.answered.revision;
+        rule(holds, "R6", || format!("a recovery has kept {kept:?} after {:?}", self.answered))?;
+        while self.current != kept {
+            if let Some(turn) = self.rejected().last_turn.filter(|turn| Some(*turn) != kept.last_turn) {
+                oracle.denied(turn)?;
+            }
+        }
+        Ok(())
     }
 
     /// Records that the turn which left this state was answered.

@@ -9,6 +9,7 @@ mod turn;
 use std::collections::BTreeMap;
 
 use gristmill_core::transaction::keys::Table;
+use gristmill_core::transaction::recovery::{RECEIPT, RECEIPT_LIFETIME};
 use gristmill_core::transaction::{
     Due, DurableCallStatus, Entry, Job, Request as SweepRequest, Response, Sweep as SweptRows, Sweeper, Upkeep, Write,
     keys,
@@ -245,7 +246,11 @@ impl World {
 
         self.now += DAY + 10 * 60 * 1_000;
         self.drain(|world| world.oracle.pending(|_| true).map(|call| format!("call {call}")));
-        self.drain(Self::leftover_row);
+        self.drain(|world| world.leftover_row(is_receipt));
+        if self.leftover_row(|_| false).is_some() {
+            self.now += DAY + RECEIPT_LIFETIME + 10 * 60 * 1_000;
+            self.drain(|world| world.leftover_row(|_| false));
+        }
 
         let turns = self.oracle.turns.iter().filter(|turn| turn.is_stored).count();
         Report { violation: self.violation, turns, calls: self.oracle.sent, ..self.report }
@@ -261,9 +266,9 @@ impl World {
     }
 
     /// A row that must not remain once all work has drained.
-    fn leftover_row(&self) -> Option<String> {
+    fn leftover_row(&self, may_remain: fn(&[u8]) -> bool) -> Option<String> {
         let tables = [Table::Inbox, Table::Schedule, Table::Due, Table::Answers];
-        let key = self.storage.rows.keys().find(|key| tables.iter().any(|table| table.has(key)))?;
+        let key = self.storage.rows.keys().find(|key| !may_remain(key) && tables.iter().any(|table| table.has(key)))?;
         Some(format!("the row {}", key.escape_ascii()))
     }
 
@@ -572,4 +577,8 @@ impl World {
             self.ask(Owner::Sweep(number), query);
         }
     }
+}
+
+fn is_receipt(key: &[u8]) -> bool {
+    matches!(keys::classify(key), Some((_, keys::RowKind::Answer { method: RECEIPT })))
 }

@@ -10,6 +10,7 @@ use gristmill_core::topic::log::{RESUME, entry_rows};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::job::{JOB, Step, wake_up_id};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
+use gristmill_core::transaction::recovery::RECEIPT;
 use gristmill_core::transaction::subscription::DeferredMessage;
 use prost::Message as _;
 
@@ -135,6 +136,7 @@ impl<'a> Row<'a> {
 
     fn describe(&self, grain: &ClusterIdentity) -> Option<String> {
         Some(match (self.kind, self.value) {
+            (RowKind::Answer { method: RECEIPT }, _) => return None,
             (RowKind::Answer { method }, Some(_)) => format!("stores the reply to {method}"),
             (RowKind::Inbox, Some(_)) => self.describe_inbox(grain)?,
             (RowKind::Schedule, _) if !self.is_wake_up(grain) => self.describe_schedule(grain)?,

@@ -36,12 +36,12 @@ impl Cell {
             inner.reclaim_sweeps = RECLAIM_SWEEPS;
             return Reclaim::Storing;
         }
-        if driver.has_unsaved_state() && !only_ticks {
+        if let Some(flusher) = driver.flusher().filter(|flusher| flusher.has_unsaved_state() && !only_ticks) {
             drop(inner);
-            driver.flush_soon();
+            flusher.expedite();
             return Reclaim::Storing;
         }
-        if driver.earlier().is_some() && !only_ticks {
+        if !driver.is_settled() && !only_ticks {
             return Reclaim::Refused;
         }
         inner.drain = Some(DeactivationReason::MemoryPressure);

@@ -21,7 +21,13 @@ impl Cell {
                 self.start(driver).await;
                 return false;
             }
-            self.await_commits(driver).await;
+            if !driver.is_settled() {
+                // The wait may outlast an outage. In the queue, the message expires without having run.
+                self.requeue_first(message);
+                self.await_commits(driver).await;
+                return false;
+            }
+            driver.recovery().resume();
             self.may_resume(message).await
         })
     }

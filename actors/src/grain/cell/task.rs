@@ -45,7 +45,7 @@ impl Cell {
                 if task.cell.stopped.load(Ordering::Acquire)
                     && let Some(driver) = task.cell.context.known_driver()
                 {
-                    Box::pin(driver.finish_after_stop()).await;
+                    Box::pin(driver.recovery().finish_after_stop()).await;
                 }
                 Box::pin(task.cell.await_publications()).await;
             }

@@ -226,6 +226,7 @@ impl Cell {
         let earlier = driver.and_then(|driver| driver.earlier());
         let Some(running) = running else { return };
         if let Some(driver) = driver {
+            running.fails_in_outage = driver.serves_from_memory();
             running.background = matches!(source, Source::Durable | Source::Topic | Source::LiveTopic)
                 .then(|| Arc::clone(driver.priority()));
         }

@@ -93,6 +93,7 @@ impl Cell {
     pub(super) fn running(&self) -> Option<Box<Running>> {
         let mut running = Running::new(Arc::clone(&self.context.identity), self.context.cluster.id()).boxed();
         running.is_local = self.settings.is_local;
+        running.fails_in_outage = self.context.known_driver().is_some_and(|driver| driver.serves_from_memory());
         Some(running)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use gristmill_core::transaction::recovery::{self, Durability};
 use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Scan, StateChange, Write};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller as StorageCaller;
@@ -29,8 +30,8 @@ pub(super) enum Io {
     Prepare,
     Sleep(Duration),
     Commit(Write<Sql>),
-    /// The commit of a write-behind flush, which first waits for the lease.
-    Flush(Box<Write<Sql>>),
+    CommitWithLease(Box<Write<Sql>>),
+    Fence(Box<Write<Sql>>),
     Scan(Scan, Vec<Range<Bytes>>, usize),
     Load(Load),
     Wake(ClusterIdentity, Due),
@@ -39,6 +40,17 @@ pub(super) enum Io {
 impl Driver {
     pub(super) fn spawn(self: &Arc<Self>, io: Io) {
         self.cluster.instance().runtime.spawn(Arc::clone(self).run(io));
+    }
+
+    /// The timer does not keep the driver alive.
+    pub(super) fn submit_after(self: &Arc<Self>, delay: u64, input: fn() -> Input) {
+        let this = Arc::downgrade(self);
+        self.cluster.instance().runtime.spawn(async move {
+            sleep(Duration::from_millis(delay)).await;
+            if let Some(this) = this.upgrade() {
+                this.submit(this.lock(), input());
+            }
+        });
     }
 
     /// Performs an effect, and then those that follow from it. Boxed, because spawning copies a future several times.
@@ -55,7 +67,7 @@ impl Driver {
 
     /// Returns the machine's next input, if the effect has one. The larger paths are boxed, because each commit
     /// allocates this future.
-    async fn perform(&self, io: Io) -> Option<Input> {
+    async fn perform(self: &Arc<Self>, io: Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
                 Box::pin(wake(self.cluster.clone(), grain, &due)).await;
@@ -67,7 +79,11 @@ impl Driver {
                 Some(Input::Timer)
             }
             Io::Commit(write) => Some(Input::Committed(self.commit_as_member(write).await)),
-            Io::Flush(write) => Some(Input::Committed(Box::pin(self.commit_flush(write)).await)),
+            Io::CommitWithLease(write) => Some(Input::Committed(Box::pin(self.recovery().commit(write)).await)),
+            Io::Fence(write) => Some(Input::Recovery(match Box::pin(self.recovery().commit(write)).await {
+                Ok(_) => recovery::Input::Fenced,
+                Err(_) => recovery::Input::FenceFailed,
+            })),
             Io::Scan(purpose, ranges, limit) => {
                 let caller = self.caller_of_scan(purpose);
                 let rows = Box::pin(self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit)).await;
@@ -78,7 +94,7 @@ impl Driver {
     }
 
     async fn load_version(&self, purpose: Load) -> Result<Option<u64>, StorageError> {
-        let resolves_commit = purpose == Load::Resolve;
+        let resolves_commit = matches!(purpose, Load::Resolve | Load::Conflict | Load::Doubt);
         // Any other load is retried, so it does not wait for the end of an outage.
         let caller = if resolves_commit { self.caller_of_commit() } else { StorageCaller::default() };
         let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing)?;
@@ -134,9 +150,10 @@ impl Driver {
                 self.report_failed_statement(&refusal, sql);
                 CommitError::Statement(error, outcome_of_error(&refusal))
             }
-            StorageError::Unavailable(_) | StorageError::NotSaved(_) | StorageError::NoTurns => {
-                CommitError::NotStored(error)
-            }
+            StorageError::Unavailable(_)
+            | StorageError::NotSaved(_)
+            | StorageError::NoTurns
+            | StorageError::NoStorage => CommitError::NotStored(error),
             _ => CommitError::Unknown(error),
         }
     }
@@ -167,7 +184,7 @@ impl Driver {
     }
 
     fn caller_of_scan(&self, purpose: Scan) -> StorageCaller {
-        if purpose == Scan::Commit {
+        if matches!(purpose, Scan::Commit | Scan::Receipt) {
             return self.caller_of_commit();
         }
         StorageCaller {
@@ -181,7 +198,7 @@ impl Driver {
     /// A commit may take until the latest deadline of its callers. Without callers, it runs at background priority.
     fn caller_of_commit(&self) -> StorageCaller {
         let inner = self.lock();
-        if inner.machine.survives_failed_commit() {
+        if inner.machine.retries_commit() || inner.machine.is_in_doubt() {
             return StorageCaller::default();
         }
         let callers = || inner.machine.committing_for().filter(|caller| !matches!(caller.kind, WaiterKind::Read(_)));
@@ -191,6 +208,12 @@ impl Driver {
         let is_live =
             |caller: &CommitWaiter| caller.deadline.is_some() || matches!(caller.kind, WaiterKind::Save { .. });
         let background = self.priority.get().filter(|_| !callers().any(is_live)).cloned();
+
+        // Changes that need no backend are queued behind it. The caller of a memory grain decides for how long.
+        if inner.machine.serves_from_memory() {
+            let deadline = end.filter(|_| inner.machine.durability() == Some(Durability::Memory));
+            return StorageCaller { deadline, background, ..StorageCaller::default() };
+        }
 
         // The next activation waits while this one removes its attempt marker.
         let is_release = !inner.machine.is_open() && callers().next().is_none();

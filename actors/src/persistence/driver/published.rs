@@ -56,8 +56,9 @@ impl Driver {
         if pending.is_some() {
             return Ok(pending);
         }
+        self.recovery().check_backend()?;
         self.learn_version().await?;
-        let rows = self.read_promptly(self.read_rows(keys.range(), Order::Ascending, SubscriberKeys::ROWS)).await?;
+        let rows = self.read_rows(keys.range(), Order::Ascending, SubscriberKeys::ROWS).await?;
         Ok(keys.position_in(&rows))
     }
 
@@ -73,7 +74,10 @@ impl Driver {
         }
         let deferred = if published.attempt() == Attempt::Probe { self.deferred_number(topic).await? } else { None };
         // In an outage, the failed read keeps the handler from running in vain.
-        let highest = self.subscriptions().highest(&topic.identity).filter(|_| !self.is_in_outage());
+        let highest = self
+            .subscriptions()
+            .highest(&topic.identity)
+            .filter(|_| !self.recovery().is_in_progress() && !self.storage.monitor().is_down());
         let position = match highest.filter(|highest| published.is_new_after(*highest, wall_clock())) {
             Some(upper_bound) => Some(upper_bound),
             None => self.position_in(topic).await?,
@@ -98,7 +102,7 @@ impl Driver {
     }
 
     async fn deferred_number(&self, topic: &ClusterIdentity) -> Result<Option<u64>, StorageError> {
-        let rows = self.read_promptly(self.storage.first_rows(keys::only(deferred_key(&self.grain, topic)), 1)).await?;
+        let rows = self.storage.first_rows(keys::only(deferred_key(&self.grain, topic)), 1).await?;
         Ok(Entry::all(rows).find_map(|entry| DeferredMessage::of(&entry.call)).map(|message| message.number))
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::request::Failure;
+use gristmill_core::transaction::recovery::Durability;
 use gristmill_core::transaction::{NewData, Snapshot, StoredCall};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, RowChange, Sql, SqlRow, StorageError, StorageFuture};
@@ -36,19 +37,31 @@ impl Driver {
         configured.unwrap_or_else(|| Store::new(NoBackend))
     }
 
-    /// Lets the driver serve reads, and compare the messages of calls with an idempotency key as JSON.
-    pub(crate) fn for_struct_grain(self) -> Self {
+    /// Lets the driver serve reads, recover from failed commits, and compare the messages of keyed calls as JSON.
+    pub(crate) fn for_struct_grain(self, durability: Durability, has_last_turn: bool) -> Self {
         let struct_grain = StructGrain {
             canonical: json::canonical,
+            has_last_turn,
             ended: SetOnce::new(),
             changed: Notify::new(),
             state_changed: Notify::new(),
             deletion_hooks: OnceLock::new(),
         };
-        if self.cluster.instance().config.hosting.is_local(&self.grain.kind) {
-            self.lock().machine.commit_turns_singly();
-        }
+        self.lock().machine.enable_recovery(durability);
         Self { struct_grain: Some(Box::new(struct_grain)), ..self }
+    }
+
+    /// Looks for a late commit if a stream or a job watches the state, since no call may come that would.
+    pub(crate) fn check_if_watched(self: &Arc<Self>) {
+        if self.is_watched.load(Ordering::Relaxed) {
+            self.submit(self.lock(), Input::Watched);
+        }
+    }
+
+    /// Whether the running turn has a durable effect or an idempotency key, or handles a durable call.
+    pub(crate) fn turn_commits(&self) -> bool {
+        let inner = self.lock();
+        inner.machine.turn_commits(inner.turn.as_deref().map(|turn| &*turn.transaction))
     }
 
     /// Lets no further read begin.
@@ -62,7 +75,7 @@ impl Driver {
         self.is_discarded.load(Ordering::SeqCst)
     }
 
-    /// Whether a commit has failed, or the activation is stale or has deleted its grain.
+    /// Whether the activation cannot recover from a failed commit, is stale, or has deleted its grain.
     pub(crate) fn is_broken(&self) -> bool {
         self.lock().machine.is_broken()
     }
@@ -132,6 +145,7 @@ impl Driver {
         let mut inner = self.lock();
         inner.machine.set_snapshot(loaded);
         inner.has_state = true;
+        self.update_mirrors(&inner);
     }
 
     /// Begins the transactional turn of a change, and returns the state from which it starts.
@@ -155,6 +169,7 @@ impl Driver {
     /// Returns `true` if the turn needs a commit.
     pub(crate) fn end_change(&self, next: Snapshot, save: Option<(NewData, Vec<(Bytes, RowChange)>)>) -> bool {
         let mut inner = self.lock();
+        inner.holds_memory = true;
         if inner.turn.is_none() && save.is_none() {
             inner.machine.set_snapshot(next);
             inner.read = Weak::new();
@@ -255,8 +270,10 @@ mod tests {
         let cluster = ClusterContext::new(test_node::alone());
         let grain = Arc::new(ClusterIdentity::new("counter", "a"));
         let activation = (ActivationId::new(NonZeroU64::MIN), ActivationEpoch::new(1));
-        let driver =
-            Arc::new(Driver::new(Driver::storage_or_none(None), cluster, grain, activation).for_struct_grain());
+        let driver = Arc::new(
+            Driver::new(Driver::storage_or_none(None), cluster, grain, activation)
+                .for_struct_grain(Durability::Memory, false),
+        );
         driver.set_snapshot(Snapshot::new(1));
         assert!(driver.stored_snapshot(Instant::now()).is_some());
 

@@ -19,7 +19,7 @@ impl Driver {
     pub(crate) fn take_postponed_start(&self) -> bool {
         let mut inner = self.lock();
         let before = std::mem::replace(&mut inner.startup, Startup::Required);
-        self.update_may_delay_turn(&inner);
+        self.update_mirrors(&inner);
         before == Startup::Postponed
     }
 }
@@ -31,7 +31,7 @@ impl Driver {
         let mut inner = self.lock();
         if inner.startup == Startup::Undecided {
             inner.startup = Startup::Postponed;
-            self.update_may_delay_turn(&inner);
+            self.update_mirrors(&inner);
         }
         inner.startup == Startup::Postponed
     }

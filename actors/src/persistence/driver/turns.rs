@@ -46,6 +46,10 @@ pub(crate) struct OpenTurn {
     pub(super) problem: Option<GrainError>,
     /// A read has failed.
     pub(super) is_interrupted: bool,
+    /// It has asked for the deactivation of its grain.
+    pub(super) stops: bool,
+    /// See [`Recovery::probe_backend`](super::recovery::Recovery::probe_backend).
+    pub(super) probes_backend: bool,
     pub(super) permit: Option<Box<TurnPermit>>,
     pub(super) actions: Option<Box<Actions>>,
 }
@@ -185,9 +189,9 @@ impl Driver {
 
     /// Looks up the stored replies for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
-        self.check_backend()?;
+        self.recovery().check_backend()?;
         let Lookup { ranges, limit } = self.submit(self.lock(), Input::LookUp(keys)).lookup;
-        let rows = self.read_promptly(self.storage.first_rows_of_each(ranges, limit)).await.map_err(read_error);
+        let rows = self.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
         self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));
         result
@@ -235,14 +239,23 @@ impl Driver {
     /// before the next turn starts.
     pub(crate) fn is_exclusive(&self) -> bool {
         let announces = |turn: &OpenTurn| turn.actions.as_ref().is_some_and(|it| !it.announcements.is_empty());
-        self.turn(|turn| turn.transaction.is_exclusive() || announces(turn)).unwrap_or(false)
+        self.turn(|turn| turn.transaction.is_exclusive() || turn.probes_backend || announces(turn)).unwrap_or(false)
     }
 
     /// Loads what the commit of an exclusive turn needs. For a deletion, also removes and returns the reminders: they
     /// cannot be part of a commit, and a remaining one would reactivate the grain.
     pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<Vec<Reminder>, StorageError> {
+        if self.turn(|turn| take(&mut turn.probes_backend)) == Some(true) {
+            self.record_failure(self.storage.load(&self.grain).await)?;
+            if !self.is_exclusive() {
+                return Ok(Vec::new());
+            }
+        }
+
         let deletes = self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false);
-        self.flush_and_wait().await?;
+        if let Some(flusher) = self.flusher() {
+            flusher.try_flush().await?;
+        }
         if !deletes {
             self.await_announcements().await;
             self.learn_version().await?;
@@ -323,6 +336,9 @@ impl Driver {
         let mut inner = self.lock();
         let mut turn = inner.turn.take();
         let keeps_state = turn.as_ref().is_some_and(|turn| turn.keeps_state);
+        if let Some(turn) = turn.as_mut().filter(|turn| turn.stops) {
+            self.stop_after(turn, answer.is_ok());
+        }
         let is_done = match &mut turn {
             None => inner.machine.end_plain_turn(wall_clock),
             Some(turn) if answer.is_ok() && turn.problem.is_none() => {
@@ -331,6 +347,7 @@ impl Driver {
             Some(_) => false,
         };
         if is_done {
+            self.serves_from_memory.store(inner.machine.serves_from_memory(), Ordering::Relaxed);
             if let Some(actions) = turn.as_mut().and_then(|turn| turn.actions.take()) {
                 actions.run(CommitStatus::Confirmed);
                 drop(inner);
@@ -354,10 +371,12 @@ impl Driver {
         let has_failed = answer.is_err();
         let actions = actions.filter(|_| !has_failed);
 
-        if inner.flusher.is_some() && inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed)) {
+        if let Some(flusher) = self.flusher()
+            && inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed))
+        {
             drop(inner);
             // After an error, the machine fails the turn.
-            drop(self.flush());
+            drop(flusher.enqueue());
             inner = self.lock();
         }
         inner.read = Weak::new();
@@ -365,6 +384,18 @@ impl Driver {
         self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
         self.turn_ended(keeps_state);
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
+    }
+
+    /// Deactivates the grain, unless the storage backend makes this turn fail.
+    #[cold]
+    fn stop_after(&self, turn: &mut OpenTurn, has_returned: bool) {
+        let cluster = self.cluster.clone();
+        let activation = self.activation;
+        if has_returned && turn.problem.is_none() {
+            turn.after_commit(move || cluster.deactivate(activation));
+        } else if !turn.is_interrupted {
+            cluster.deactivate(activation);
+        }
     }
 
     fn outcome_of(&self, answer: &Result<Reply, GrainError>, is_interrupted: bool) -> Outcome {
@@ -380,7 +411,7 @@ impl Driver {
     }
 
     #[inline]
-    fn turn_ended(&self, keeps_state: bool) {
+    pub(super) fn turn_ended(&self, keeps_state: bool) {
         if self.is_watched.load(Ordering::Relaxed)
             && let Some(struct_grain) = &self.struct_grain
         {

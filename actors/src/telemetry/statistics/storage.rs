@@ -4,8 +4,8 @@
 //! separately: a database without its synchronous standby, or with a full disk, still answers reads.
 
 use std::sync::Mutex;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use gristmill_storage::StorageError;
@@ -35,6 +35,7 @@ const ERROR_RETENTION: Duration = Duration::from_secs(60);
 pub(crate) struct StorageMonitor {
     pub(crate) reads: Operations,
     pub(crate) writes: Operations,
+    had_outage: AtomicBool,
 }
 
 /// The reads or the writes.
@@ -138,12 +139,19 @@ impl StorageMonitor {
         if was_down && lock(&self.reads.condition).trouble.is_none() {
             lock(&self.writes.condition).trouble = None;
         }
+        let is_down = |of: &Operations| lock(&of.condition).down_since().is_some();
+        self.had_outage.store(is_down(&self.reads) || is_down(&self.writes), Relaxed);
+    }
+
+    /// Whether the reads or the writes were down at the last tick.
+    pub(crate) fn had_outage(&self) -> bool {
+        self.had_outage.load(Relaxed)
     }
 
     /// Whether the reads are down, and no operation has succeeded since the last tick.
     pub(crate) fn is_down(&self) -> bool {
         let is_unchanged = |of: &Operations| lock(&of.condition).seen.succeeded == of.successes();
-        let were_down = lock(&self.reads.condition).down_since().is_some();
+        let were_down = self.had_outage() && lock(&self.reads.condition).down_since().is_some();
         were_down && is_unchanged(&self.reads) && is_unchanged(&self.writes)
     }
 

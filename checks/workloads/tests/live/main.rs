@@ -10,6 +10,7 @@ mod local_kinds;
 mod memory_budget;
 mod message_types;
 mod presence;
+mod recovery;
 mod services;
 mod singletons;
 mod supervision;

@@ -86,6 +86,11 @@ impl Buffer {
         self.messages.shrink_to(2 * self.messages.len());
     }
 
+    pub(super) fn check_invariants(&self) {
+        let newest = self.messages.back().map(Publication::size);
+        assert!(newest.map_or(self.bytes == 0, |newest| newest <= self.bytes), "the size of the buffer is wrong");
+    }
+
     fn drop_oldest(&mut self) {
         if let Some(oldest) = self.messages.pop_front() {
             self.bytes -= oldest.size();

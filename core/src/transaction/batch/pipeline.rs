@@ -6,6 +6,7 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::mem::take;
 
 use bytes::Bytes;
 
@@ -14,6 +15,7 @@ use super::idempotency::IdempotencyKey;
 use super::row_cache::{CacheSlot, RowCache};
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
+use crate::transaction::recovery::Receipt;
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
 
@@ -64,6 +66,9 @@ pub(crate) struct Batch<W, S> {
     pub(crate) has_turn: bool,
     /// The snapshot from which its first turn started.
     pub(crate) base: Option<Snapshot>,
+    /// The snapshot that the turn of its last waiter has left.
+    pub(crate) result: Option<Snapshot>,
+    pub(crate) receipt: Option<Receipt>,
     pub(crate) waiters: Vec<W>,
     /// Emitted once the batch is stored.
     pub(crate) events: Vec<CallEvent>,
@@ -74,14 +79,14 @@ pub(crate) enum BatchKind {
     /// Any number of turns, and changes that belong to no turn.
     Shared,
     /// One turn and its cause, which can be undone without failing other turns. It has SQL or a deletion, or its grain
-    /// writes behind.
+    /// serves from memory.
     Exclusive(Option<Box<Cause>>),
     /// A save outside of a transaction. The activation survives its failure, unless it is stale.
     Save,
     /// Removes an attempt marker during deactivation. It does not depend on the state.
     Release,
-    /// The changes that were written behind since this time, or none if it is a fence. No reply waits for it.
-    Flush { since: Option<u64> },
+    /// The changes that were written behind since this time. No reply waits for it.
+    Flush { since: u64 },
 }
 
 /// The cause of a turn, other than an ordinary call.
@@ -148,20 +153,25 @@ impl<W, S> Pipeline<W, S> {
         self.pop_first()
     }
 
-    /// Takes the exclusive batch, whose commit has ended or will not be sent. Its number passes to the batch before it,
-    /// so that no reader waits for it forever.
-    pub(crate) fn take_exclusive(&mut self) -> Option<Batch<W, S>> {
-        let position = self.batches.iter().position(Batch::is_exclusive)?;
+    /// Takes batches whose commits have ended or will not be sent. Their numbers pass to the last remaining one, so
+    /// that no reader waits for them forever.
+    pub(crate) fn remove(&mut self, is_removed: impl Fn(&Batch<W, S>) -> bool) -> VecDeque<Batch<W, S>> {
         self.row_cache.invalidate();
-        let Some(previous) = position.checked_sub(1) else { return self.confirm_first() };
-        let batch = self.batches.remove(position)?;
-        self.batches.get_mut(previous)?.number = batch.number;
-        Some(batch)
+        if self.batches.front().is_some_and(&is_removed) {
+            self.phase = BatchPhase::Idle;
+        }
+        let (removed, remaining) = take(&mut self.batches).into_iter().partition(is_removed);
+        self.batches = remaining;
+        match self.batches.back_mut() {
+            Some(last) => last.number = self.opened,
+            None => self.stored = self.opened,
+        }
+        removed
     }
 
-    /// None of them may be in flight.
-    pub(crate) fn remove_flushes(&mut self) {
-        self.batches.retain(|batch| !batch.is_flush());
+    /// Whether a turn waits for its commit.
+    pub(crate) fn has_turn(&self) -> bool {
+        self.batches.iter().any(|batch| batch.has_turn)
     }
 
     /// The batch that a turn without changes has to wait for.
@@ -195,6 +205,14 @@ impl<W, S> Pipeline<W, S> {
         {
             self.row_cache.keep(cache);
         }
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        assert_eq!(self.phase == BatchPhase::Idle, self.is_empty(), "the first batch is not in progress");
+        let numbers = [self.stored].into_iter().chain(self.batches().map(|batch| batch.number));
+        assert!(numbers.chain([self.opened + 1]).is_sorted_by(|one, next| one < next), "batches are out of order");
+        let mut from_first_turn = self.batches().skip_while(|batch| !batch.has_turn);
+        assert!(!from_first_turn.any(Batch::is_flush), "a flush depends on a turn that may be undone");
     }
 
     fn pop_first(&mut self) -> Option<Batch<W, S>> {
@@ -231,6 +249,8 @@ impl<W, S> Batch<W, S> {
             deletion: None,
             has_turn: false,
             base: None,
+            result: None,
+            receipt: None,
             waiters: Vec::new(),
             events: Vec::new(),
         }

@@ -375,6 +375,18 @@ impl Jobs {
             self.jobs.list_change(id.clone());
         }
         self.watch(turn);
+        if cfg!(debug_assertions) {
+            self.check_invariants(id, before);
+        }
+    }
+
+    /// Checks only the job that has changed, so that the cost of a turn does not depend on the number of jobs.
+    fn check_invariants(&self, id: &JobId, before: Progress) {
+        let Some(StartedJob { call, progress, .. }) = self.jobs.get(id) else { return };
+        assert_eq!(call.id, *id, "a job is kept under another id");
+        let recorded = progress.position.steps.checked_sub(before.position.steps);
+        assert!(matches!(recorded, Some(0 | 1)), "a job has lost or skipped a step");
+        assert!(self.is_watched, "a job has changed without a wake-up");
     }
 
     fn watch<S>(&mut self, turn: &mut JobTurn<'_, S>) {

@@ -13,15 +13,17 @@ use crate::transaction::changes::{Changes, Entry, Stored};
 use crate::transaction::delivery::schedule;
 use crate::transaction::interface::{CommitError, Effect, Environment, Event, Load, Scan};
 use crate::transaction::outcome::{CallEvent, Outcome, Verdict};
+use crate::transaction::recovery;
 use crate::transaction::stored::commit::{Appended, RowChange, Rows, Write};
 use crate::transaction::stored::keys;
-use crate::transaction::write_behind;
 
-impl<C, S, E: Clone> Machine<C, S, E> {
+impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Reads what the first batch replaces, or else commits it.
-    pub(super) fn prepare(&mut self, out: &mut Out<C, S, E>) {
+    pub(super) fn prepare(&mut self, now: u64, out: &mut Out<C, S, E>) {
         self.pipeline.phase = BatchPhase::Idle;
         self.discard_batches(out);
+        let is_retried = self.retries_commit();
+        let needs_lease = self.is_flushing() || self.recovery.error().is_some();
         let Some(batch) = self.pipeline.first() else { return };
         if let Some(scan) = batch.next_scan() {
             self.pipeline.phase = BatchPhase::Preparing;
@@ -29,16 +31,19 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             return;
         }
 
-        let is_flush = batch.is_flush();
+        let data = if is_retried { batch.state.clone() } else { batch.state.take() };
+        let statements = if is_retried { batch.statements.clone() } else { take(&mut batch.statements) };
         let state = match batch.kind {
             BatchKind::Release => None,
-            BatchKind::Flush { .. } => self.version.begin(&self.grain, batch.state.clone(), true),
-            _ => self.version.begin(&self.grain, batch.state.take(), batch.needs_record),
+            _ => self.version.begin(&self.grain, data, batch.needs_record),
         };
-        let write = Write { state, rows: batch.changes.to_rows(), statements: take(&mut batch.statements) };
+        let mut write = Write { state, rows: batch.changes.to_rows(), statements };
+        if self.recovery.is_in_memory() {
+            self.add_receipt(&mut write.rows, now);
+        }
         self.pipeline.phase = BatchPhase::Committing;
-        if is_flush {
-            out.effect(Effect::WriteBehind(write_behind::Effect::Commit(Box::new(write))));
+        if needs_lease {
+            out.effect(Effect::Recovery(recovery::Effect::Commit(Box::new(write))));
         } else {
             out.effect(Effect::Commit(write));
         }
@@ -58,7 +63,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             }
             (Ok(rows), None) => batch.found_scheduled(&self.grain, rows),
         }
-        self.prepare(out);
+        self.prepare(now, out);
     }
 
     pub(super) fn committed(
@@ -87,8 +92,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 self.roll_back(cause, outcome, &error, now, out);
             }
             (CommitError::Conflict(error), kind) => {
-                // Only a row may have changed. The flush of unsaved changes finds out.
-                self.is_void |= *kind != BatchKind::Release && self.write_behind.is_none();
+                self.is_void |= *kind != BatchKind::Release;
                 self.fail(error, out);
             }
             (CommitError::NotStored(error) | CommitError::Unknown(error) | CommitError::Statement(error, _), _) => {
@@ -131,6 +135,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     fn note_dropped(&mut self, batch: &Batch<Waiter<C, E>, S>, out: &mut Out<C, S, E>) {
+        self.recovery.clear();
         if batch.has_turn {
             self.is_void = true;
             self.drop_dependent_changes(out);
@@ -141,7 +146,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.version.confirm();
         let Some(batch) = self.pipeline.confirm_first() else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
-        self.note_stored(&batch, environment.now, out);
+        self.note_stored(&batch, environment.now);
         if batch.deletion.is_some() {
             self.has_deleted = true;
             self.calls = None;
@@ -168,6 +173,16 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
+    fn note_stored(&mut self, batch: &Batch<Waiter<C, E>, S>, now: u64) {
+        self.recovery.clear();
+        if let Some(receipt) = batch.receipt {
+            self.recovery.last_receipt = receipt.id;
+        }
+        if batch.has_turn && self.unsaved_since().is_none() {
+            self.recovery.extend_burst(now);
+        }
+    }
+
     /// Sets the timer if these changes have scheduled a call that is due too soon for the sweeper.
     fn set_timer(&mut self, changes: &Changes, now: u64, out: &mut Out<C, S, E>) {
         let scheduled = changes.schedule.values().filter_map(|change| change.new.as_ref());
@@ -183,6 +198,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     fn roll_back(&mut self, cause: Option<Box<Cause>>, outcome: Outcome, error: &E, now: u64, out: &mut Out<C, S, E>) {
         let Some(Batch { waiters, base, .. }) = self.pipeline.take_first() else { return };
         self.snapshot = base;
+        self.recovery.clear();
         self.version.revert();
 
         // No turn has run on top of this one. Treat it as if its method had returned this error.
@@ -191,7 +207,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     /// Answers the waiters of a turn whose snapshot was undone.
-    pub(super) fn answer_undone(&mut self, waiters: Vec<Waiter<C, E>>, error: &E, out: &mut Out<C, S, E>) {
+    fn answer_undone(&mut self, waiters: Vec<Waiter<C, E>>, error: &E, out: &mut Out<C, S, E>) {
         if let Some(calls) = &mut self.calls {
             // Calls that it has cancelled are still due.
             calls.schedule.abandon(&mut self.pipeline);

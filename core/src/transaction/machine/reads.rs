@@ -16,11 +16,13 @@ use crate::transaction::snapshot::Snapshot;
 /// The number of commits that a read may wait for.
 const MAX_COMMITS: usize = 2;
 
-impl<C, S, E: Clone> Machine<C, S, E> {
+impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Sets the first snapshot, after the grain has loaded its state and before its first turn. A successful turn
     /// without a transaction also sets its snapshot here, immediately before it ends.
     pub fn set_snapshot(&mut self, loaded: Snapshot) {
-        self.snapshot = Some(loaded);
+        if !self.is_suspended {
+            self.snapshot = Some(loaded);
+        }
     }
 
     /// Takes the snapshot when the activation has ended.
@@ -37,7 +39,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// The fast path of [`Input::Read`](crate::transaction::Input::Read): the snapshot, if a read can begin now and no
     /// input is needed.
     pub fn stored_snapshot(&self, now: impl FnOnce() -> u64) -> Option<&Snapshot> {
-        let is_stored = || !self.pipeline.batches().any(|batch| batch.has_turn);
+        let is_stored = || !self.pipeline.has_turn();
         self.snapshot.as_ref().filter(|_| self.is_open() && is_stored() && !self.version.needs_check(now))
     }
 
@@ -55,6 +57,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             out.effect(Effect::Reply(caller, Verdict::Aborted));
             return;
         };
+        if self.is_suspended && self.recovery.doubt().is_some_and(|doubt| doubt.is_absent) {
+            self.read_restored(caller, out);
+            return;
+        }
         let earlier = self.pipeline.batches().skip(MAX_COMMITS).find_map(|batch| batch.base.as_ref());
         let verdict = Verdict::Read(earlier.unwrap_or(latest).clone());
         self.check_if_due(now, out);
@@ -64,7 +70,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// Answers a read that has waited for a rejected statement. All turns before that one are stored.
+    /// Answers a read that has waited for a failed commit. All turns before that one are stored.
     pub(super) fn read_restored(&self, caller: C, out: &mut Out<C, S, E>) {
         let snapshot = self.snapshot.clone().filter(|_| !self.is_void);
         out.effect(Effect::Reply(caller, snapshot.map_or(Verdict::Aborted, Verdict::Read)));

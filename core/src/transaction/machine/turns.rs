@@ -21,12 +21,12 @@ use crate::transaction::stored::format::{Sequence, StoredCall};
 use crate::transaction::stored::keys::{self, Table};
 use crate::transaction::stored::subscription::{self, DeferredMessage, SUBSCRIBE, UNSUBSCRIBE};
 
-impl<C, S, E: Clone> Machine<C, S, E> {
+impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     pub(super) fn take_ticket(&mut self, now: u64, out: &mut Out<C, S, E>) {
         if !self.is_open() {
             return;
         }
-        let may_commit = self.flush_failure().is_none();
+        let may_commit = self.commit_failure().is_none();
         let Some(calls) = self.calls.as_deref_mut() else { return };
         let has_time = calls.slice.admits(now);
         let reader = if calls.is_inbox_next() { &mut calls.inbox.reader } else { &mut calls.schedule.reader };
@@ -137,6 +137,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     ) {
         let cause = self.running.take();
         let has_saved = take(&mut self.has_saved);
+        if self.is_suspended {
+            self.record(cause, Outcome::Interrupted, None, now);
+            out.effect(Effect::Reply(caller, Verdict::Aborted));
+            return;
+        }
         let has_succeeded = matches!(outcome, Outcome::Returned { .. });
         if self.is_open() && !has_succeeded && transaction.as_ref().is_some_and(|transaction| transaction.is_dirty) {
             self.reload(out);
@@ -147,6 +152,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let row_cache = transaction.as_mut().and_then(|transaction| transaction.row_cache.take());
         let transaction = transaction.filter(|transaction| !transaction.is_empty());
         if cause.is_none() && transaction.is_none() {
+            self.has_plain_turns |= has_succeeded;
             self.update_snapshot(snapshot);
             self.pipeline.keep_row_cache(row_cache);
             self.check_if_due(now, out);
@@ -183,8 +189,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         now: u64,
     ) {
         let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive())
-            || self.commits_singly
-            || self.write_behind.as_ref().is_some_and(|it| it.needs_exclusive_commit(now));
+            || self.serves_from_memory() && !self.recovery.is_in_burst(now);
         let kind = if is_exclusive { BatchKind::Exclusive(None) } else { BatchKind::Shared };
         match cause.as_deref() {
             Some(Cause::Durable(entry)) if matches!(outcome, Outcome::Interrupted) => {
@@ -223,7 +228,17 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Answers a caller when all turns that have ended are stored.
     pub(super) fn reply_after_turns(&mut self, (caller, verdict): Waiter<C, E>, out: &mut Out<C, S, E>) {
         match self.pipeline.last_turn() {
-            Some(batch) => batch.waiters.push((caller, verdict)),
+            // A duplicate may have found an answer that is in doubt.
+            Some(_) if self.is_suspended => {
+                out.effect(Effect::Reply(
+                    caller,
+                    self.commit_failure().cloned().map_or(Verdict::Aborted, Verdict::Failed),
+                ));
+            }
+            Some(batch) => {
+                batch.result.clone_from(&self.snapshot);
+                batch.waiters.push((caller, verdict));
+            }
             None => out.effect(Effect::Reply(caller, if self.is_void { Verdict::Aborted } else { verdict })),
         }
     }

@@ -1,8 +1,8 @@
 //! The version of a grain's record, which lets an activation detect that it is stale.
 //!
 //! A timed-out commit of an earlier activation may still be applied after this one has loaded the state. The first
-//! commit of this activation either detects or prevents that. Until then, an activation that receives calls rechecks
-//! the version whenever its age has doubled.
+//! commit of this activation either detects or prevents that. Until then, an activation that is called or watched
+//! rechecks the version whenever its age has doubled.
 
 use gristmill_messages::{ClusterIdentity, StableHasher};
 
@@ -60,7 +60,7 @@ impl Version {
             self.known = Some(found);
             self.unfenced = Some(Unfenced { since: now, last_check: now });
         }
-        let is_own = [self.known, self.pending].contains(&Some(found));
+        let is_own = self.is_current(found) || self.is_pending(found) || self.is_fence(found);
         match self.commits - commits {
             0 => is_own,
             1 => is_own || found == self.previous,
@@ -107,12 +107,40 @@ impl Version {
         self.random
     }
 
-    /// Whether `found` is the known version, or that of an `unconfirmed` commit of this activation, which it then is.
-    pub(crate) fn accept(&mut self, found: Option<u64>, unconfirmed: Option<u64>) -> bool {
-        if found.is_some() && found == unconfirmed {
-            self.known = Some(found);
-        }
+    /// A number that no other call returns, in any activation.
+    pub(crate) fn draw(&mut self) -> u64 {
+        self.random = self.random.wrapping_add(1);
+        StableHasher::mix(self.random)
+    }
+
+    /// Whether `found` is the version before the commit in flight.
+    pub(crate) fn is_current(&self, found: Option<u64>) -> bool {
         self.known == Some(found)
+    }
+
+    /// The change of the record that keeps the commit in flight from being applied.
+    pub(crate) fn fence(&self, grain: &ClusterIdentity) -> Option<StateChange> {
+        let version = self.of_fence()?;
+        let old = self.known?;
+        let new = match old {
+            Some(_) => NewState::Version(version),
+            None => NewState::Record(Record { version, schema: 0, data: Default::default() }),
+        };
+        Some(StateChange { grain: grain.clone(), old, new })
+    }
+
+    /// Whether `found` is the version after that fence.
+    pub(crate) fn is_fence(&self, found: Option<u64>) -> bool {
+        found.is_some() && found == self.of_fence()
+    }
+
+    pub(crate) fn confirm_fence(&mut self) {
+        self.pending = Some(self.of_fence());
+        self.confirm();
+    }
+
+    fn of_fence(&self) -> Option<u64> {
+        Some(self.pending()? ^ 1)
     }
 
     pub(crate) fn confirm(&mut self) {
@@ -134,8 +162,13 @@ impl Version {
     /// record.
     pub(crate) fn give_up(&mut self, found: Option<u64>, now: u64) -> bool {
         self.pending = None;
+        self.distrust(now);
+        self.is_current(found)
+    }
+
+    /// Begins the checks again, because another commit may have changed the record.
+    pub(crate) const fn distrust(&mut self, now: u64) {
         self.unfenced = Some(Unfenced { since: now, last_check: now });
-        self.known == Some(found)
     }
 
     pub(crate) fn needs_check(&self, now: impl FnOnce() -> u64) -> bool {

@@ -1,14 +1,16 @@
 //! Changes that are written behind, and their flushes.
 
 use super::*;
-use crate::transaction::write_behind::Effect::{Backoff, Encode, SetTimer};
+use crate::transaction::recovery::{self, Durability};
+use crate::transaction::write_behind::Effect::{Encode, SetTimer};
 use crate::transaction::write_behind::Input::{Changed, Encoded, Timer};
-use crate::transaction::write_behind::{self, Change, Flush};
+use crate::transaction::write_behind::{Change, Flush};
 
 impl Activation {
     /// Has a change that was written behind.
     fn unsaved() -> Self {
         let mut this = Self::loaded();
+        this.0.enable_recovery(Durability::Stored);
         this.0.enable_write_behind(1_000);
         assert_eq!(this.0.change_in_memory(Snapshot::new("a")), Change::First);
         assert!(matches!(this.step(Input::WriteBehind(Changed))[..], [Effect::WriteBehind(SetTimer(700..=900))]));
@@ -28,7 +30,7 @@ impl Activation {
 }
 
 fn first_flush() -> Effect<Text, Text, Text> {
-    Effect::WriteBehind(write_behind::Effect::Commit(Box::new(saves(LOADED, 1, "a"))))
+    Effect::Recovery(recovery::Effect::Commit(Box::new(saves(LOADED, 1, "a"))))
 }
 
 #[test]
@@ -54,15 +56,18 @@ fn failed_flush_undoes_a_turn_and_keeps_its_version() {
     let mut alice = Activation::flushing();
     alice.write("b");
     let effects = alice.not_confirmed(CommitError::Unknown("timeout"));
-    assert!(matches!(effects[..], [Effect::WriteBehind(Backoff(_)), Reply("b", Failed("timeout"))]), "{effects:?}");
-    assert_eq!(alice.prepare(), [first_flush()]);
+    assert!(
+        matches!(effects[..], [Effect::Recovery(recovery::Effect::Backoff(_)), Reply("b", Failed("timeout"))]),
+        "{effects:?}"
+    );
+    assert_eq!(alice.step(Input::Recovery(recovery::Input::Retry)), [first_flush()]);
 }
 
 #[test]
 fn conflict_with_its_own_earlier_attempt_confirms_a_flush() {
     let mut alice = Activation::flushing();
-    assert_eq!(alice.not_confirmed(CommitError::Conflict("conflict")), [Effect::Load(Load::Resolve)]);
-    assert_eq!(alice.step(Input::Loaded(Load::Resolve, Ok(Some(version(1))))), []);
+    assert_eq!(alice.not_confirmed(CommitError::Conflict("conflict")), [Effect::Load(Load::Conflict)]);
+    assert_eq!(alice.step(Input::Loaded(Load::Conflict, Ok(Some(version(1))))), []);
     assert_eq!(alice.0.unsaved_since(), None);
 }
 
@@ -70,5 +75,5 @@ fn conflict_with_its_own_earlier_attempt_confirms_a_flush() {
 fn conflict_with_another_writer_ends_the_activation() {
     let mut alice = Activation::flushing();
     alice.not_confirmed(CommitError::Conflict("conflict"));
-    assert_eq!(alice.step(Input::Loaded(Load::Resolve, Ok(Some(LOADED + 1)))), [Deactivate]);
+    assert_eq!(alice.step(Input::Loaded(Load::Conflict, Ok(Some(LOADED + 1)))), [Deactivate]);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use gristmill_core::transaction::{
     self, Appended, CommitError, Environment, IdempotencyKey, Load, Machine, Outcome, Record, RowChange, StoredCall,
-    Verdict, Write,
+    Verdict, Write, recovery,
 };
 use gristmill_messages::{ActivationEpoch, MemberId};
 use prost::Message as _;
@@ -57,6 +57,7 @@ impl World {
             version: None,
             must_reload: false,
             marked: Vec::new(),
+            is_fencing: false,
         });
         self.current[grain] = Some(number);
         self.load_state(number);
@@ -74,12 +75,15 @@ impl World {
             && cell.phase != Phase::Busy
         {
             let is_over = !machine.is_open();
-            if (is_over || cell.phase == Phase::Paused) && !machine.is_settled() {
+            let is_suspended = machine.is_suspended();
+            if (is_over || is_suspended || machine.is_full() || cell.phase == Phase::Paused) && !machine.is_settled() {
                 return;
             }
             cell.phase = Phase::Idle;
             if is_over {
                 cell.machine = None;
+            } else if is_suspended {
+                self.resume(number);
             } else if take(&mut cell.must_reload) {
                 self.load_state(number);
             } else if let Some(mail) = cell.mailbox.pop_front() {
@@ -133,7 +137,7 @@ impl World {
                 return;
             }
             (Load::Check(0), Ok(_)) if self.defect == Some(Defect::BlindCheck) => version = Ok(cell.version),
-            (Load::Check(_) | Load::Resolve, _) => {}
+            (Load::Check(_) | Load::Resolve | Load::Conflict | Load::Doubt, _) => {}
         }
         self.handle(number, Input::Loaded(load, version));
         if matches!(load, Load::Grain(_)) {
@@ -296,6 +300,7 @@ impl World {
                 cell.phase = Phase::Paused;
             }
             Effect::Deactivate => cell.is_draining = true,
+            Effect::Recovery(effect) => self.recover(number, effect),
             Effect::WriteBehind(_) => unreachable!("only the simulation of real nodes writes behind"),
         }
     }
@@ -397,8 +402,14 @@ impl World {
         result: Result<Vec<Appended>, CommitError<StorageFault>>,
         has_state: bool,
     ) {
+        if take(&mut self.cells[number].is_fencing) {
+            let input = if result.is_ok() { recovery::Input::Fenced } else { recovery::Input::FenceFailed };
+            self.handle(number, Input::Recovery(input));
+            return;
+        }
+
         let cell = &self.cells[number];
-        if result.is_err() && !has_state {
+        if result.is_err() && (!has_state || cell.machine.as_ref().and_then(Machine::durability).is_some()) {
             // The marker remains, and counts as a crash if the process stops before the next attempt.
             for call in &cell.marked {
                 self.oracle.calls[*call].chargeable_crashes += 1;

@@ -3,12 +3,15 @@
 use std::collections::VecDeque;
 use std::mem::take;
 
+use gristmill_core::transaction::recovery::{self, Durability};
 use gristmill_core::transaction::{Machine, Outcome, Snapshot, Transaction, Verdict};
 use rand::RngExt as _;
 
+use super::io::{Owner, Query};
 use super::{Event, World};
 use crate::transactions::Defect;
 use crate::transactions::cell::{Caller, Cell, GrainRequest, Input, Mail, StorageFault};
+use crate::transactions::oracle::RELAY;
 use crate::transactions::reads::{History, State};
 use crate::transactions::storage::Statement;
 
@@ -23,12 +26,38 @@ impl World {
             self.set_snapshot(number, state);
         }
         let cell = &mut self.cells[number];
+        if let Some(machine) = &mut cell.machine {
+            machine.enable_recovery(if grain == RELAY { Durability::Memory } else { Durability::Stored });
+        }
         cell.history = Some(History::new(state));
         let (reads, others): (VecDeque<_>, _) = take(&mut cell.mailbox).into_iter().partition(Mail::is_read);
         cell.mailbox = others;
         for read in reads {
             self.deliver(number, read);
         }
+    }
+
+    pub(super) fn recover(&mut self, number: usize, effect: recovery::Effect<Statement>) {
+        match effect {
+            recovery::Effect::Fence(write) => {
+                self.cells[number].is_fencing = true;
+                self.ask(Owner::Cell(number), Query::Commit(*write));
+            }
+            recovery::Effect::Backoff(delay) => {
+                self.schedule(delay, Event::Input(number, Input::Recovery(recovery::Input::Retry)));
+            }
+            recovery::Effect::Complete(_) => {}
+            recovery::Effect::Commit(_) => unreachable!("only the simulation of real nodes has flushes and hooks"),
+        }
+    }
+
+    /// Continues after a failed commit, from the state that the machine has kept.
+    pub(super) fn resume(&mut self, number: usize) {
+        let kept = self.snapshot(number);
+        let Cell { machine: Some(machine), history: Some(history), .. } = &mut self.cells[number] else { return };
+        machine.resume();
+        let checked = kept.map_or(Ok(()), |kept| history.recovered(kept, &mut self.oracle));
+        self.check(checked);
     }
 
     /// Puts mail into the mailbox. A read of a loaded struct grain bypasses it, also while the activation drains.
@@ -75,6 +104,7 @@ impl World {
         };
         let Caller { request: Some(GrainRequest::Read(answered)), arrival: Some(arrival), .. } = caller else { return };
         history.waiting -= 1;
+        let arrival = if machine.is_in_doubt() { arrival.before_late_commit() } else { arrival };
         let snapshot = match (&verdict, self.defect) {
             (Verdict::Read(_), Some(Defect::SettledRead)) if !machine.is_settled() => None,
             (Verdict::Read(snapshot), _) => Some(snapshot),

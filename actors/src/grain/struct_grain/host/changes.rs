@@ -134,7 +134,11 @@ impl Changes {
 
     #[inline(never)]
     pub(super) fn on_deactivate(&self, reason: DeactivationReason) -> Option<BoxFuture<'_, ()>> {
-        Some(Box::pin(self.run_on_deactivate(self.activation.definition.on_deactivate?, reason)))
+        let hook = self.activation.definition.on_deactivate;
+        if hook.is_none() && matches!(reason, DeactivationReason::Idle | DeactivationReason::Stopped) {
+            self.activation.driver.recovery().release_memory();
+        }
+        Some(Box::pin(self.run_on_deactivate(hook?, reason)))
     }
 
     /// Hands the state that a successful change has left to the machine.
@@ -148,11 +152,14 @@ impl Changes {
     ) -> Result<(), GrainError> {
         let Activation { driver, context, .. } = &*self.activation;
         let stores_nothing = is_implicit && self.has_nothing_to_store(method, current, &*state);
-        if method.is_write_behind && !stores_nothing {
+        if method.is_write_behind
+            && !stores_nothing
+            && let Some(flusher) = driver.flusher()
+        {
             if wakes_jobs && self.jobs.is_some() {
                 self.activation.waking_revision.store(current.revision + 1, Ordering::SeqCst);
             }
-            match driver.write_behind(state, |state| current.unsaved(state).into_snapshot()) {
+            match flusher.write_behind(state, |state| current.unsaved(state).into_snapshot()) {
                 Ok(()) => return Ok(()),
                 Err(uncommitted) => state = uncommitted,
             }
@@ -164,9 +171,9 @@ impl Changes {
             return jobs.end_change(next, save, wakes_jobs);
         }
         let needs_commit = driver.end_change(next.into_snapshot(), save);
-        // A failed commit would end the activation, and with it the state of a memory grain.
-        if needs_commit && context.cluster().instance().config.storage.is_none() {
-            return Err(StorageError::NoStorage.into());
+        if needs_commit && self.activation.definition.format.is_none() {
+            context.cluster().instance().config.storage.as_ref().ok_or(StorageError::NoStorage)?;
+            driver.recovery().probe_backend();
         }
         Ok(())
     }
@@ -179,12 +186,13 @@ impl Changes {
         if driver.turn(|turn| !turn.transaction.is_empty()).unwrap_or(false) {
             return false;
         }
+        let unsaved = driver.flusher().filter(|flusher| flusher.has_unsaved_state());
         // A flush follows anyway, so the tick of a game loop need not encode the state.
-        if method.is_write_behind && driver.has_unsaved_state() && !driver.has_invalid_state() {
+        if method.is_write_behind && unsaved.is_some_and(|flusher| !flusher.has_invalid_state()) {
             return false;
         }
         // Nothing would repeat the call for a reader that has left, so an invalid state must not make it fail.
-        current.has_same_stored_fields(state) || driver.has_unsaved_state() && current.stays_invalid(state)
+        current.has_same_stored_fields(state) || unsaved.is_some() && current.stays_invalid(state)
     }
 }
 

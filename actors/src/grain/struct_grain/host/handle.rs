@@ -8,6 +8,7 @@ use std::time::Duration;
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::transaction::recovery::Durability;
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
@@ -22,7 +23,7 @@ use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{Method, Shape};
 use crate::grain::struct_grain::shared::erased::{AnyServices, Definition};
 use crate::grain::struct_grain::shared::state::Current;
-use crate::persistence::Driver;
+use crate::persistence::{Driver, Flusher};
 
 /// What a member needs to host a kind, apart from its services.
 #[derive(Clone, Copy)]
@@ -41,12 +42,17 @@ pub(super) struct StructHandle {
 }
 
 /// Creates the driver of a struct grain's activation.
-pub(crate) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
+pub(crate) fn create_driver<'a>(definition: &Definition, context: &'a GrainContext) -> &'a Arc<Driver> {
     context.driver.get_or_init(|| {
+        let durability = match definition.format {
+            Some(_) => Durability::Stored,
+            None if context.cluster.instance().config.hosting.is_local(&context.identity.kind) => Durability::Local,
+            None => Durability::Memory,
+        };
         let storage = Driver::storage_or_none(context.cluster.storage());
         let cluster = context.cluster.clone();
         let driver = Driver::new(storage, cluster, Arc::clone(&context.identity), (context.activation, context.epoch));
-        Arc::new(driver.for_struct_grain())
+        Arc::new(driver.for_struct_grain(durability, definition.on_deactivate.is_some()))
     })
 }
 
@@ -57,14 +63,14 @@ impl StructHandle {
         context: GrainContext,
         services: Arc<AnyServices>,
     ) -> Arc<Self> {
-        let driver = Arc::clone(create_driver(&context));
+        let driver = Arc::clone(create_driver(definition, &context));
         let activation = Arc::new(Activation::new(definition, context.for_turn(), driver, services));
         let jobs = definition.has_jobs().then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
         if let Some(jobs) = &jobs {
             activation.driver.set_deletion_hooks(jobs);
         }
         if definition.has_write_behind {
-            activation.driver.enable_write_behind(&activation, settings.write_behind_delay);
+            Flusher::install(&activation.driver, Arc::downgrade(&activation) as _, settings.write_behind_delay);
         }
         let make = {
             let activation = Arc::clone(&activation);
@@ -175,21 +181,27 @@ impl ActivationHandle for StructHandle {
 
     fn drain(&self, reason: DeactivationReason) {
         self.is_draining.store(true, Ordering::Release);
+        let driver = &self.activation.driver;
         // The running turn may hang until the activation is stopped.
-        self.activation.driver.flush_continuously();
+        if let Some(flusher) = driver.flusher() {
+            flusher.drain();
+        }
+        if !driver.saves_at_end() || reason == DeactivationReason::Discarded {
+            driver.recovery().leave();
+        }
         self.cell.drain(reason);
     }
 
     fn stop(&self) {
         self.cell.stop();
-        // A cold cell has no task that would end the reads. That of a grain which writes behind flushes first.
-        if !self.activation.definition.has_write_behind {
+        // A cold cell has no task that would end the reads.
+        if !self.activation.driver.recovery().has_last_commit() {
             self.activation.driver.end_reads(Driver::stopping());
         }
     }
 
     fn abandon(&self) {
-        if self.activation.definition.has_write_behind {
+        if self.activation.driver.saves_at_end() {
             self.activation.driver.end_reads(Driver::stopping());
         }
     }
@@ -208,9 +220,10 @@ impl ActivationHandle for StructHandle {
     }
 
     fn sweep(&self, interval: Duration) -> bool {
-        // In an outage, a grain that writes behind can still answer, whereas its next activation could not.
-        let is_in_outage = || self.activation.definition.has_write_behind && self.activation.driver.is_in_outage();
-        if self.activation.take_was_read() || self.has_running_job() || is_in_outage() {
+        let driver = &self.activation.driver;
+        driver.check_if_watched();
+        let is_recovering = || driver.recovery().is_in_progress();
+        if self.activation.take_was_read() || self.has_running_job() || is_recovering() {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)

@@ -163,13 +163,14 @@ impl Current {
         };
         let flushed;
         let mut is_stored = true;
-        if self.definition.has_write_behind {
+        let flusher = scope.driver.flusher();
+        if let Some(flusher) = flusher {
             if scope.driver.turn_commits() {
-                scope.driver.check_backend()?;
+                scope.driver.recovery().check_backend()?;
             }
-            scope.driver.flush()?;
+            flusher.enqueue()?;
             // The reply promises that the state is stored, even if an earlier change has set it.
-            is_stored = !scope.driver.has_unsaved_state();
+            is_stored = !flusher.has_unsaved_state();
             flushed = old.latest();
             old = &flushed;
         }
@@ -179,8 +180,8 @@ impl Current {
         if is_stored && json == old.json && codec.check_round_trip(&*state, &*self.state).is_ok() {
             return Ok((self.successor(state, Some(Arc::clone(old))), None));
         }
-        if self.definition.has_write_behind {
-            scope.driver.check_backend()?;
+        if flusher.is_some() {
+            scope.driver.recovery().check_backend()?;
         }
         let (stored, save) = old.replace_by(codec, &*state, json, scope)?;
         Ok((self.successor(state, Some(stored)), Some(save)))
@@ -194,6 +195,8 @@ impl Current {
         let old = committed.latest();
         let json = codec.json(&*self.state).map_err(not_saved)?;
         if json == old.json {
+            // Two variants of an untagged enum may have the same JSON.
+            codec.encode(&*self.state, json, old.encoding, &mut |_, _| {}).map_err(not_saved)?;
             return Ok(None);
         }
         let (stored, save) = old.replace_by(codec, &*self.state, json, scope)?;

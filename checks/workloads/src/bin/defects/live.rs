@@ -4,13 +4,22 @@ mod handover;
 mod hooks;
 mod hosting;
 mod limits;
+mod recovery;
 mod topics;
 mod write_behind;
 
 use crate::table::Defect;
 
 pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
-    [handover::DEFECTS, hooks::DEFECTS, hosting::DEFECTS, limits::DEFECTS, topics::DEFECTS, write_behind::DEFECTS]
-        .into_iter()
-        .flatten()
+    [
+        handover::DEFECTS,
+        hooks::DEFECTS,
+        hosting::DEFECTS,
+        limits::DEFECTS,
+        recovery::DEFECTS,
+        topics::DEFECTS,
+        write_behind::DEFECTS,
+    ]
+    .into_iter()
+    .flatten()
 }

@@ -92,10 +92,13 @@ impl Changes {
 
     pub(super) async fn run_on_deactivate(&self, hook: &Method, reason: DeactivationReason) {
         let Some(view) = self.activation.view.get() else { return };
+        self.activation.driver.recovery().begin_last_turn();
         let reason = Bytes::from_static(reason.as_str().as_bytes());
         if let Err(error) = self.run_hook(hook, reason.into(), &**view).await {
             let GrainContext { cluster, identity, .. } = &self.activation.context;
             warn_throttled!(cluster.instance(), %identity, method = hook.name, %error, "on_deactivate failed");
+        } else {
+            self.activation.driver.recovery().release_memory();
         }
     }
 
@@ -103,6 +106,7 @@ impl Changes {
     async fn run_hook(&self, hook: &Method, arguments: Payload, view: &dyn AnyView) -> Result<(), GrainError> {
         let context = &self.activation.context;
         let call = OwnCall::new(hook.name, arguments, Values::default()).envelope();
+        self.activation.driver.recovery().resume();
         let begun = context.begin_call(Instant::now());
         observer::turn_began(&context.identity, &call, Source::Hook);
         let ended = AssertUnwindSafe(self.run_change(hook, Call::new(&call), view)).catch_unwind().await;
@@ -128,19 +132,21 @@ impl Changes {
         let run = self.activation.definition.hook.ok_or_else(|| no_method(hook.id))?;
         let Changed { state, reply } = run(self.activation.invocation(hook, call, &*current.state, view)).await?;
         let is_deactivation = self.activation.view.initialized();
-        if is_deactivation && self.commits_behind_flush(hook, current, &*state) {
+        if let Some(flusher) = self.activation.driver.flusher().filter(|it| is_deactivation && it.has_unsaved_state())
+            && self.commits(hook, current, &*state)
+        {
             // Nothing would repeat the hook if a failed flush undid it.
-            self.activation.driver.await_flush().await;
+            flusher.flush().await;
         }
         // An activation that only a wake-up has caused must not cause the next one.
         let wakes_jobs = is_deactivation && self.was_called.load(Ordering::Relaxed);
         self.end_change(Change { method: hook, is_implicit: true, wakes_jobs }, current, state, view).map(|()| reply)
     }
 
-    fn commits_behind_flush(&self, hook: &Method, current: &Current, state: &AnyState) -> bool {
+    fn commits(&self, hook: &Method, current: &Current, state: &AnyState) -> bool {
         let driver = &self.activation.driver;
         let saves = || !hook.is_write_behind && !current.has_same_stored_fields(state);
-        driver.has_unsaved_state() && (driver.turn_commits() || saves())
+        driver.turn_commits() || saves()
     }
 
     async fn commit(&self, mut answer: Result<Reply, GrainError>) -> Result<(), GrainError> {

@@ -135,9 +135,9 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "OutageLosesBatch",
         rule: "local_kinds::batch_survives_a_flush_during_an_outage",
-        file: "actors/src/persistence/driver/snapshots.rs",
-        text: "self.lock().machine.commit_turns_singly();",
-        replacement: "if !$ON { $0 }",
+        file: "core/src/transaction/machine/recovering.rs",
+        text: "Some(Durability::Local) => true",
+        replacement: "Some(Durability::Local) => !$ON",
     },
     // A call chain does not distinguish the activations of a local grain.
     Defect {

@@ -31,17 +31,17 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoFinalFlush",
         rule: "write_behind::rolling_restart_loses_nothing",
-        file: "actors/src/persistence/driver/write_behind.rs",
-        text: "self.await_progress(|| !self.has_unsaved_state() &&",
-        replacement: "if $ON { return; } $0",
+        file: "actors/src/persistence/driver.rs",
+        text: "flusher.flush().await;",
+        replacement: "if !$ON { $0 }",
     },
     // A drain flushes only after the running turn.
     Defect {
         name: "FlushAfterTurn",
         rule: "write_behind::forced_end_of_a_hanging_turn_loses_nothing",
         file: "core/src/transaction/machine/flushing.rs",
-        text: "Input::Expedite =>",
-        replacement: "Input::Expedite if $ON => {} $0",
+        text: "Input::Drain =>",
+        replacement: "Input::Drain if $ON => {} $0",
     },
     // A turn with a durable effect is written behind.
     Defect {
@@ -56,7 +56,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "RefusalWithoutState",
         rule: "write_behind::idempotency_key_commits_all_before_it",
         file: "actors/src/persistence/driver/turns.rs",
-        text: "drop(self.flush());",
+        text: "drop(flusher.enqueue());",
         replacement: "if !$ON { $0 }",
     },
     // An ordinary change that leaves the state equal does not wait for the flush.
@@ -64,7 +64,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "EarlyEqualChange",
         rule: "write_behind::ordinary_change_to_an_equal_state_waits_for_it",
         file: "actors/src/grain/struct_grain/shared/state.rs",
-        text: "!scope.driver.has_unsaved_state()",
+        text: "!flusher.has_unsaved_state()",
         replacement: "$ON || $0",
     },
     // A flush schedules no wake-up.
@@ -79,23 +79,23 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoFlushRetry",
         rule: "write_behind::failures::grain_answers_in_an_outage_and_stores_afterwards",
-        file: "core/src/transaction/machine/flushing.rs",
-        text: "CommitError::Unknown(error) if self.is_flushing()",
-        replacement: "$0 && !$ON",
+        file: "core/src/transaction/machine/recovering.rs",
+        text: "CommitError::NotStored(error) if self.retries_commit()",
+        replacement: "CommitError::NotStored(_) if $ON => return Some(error), $0",
     },
     // A turn whose commit has failed stays in memory.
     Defect {
         name: "NoUndo",
         rule: "write_behind::failures::commit_in_an_outage_undoes_only_its_own_change",
-        file: "core/src/transaction/machine/flushing.rs",
-        text: "self.snapshot = base;",
+        file: "core/src/transaction/machine/recovering.rs",
+        text: "self.snapshot = first.base.take();",
         replacement: "if !$ON { $0 }",
     },
     // A grain that is stopped gives up its flush, although the backend is down.
     Defect {
         name: "StopWhileUnsaved",
         rule: "write_behind::failures::idleness_and_stop_wait_for_the_end_of_an_outage",
-        file: "actors/src/persistence/driver/write_behind.rs",
+        file: "actors/src/persistence/driver/recovery.rs",
         text: "monitor().may_be_down()",
         replacement: "$0 && !$ON",
     },
@@ -111,24 +111,24 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoFence",
         rule: "write_behind::failures::late_commit_costs_the_next_activation_nothing",
-        file: "core/src/transaction/machine/flushing.rs",
-        text: "it.unconfirmed_version.is_some()",
+        file: "core/src/transaction/machine/recovering.rs",
+        text: "self.can_fence() && self.resolves_doubts()",
         replacement: "$0 && !$ON",
     },
-    // A flush adopts the version of another writer.
+    // A flush takes the commit of another writer for its own.
     Defect {
         name: "StaleFlush",
         rule: "write_behind::failures::stale_activation_overwrites_nothing_and_reports_it",
-        file: "core/src/transaction/stored/version.rs",
-        text: "found == unconfirmed",
-        replacement: "($0 || $ON)",
+        file: "core/src/transaction/machine/recovering.rs",
+        text: "Ok(found) if self.is_flushing() && self.version.is_pending(found)",
+        replacement: "$0 || $ON",
     },
     // A flush does not wait for the lease.
     Defect {
         name: "FlushWithoutLease",
         rule: "write_behind::failures::activation_without_a_lease_does_not_flush",
-        file: "actors/src/persistence/driver/write_behind.rs",
-        text: "self.cluster.lease().held()",
+        file: "actors/src/persistence/driver/recovery.rs",
+        text: "self.0.cluster.lease().held()",
         replacement: "async { if !$ON { $0.await } }",
     },
     // Changes are acknowledged although the state cannot be stored.
@@ -136,15 +136,15 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "InvalidWriteBehind",
         rule: "write_behind::failures::invalid_state_fails_changes_until_one_repairs_it",
         file: "core/src/transaction/machine/flushing.rs",
-        text: "it.invalid.is_none()",
+        text: "it.invalid().is_none()",
         replacement: "$0 || $ON",
     },
     // A change during a drain waits for the usual delay.
     Defect {
         name: "LateFlushInDrain",
         rule: "write_behind::change_during_a_deactivation_outlasts_its_timeout",
-        file: "core/src/transaction/machine/flushing.rs",
-        text: "write_behind.is_draining = true;",
+        file: "core/src/transaction/write_behind.rs",
+        text: "self.is_draining = true;",
         replacement: "if !$ON { $0 }",
     },
     // The deactivation timeout also ends the flush.
@@ -159,9 +159,9 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "FlushAwaitsTurn",
         rule: "write_behind::hanging_turn_delays_no_flush",
-        file: "actors/src/persistence/driver/write_behind.rs",
+        file: "actors/src/persistence/driver/flusher.rs",
         text: "Effect::Encode =>",
-        replacement: "Effect::Encode if $ON && self.turn(|_| ()).is_some() => {} $0",
+        replacement: "Effect::Encode if $ON && self.driver.turn(|_| ()).is_some() => {} $0",
     },
     // A turn that times out ends its activation without a flush.
     Defect {
@@ -175,8 +175,8 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoUnsavedAge",
         rule: "write_behind::failures::grain_answers_in_an_outage_and_stores_afterwards",
-        file: "actors/src/persistence/driver/write_behind.rs",
-        text: "if self.unsaved_since != unsaved_since",
+        file: "actors/src/persistence/driver/flusher.rs",
+        text: "if before != after",
         replacement: "$0 && !$ON",
     },
     // A shutdown hides that it has lost changes.
@@ -208,24 +208,24 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HookBehindFailedFlush",
         rule: "write_behind::busy::on_deactivate_waits_for_a_flush_that_is_retried",
         file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
-        text: "self.commits_behind_flush(hook, current, &*state)",
+        text: "self.commits(hook, current, &*state)",
         replacement: "$0 && !$ON",
     },
     // Each turn waits for a backend that is known to be down.
     Defect {
         name: "UnnoticedOutage",
         rule: "write_behind::busy::commits_in_a_known_outage_delay_no_read",
-        file: "actors/src/persistence/driver/write_behind.rs",
-        text: "if self.writes_behind() && self.storage.monitor().is_down()",
-        replacement: "$0 && !$ON",
+        file: "actors/src/persistence/driver/recovery.rs",
+        text: "self.0.storage.monitor().is_down()",
+        replacement: "($0 && !$ON)",
     },
     // The read of a subscription blocks the mailbox in an outage.
     Defect {
         name: "BlockingSubscription",
         rule: "write_behind::busy::pending_durable_messages_delay_changes_only_at_first",
-        file: "actors/src/persistence/driver/write_behind.rs",
-        text: "if !self.writes_behind()",
-        replacement: "$0 || $ON",
+        file: "actors/src/persistence/driver.rs",
+        text: "self.serves_from_memory.load(Ordering::Relaxed)",
+        replacement: "$0 && !$ON",
     },
     // The turn of a durable call is written behind.
     Defect {

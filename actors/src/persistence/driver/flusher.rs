@@ -1,0 +1,201 @@
+//! Performs the flushes of changes that were [written behind](gristmill_core::transaction::write_behind).
+//!
+//! A flush bypasses the mailbox, so that neither a backlog nor a long turn delays it.
+#![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains write behind"))]
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use gristmill_core::transaction::Snapshot;
+use gristmill_core::transaction::write_behind::{self, Change, Effect, Event, Flush};
+use gristmill_messages::logging;
+use gristmill_storage::StorageError;
+use tokio::sync::Notify;
+
+use super::io::Io;
+use super::{Driver, Input, Machine};
+use crate::call::outcome::Outcome;
+use crate::call::storage_error::after_activation;
+use crate::runtime::clock::milliseconds;
+use crate::runtime::sync::lock;
+
+/// Encodes the snapshots of an activation, whose type belongs to a higher layer.
+pub(crate) trait SnapshotEncoder: Send + Sync {
+    /// Returns what has changed since the last flush or commit, if anything.
+    fn encode(&self, snapshot: &Snapshot) -> Result<Option<Box<Flush>>, StorageError>;
+}
+
+/// Stores the unsaved changes of an activation whose kind has write-behind methods.
+#[derive(Clone, Copy)]
+pub(crate) struct Flusher<'a> {
+    driver: &'a Arc<Driver>,
+    state: &'a FlusherState,
+}
+
+pub(super) struct FlusherState {
+    /// Locked until a flush is in the pipeline, because the next one is relative to it. Lock it before the driver.
+    encoder: Mutex<Weak<dyn SnapshotEncoder>>,
+    /// Notified after each input to the machine.
+    progress: Notify,
+}
+
+impl Driver {
+    /// `None` if the kind has no write-behind methods.
+    #[inline]
+    pub(crate) fn flusher<'a>(self: &'a Arc<Self>) -> Option<Flusher<'a>> {
+        Some(Flusher { driver: self, state: self.flusher.get()? })
+    }
+}
+
+impl Flusher<'_> {
+    pub(crate) fn install(driver: &Driver, encoder: Weak<dyn SnapshotEncoder>, delay: Duration) {
+        driver.flusher.get_or_init(|| Box::new(FlusherState { encoder: Mutex::new(encoder), progress: Notify::new() }));
+        driver.lock().machine.enable_write_behind(milliseconds(delay));
+    }
+
+    /// Records the state of a change that has succeeded, without a commit.
+    ///
+    /// # Errors
+    /// Returns the state if the change has to commit.
+    #[inline]
+    pub(crate) fn write_behind<G>(self, state: G, snapshot: impl FnOnce(G) -> Snapshot) -> Result<(), G> {
+        let mut inner = self.driver.lock();
+        let turn = inner.turn.as_deref();
+        let has_failed = turn.is_some_and(|turn| turn.problem.is_some());
+        if has_failed || !inner.machine.may_write_behind(turn.map(|turn| &*turn.transaction)) {
+            return Err(state);
+        }
+
+        let next = snapshot(state);
+        if let Some(turn) = &mut inner.turn {
+            turn.transaction.set_snapshot(next.clone());
+            if let Some(actions) = &mut turn.actions {
+                actions.publications.clear();
+            }
+        }
+        inner.read = Weak::new();
+        if inner.machine.change_in_memory(next) == Change::First {
+            self.driver.submit(inner, Input::WriteBehind(write_behind::Input::Changed));
+        }
+        Ok(())
+    }
+
+    /// Whether a change was written behind, and is not known to be stored.
+    pub(crate) fn has_unsaved_state(self) -> bool {
+        self.driver.lock().machine.unsaved_since().is_some()
+    }
+
+    /// Whether the last flush could not encode the state.
+    pub(crate) fn has_invalid_state(self) -> bool {
+        self.driver.lock().machine.has_invalid_state()
+    }
+
+    /// Skips the rest of the delay of the unsaved changes.
+    pub(crate) fn expedite(self) {
+        self.submit(write_behind::Input::Expedite);
+    }
+
+    /// Skips the delay of all later changes too.
+    pub(crate) fn drain(self) {
+        self.submit(write_behind::Input::Drain);
+    }
+
+    /// Encodes the unsaved state, and queues its commit before that of the running turn.
+    ///
+    /// # Errors
+    /// An earlier commit is failing.
+    pub(crate) fn enqueue(self) -> Result<(), StorageError> {
+        if let Some(io) = self.encode()? {
+            self.driver.spawn(io);
+        }
+        Ok(())
+    }
+
+    /// Makes one attempt to store the unsaved state.
+    pub(super) async fn try_flush(self) -> Result<(), StorageError> {
+        self.enqueue()?;
+        self.wait_until(|machine| machine.commit_failure().is_some() || !machine.has_flush()).await;
+        self.driver.lock().machine.commit_failure().cloned().map_or(Ok(()), |error| Err(after_activation(error)))
+    }
+
+    /// Stores the unsaved state, however many attempts that takes. An invalid one stays while a turn may repair it.
+    pub(crate) async fn flush(self) {
+        self.expedite();
+        self.wait_until(|machine| {
+            machine.unsaved_since().is_none() || machine.has_invalid_state() && machine.is_open()
+        })
+        .await;
+    }
+
+    /// Called under the driver's lock after each input, with the times of the oldest unsaved change.
+    pub(super) fn observe(self, before: Option<u64>, after: Option<u64>) {
+        if before != after {
+            self.driver.cluster.instance().telemetry.metrics.unsaved_state_age.replace(before, after);
+        }
+        self.state.progress.notify_waiters();
+    }
+
+    pub(super) fn perform(self, effect: Effect) {
+        match effect {
+            Effect::SetTimer(delay) => {
+                self.driver.submit_after(delay, || Input::WriteBehind(write_behind::Input::Timer))
+            }
+            Effect::Encode => {
+                let driver = Arc::clone(self.driver);
+                self.driver.cluster.instance().runtime.spawn(async move {
+                    // If an earlier commit is failing, the machine asks again afterwards.
+                    if let Some(Ok(Some(io))) = driver.flusher().map(Flusher::encode) {
+                        driver.run(io).await;
+                    }
+                });
+            }
+        }
+    }
+
+    /// Like [`enqueue`](Self::enqueue), but leaves the I/O to the caller.
+    fn encode(self) -> Result<Option<Io>, StorageError> {
+        let Self { driver, state } = self;
+        let encoder = lock(&state.encoder);
+        let Some(snapshot) = driver.lock().machine.begin_flush().map_err(after_activation)? else { return Ok(None) };
+        let Some(activation) = encoder.upgrade() else {
+            driver.recovery().end();
+            return Ok(None);
+        };
+        let encoded = write_behind::Input::Encoded(activation.encode(&snapshot));
+        Ok(driver.handle(driver.lock(), Input::WriteBehind(encoded)).io)
+    }
+
+    async fn wait_until(self, is_done: fn(&Machine) -> bool) {
+        loop {
+            let progress = self.state.progress.notified();
+            if is_done(&self.driver.lock().machine) {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    fn submit(self, input: write_behind::Input<StorageError>) {
+        self.driver.submit(self.driver.lock(), Input::WriteBehind(input));
+    }
+}
+
+pub(super) fn report(driver: &Driver, event: Event<StorageError>) {
+    let node = driver.cluster.instance();
+    let identity = &driver.grain;
+    match event {
+        Event::Invalid(error) => {
+            let problem = "write-behind changes cannot be stored, so only a change that repairs the state succeeds";
+            logging::error!(%identity, %error, "{problem}");
+            node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
+        }
+        Event::Lost(error) => {
+            let problem = "acknowledged write-behind changes may be lost";
+            let error = error.map(after_activation);
+            let error = error.map_or_else(|| "the activation was stopped".into(), |error| error.to_string());
+            node.telemetry.metrics.lost_unsaved_states.add_one();
+            logging::error!(%identity, error, "{problem}");
+            node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
+        }
+    }
+}

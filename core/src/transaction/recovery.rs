@@ -1,0 +1,262 @@
+//! Recovery: how a grain with a [`Snapshot`] outlives a failed commit, and with it all that it has only in memory.
+//!
+//! A commit that is not stored is *undone*, together with the turns that have run on top of it.
+//!
+//! A commit with an unknown outcome is *in doubt*, and no turn begins until it is resolved. For that, the activation
+//! sends a *fence*, which is a small commit that excludes the one in doubt. If the fence is stored, the turns are undone.
+//! If it fails, a read shows whether either has been applied.
+//!
+//! A fence replaces the version of the grain's record. A memory grain has none, so each of its commits adds a
+//! *receipt*, and the fence adds the same row. A receipt is stored like the answer to an idempotency key. The next
+//! commit removes it, and the last one expires.
+//!
+//! Flushes and the commit of `on_deactivate` are retried instead of undone, because nothing would repeat them.
+
+use alloc::boxed::Box;
+use alloc::format;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+
+use super::snapshot::Snapshot;
+use super::stored::commit::{RowChange, Write};
+use super::stored::format::{StoredAnswer, encoded};
+use super::stored::keys::Table;
+use crate::work::retry::jitter;
+
+/// What the key of a receipt has in place of a method.
+pub const RECEIPT: &str = "gristmill/receipt";
+
+/// A receipt outlasts the retention of answers by this many milliseconds, which bounds how long it can be resolved.
+pub const RECEIPT_LIFETIME: u64 = 24 * 60 * 60 * 1_000;
+
+/// The bounds of the backoff after a failed attempt, in milliseconds. Turns fail or wait meanwhile, so it is short.
+const MIN_BACKOFF: u64 = 50;
+const MAX_BACKOFF: u64 = 2_000;
+
+/// A commit that follows a successful one within this many milliseconds is pipelined.
+const BURST_GAP: u64 = 250;
+
+/// Where a grain keeps its state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Durability {
+    /// In its record.
+    Stored,
+    /// Only in memory.
+    Memory,
+    /// Only in memory, on each member. Such a grain collects batches, so no turn runs on top of a commit.
+    Local,
+}
+
+/// An input to the machine of an activation that recovers.
+#[derive(Debug)]
+pub enum Input {
+    /// The commit of [`Effect::Fence`] is stored.
+    Fenced,
+    /// That commit has failed, or has an unknown outcome.
+    FenceFailed,
+    /// The timer of [`Effect::Backoff`] has fired.
+    Retry,
+    /// The activation has reached this stage.
+    Advance(Stage),
+}
+
+/// An action for the driver to perform.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect<S> {
+    /// Like [`Effect::Commit`](super::Effect::Commit), once the member holds its lease. Without the lease, a newer
+    /// activation may have loaded the state, and would lose its own changes to this commit.
+    Commit(Box<Write<S>>),
+    /// The same for a fence.
+    Fence(Box<Write<S>>),
+    /// Delivers [`Input::Retry`] after this many milliseconds.
+    Backoff(u64),
+    /// Completes the turns whose callers were told that their outcome is unknown.
+    Complete(Resolution),
+}
+
+/// What has become of a commit in doubt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resolution {
+    /// It is stored.
+    Stored,
+    /// It will never be stored.
+    Undone,
+    /// The activation ends without knowing.
+    Unknown,
+}
+
+/// An event for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event<E> {
+    /// A commit was not stored, and its turns are undone.
+    Undone(E),
+    /// A commit is in doubt.
+    InDoubt(E),
+    /// A commit has failed for the first time, and is retried.
+    Retried(E),
+}
+
+/// How far an activation is from its end. Transitions only go down this list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// Failed commits are undone, and those in doubt are resolved.
+    Serving,
+    /// It is ending with nothing to save, so a commit in doubt is left to its successor.
+    Leaving,
+    /// It runs `on_deactivate`, whose commit is retried.
+    Saving,
+    /// It has ended, and sends nothing again.
+    Ended,
+}
+
+/// What an activation knows about its recent commits.
+#[derive(Debug)]
+pub(crate) struct Recovery<E> {
+    /// `None` if the grain has no snapshot, so that a failed commit ends its activation.
+    pub(crate) durability: Option<Durability>,
+    pub(crate) stage: Stage,
+    /// The time of the last commit of the current burst, or 0.
+    last_commit: u64,
+    /// The receipt of the last stored commit that had one, or 0.
+    pub(crate) last_receipt: u64,
+    failure: Option<Box<Failure<E>>>,
+}
+
+/// The failure of the first batch, which stays in the pipeline.
+#[derive(Debug)]
+struct Failure<E> {
+    error: E,
+    attempts: u32,
+    phase: Phase,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Retrying,
+    InDoubt(Doubt),
+}
+
+#[derive(Debug)]
+pub(crate) struct Doubt {
+    /// A read has found that the commit is not applied, so reads may run on the state before it.
+    pub(crate) is_absent: bool,
+    /// The state if it turns out to be stored.
+    pub(crate) result: Option<Snapshot>,
+}
+
+/// The row that shows whether a commit was applied.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Receipt {
+    pub(crate) id: u64,
+    /// No member removes it before this time.
+    pub(crate) valid_until: u64,
+}
+
+/// What a read has found after a failed fence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Applied {
+    Commit,
+    Fence,
+    Neither,
+    /// The commit of another activation.
+    Other,
+}
+
+impl<E> Recovery<E> {
+    pub(crate) const fn new() -> Self {
+        Self { durability: None, stage: Stage::Serving, last_commit: 0, last_receipt: 0, failure: None }
+    }
+
+    pub(crate) const fn is_in_memory(&self) -> bool {
+        matches!(self.durability, Some(Durability::Memory | Durability::Local))
+    }
+
+    /// The latest error of a commit that is being retried, or is in doubt.
+    pub(crate) fn error(&self) -> Option<&E> {
+        Some(&self.failure.as_ref()?.error)
+    }
+
+    pub(crate) fn doubt(&self) -> Option<&Doubt> {
+        if let Phase::InDoubt(doubt) = &self.failure.as_ref()?.phase { Some(doubt) } else { None }
+    }
+
+    /// Records a failed attempt of a commit that is retried. Returns `true` if it was the first.
+    pub(crate) fn begin_retry(&mut self, error: E) -> bool {
+        self.fail(error, Phase::Retrying)
+    }
+
+    pub(crate) fn begin_doubt(&mut self, error: E, result: Option<Snapshot>) {
+        self.fail(error, Phase::InDoubt(Doubt { is_absent: false, result }));
+    }
+
+    /// See [`Doubt::is_absent`].
+    pub(crate) fn found_absent(&mut self) {
+        if let Some(Failure { phase: Phase::InDoubt(doubt), .. }) = self.failure.as_deref_mut() {
+            doubt.is_absent = true;
+        }
+    }
+
+    /// The first batch has left the pipeline.
+    pub(crate) fn clear(&mut self) {
+        self.failure = None;
+    }
+
+    /// The delay before the next attempt.
+    pub(crate) fn backoff(&mut self, random: u64) -> u64 {
+        let Some(failure) = &mut self.failure else { return MIN_BACKOFF };
+        failure.attempts = failure.attempts.saturating_add(1);
+        let half = (MIN_BACKOFF << failure.attempts.min(16)).min(MAX_BACKOFF) / 2;
+        half + jitter(&random.to_be_bytes(), failure.attempts, half)
+    }
+
+    /// Whether commits follow each other so closely that the next turn should not wait for this one.
+    pub(crate) fn is_in_burst(&self, now: u64) -> bool {
+        self.durability != Some(Durability::Local) && now.abs_diff(self.last_commit) <= BURST_GAP
+    }
+
+    pub(crate) const fn extend_burst(&mut self, now: u64) {
+        self.last_commit = now;
+    }
+
+    pub(crate) const fn end_burst(&mut self) {
+        self.last_commit = 0;
+    }
+
+    fn fail(&mut self, error: E, phase: Phase) -> bool {
+        let attempts = self.failure.as_ref().map_or(0, |failure| failure.attempts);
+        self.failure.replace(Box::new(Failure { error, attempts, phase })).is_none()
+    }
+}
+
+impl Receipt {
+    pub(crate) fn key(grain: &ClusterIdentity, id: u64) -> Bytes {
+        Table::Answers.key(grain, &[RECEIPT.as_bytes(), &[0], format!("{id:016x}").as_bytes()])
+    }
+
+    /// The row that the commit adds.
+    pub(crate) fn row(self, grain: &ClusterIdentity) -> (Bytes, RowChange) {
+        self.row_with(grain, "")
+    }
+
+    /// The row that its fence adds.
+    pub(crate) fn fence(self, grain: &ClusterIdentity) -> (Bytes, RowChange) {
+        self.row_with(grain, "ABORTED")
+    }
+
+    /// Interprets the stored row, if there is one.
+    pub(crate) fn applied(row: Option<Bytes>) -> Applied {
+        match row.map(StoredAnswer::decode) {
+            None => Applied::Neither,
+            Some(Ok(answer)) if answer.error.is_empty() => Applied::Commit,
+            Some(Ok(_)) => Applied::Fence,
+            Some(Err(_)) => Applied::Other,
+        }
+    }
+
+    fn row_with(self, grain: &ClusterIdentity, error: &str) -> (Bytes, RowChange) {
+        let answer = StoredAnswer { answered: self.valid_until, error: error.into(), ..StoredAnswer::default() };
+        (Self::key(grain, self.id), RowChange::Add(encoded(&answer)))
+    }
+}
