@@ -51,6 +51,13 @@ impl WorldBuilder {
         self
     }
 
+    /// Adds faults that last up to two minutes instead of ten seconds, so that your timeouts expire, and database
+    /// outages that end at a different time for each member. Such runs take longer, and each seed has other faults.
+    pub const fn long_faults(mut self) -> Self {
+        self.0.has_long_faults = true;
+        self
+    }
+
     /// Injects no faults of this kind. Members may still be evicted and restart because of other kinds.
     pub fn without_fault(mut self, kind: FaultKind) -> Self {
         self.0.excluded.push(kind);

@@ -78,6 +78,12 @@ impl Database {
         self.conditions.push(period);
     }
 
+    /// The duration of an outage for a host that reconnects early: shorter by between 1/64 and one half.
+    pub(super) fn shorten_outage(&mut self, outage: Duration) -> Duration {
+        let unit = (outage.as_millis() as u64 / 64).max(1);
+        outage.saturating_sub(self.random.log_milliseconds(unit..=32 * unit))
+    }
+
     pub(super) fn heal(&mut self) {
         self.conditions.clear();
     }

@@ -221,7 +221,7 @@ impl<'a> Engine<'a> {
             self.recovery_start = self.now;
         }
         if let Some(disagreement) = &disagreement
-            && self.now > self.recovery_start + RECOVERY_TIMEOUT
+            && self.now > self.recovery_start.max(self.supervisor.downtime_until) + RECOVERY_TIMEOUT
         {
             state.fail("the cluster does not recover", format!("after {RECOVERY_TIMEOUT:?}, {disagreement}"));
         }

@@ -8,6 +8,12 @@ use super::host::Host;
 /// How long a wall clock stays wrong.
 pub(super) const SKEW_DURATION: Duration = Duration::from_secs(5);
 
+/// The longest fault without `long_faults`.
+pub(super) const MAX_SHORT_FAULT: Duration = Duration::from_secs(10);
+
+/// The longest fault with `long_faults`.
+pub(super) const MAX_LONG_FAULT: Duration = Duration::from_secs(120);
+
 /// A group of faults that a simulation injects, unless it is excluded with
 /// [`WorldBuilder::without_fault`](crate::WorldBuilder::without_fault).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -95,6 +101,7 @@ actions! {
     LateCommit: "late-commit", Some(FaultKind::Commit);
     UnreliableCommits: "unreliable-commits", Some(FaultKind::Commit);
     Outage: "outage", Some(FaultKind::Outage);
+    StaggeredOutage: "staggered-outage", Some(FaultKind::Outage);
     LoseDatabase: "lose-database", Some(FaultKind::Outage);
     SlowDatabase: "slow-database", Some(FaultKind::Outage);
     Restart: "restart", Some(FaultKind::Restart);
@@ -119,6 +126,13 @@ impl Action {
         !matches!(self, Self::CrashInRealTime)
     }
 
+    /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
+    pub(super) const fn may_be_long(self) -> bool {
+        matches!(self.kind(), Some(FaultKind::Crash | FaultKind::Stall))
+            || matches!(self, Self::Partition | Self::Disconnect | Self::CutLink)
+            || matches!(self, Self::Outage | Self::StaggeredOutage | Self::LoseDatabase)
+    }
+
     pub(super) const fn needs_database(self) -> bool {
         self.needs_commit() || matches!(self.kind(), Some(FaultKind::Commit | FaultKind::Outage))
     }
@@ -135,6 +149,12 @@ impl Fault {
         Self { action, member, peer: member, duration }
     }
 
+    /// Whether it lasts longer than any fault that a simulation chooses without `long_faults`.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.duration > MAX_SHORT_FAULT
+    }
+
     pub(super) const fn peer(&self) -> Host {
         if self.peer == self.member { Host::Client } else { Host::Member(self.peer) }
     }
@@ -144,12 +164,13 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let member = Host::Member(self.member);
         let time = self.duration;
+        let downtime = if self.is_long() { format!(" (down for {time:?})") } else { String::new() };
         match self.action {
-            Action::Crash => write!(f, "{member} crashes"),
+            Action::Crash => write!(f, "{member} crashes{downtime}"),
             Action::CrashInRealTime => write!(f, "{member} crashes, and the real clock reaches its next second"),
-            Action::CrashAfterCommit => write!(f, "{member} crashes, but its commit is applied"),
+            Action::CrashAfterCommit => write!(f, "{member} crashes{downtime}, but its commit is applied"),
             Action::HostFailure => write!(f, "{member} crashes with its host, which is down for {time:?}"),
-            Action::CrashAll => write!(f, "all members crash"),
+            Action::CrashAll => write!(f, "all members crash{downtime}"),
             Action::Stall => write!(f, "{member} stalls for {time:?}"),
             Action::Partition => write!(f, "{member} is partitioned from the other members for {time:?}"),
             Action::Disconnect => write!(f, "{member} reaches no other host for {time:?}"),
@@ -165,6 +186,7 @@ impl fmt::Display for Fault {
             Action::LateCommit => write!(f, "the commit of {member} times out, and arrives {time:?} later"),
             Action::UnreliableCommits => write!(f, "commits of {member} fail or arrive late for {time:?}"),
             Action::Outage => write!(f, "the database is down for {time:?}"),
+            Action::StaggeredOutage => write!(f, "the database is down for up to {time:?}, longest for {member}"),
             Action::LoseDatabase => write!(f, "{member} cannot reach the database for {time:?}"),
             Action::SlowDatabase => write!(f, "the database is slow for {time:?}"),
             Action::Restart => write!(f, "{member} restarts gracefully"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gristmill::ClusterIdentity;
 
-use super::fault::{Action, Fault, FaultKind};
+use super::fault::{Action, Fault, FaultKind, MAX_LONG_FAULT, MAX_SHORT_FAULT};
 use super::plan::{Plan, PlannedFault, Point, PointKind, ReachedPoint};
 use super::random::{Random, hash};
 
@@ -38,6 +38,7 @@ pub(super) enum Numbering {
 #[derive(Debug)]
 pub(super) struct FaultSpace {
     pub(super) actions: Vec<Action>,
+    pub(super) has_long_faults: bool,
     pub(super) members: usize,
     pub(super) points: Vec<ReachedPoint>,
     pub(super) numbering: Numbering,
@@ -135,14 +136,27 @@ fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {
         }
         faults.push(draw_fault(&mut random, action, position, space.members));
     }
+    if space.has_long_faults && random.one_in(2) {
+        lengthen_one(&mut random, &mut faults);
+    }
     faults
+}
+
+/// One long fault is enough for a timeout to expire, and more would multiply the cost of a run.
+fn lengthen_one(random: &mut Random, faults: &mut [DrawnFault]) {
+    let mut candidates: Vec<_> = faults.iter_mut().filter(|drawn| drawn.fault.action.may_be_long()).collect();
+    let chosen = random.below(candidates.len());
+    if let Some(drawn) = candidates.get_mut(chosen) {
+        let extension = (MAX_LONG_FAULT - MAX_SHORT_FAULT).as_millis() as u64;
+        drawn.fault.duration = MAX_SHORT_FAULT + random.milliseconds(1..=extension);
+    }
 }
 
 fn draw_fault(random: &mut Random, action: Action, position: usize, members: usize) -> DrawnFault {
     let duration = match action {
         Action::LateCommit => random.log_milliseconds(2..=6_000),
         // Long enough for an eviction, with the default timing.
-        _ if random.one_in(3) => random.milliseconds(4_000..=10_000),
+        _ if random.one_in(3) => random.milliseconds(4_000..=MAX_SHORT_FAULT.as_millis() as u64),
         _ => random.log_milliseconds(100..=4_000),
     };
     let mut drawn = DrawnFault { position, delay: Duration::ZERO, fault: Fault::new(action, 0, duration) };

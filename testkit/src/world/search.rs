@@ -12,7 +12,7 @@ use super::injector::{FaultSpace, Injector, Numbering};
 use super::plan::{Plan, ReachedPoint};
 use super::report::{Divergence, Failure};
 use super::settings::Settings;
-use super::systematic::{self, PASSES, PASSES_AFTER_UPGRADE, Pass};
+use super::systematic::{self, LONG_PASSES, PASSES, PASSES_AFTER_UPGRADE, Pass};
 
 /// The simulated time after which shrinking gives up. Only a test that hangs reaches it.
 const SHRINK_BUDGET: Duration = Duration::from_secs(60 * 60);
@@ -36,14 +36,14 @@ impl<'a> Search<'a> {
     }
 
     fn with_body(settings: Settings, body: Box<Body<'a>>) -> Self {
-        Self {
-            settings: Arc::new(settings),
-            body,
-            space: FaultSpace { actions: Vec::new(), members: 0, points: Vec::new(), numbering: Numbering::PerGrain },
-            runs: 0,
-            simulated: Duration::ZERO,
-            divergence: None,
-        }
+        let space = FaultSpace {
+            actions: Vec::new(),
+            has_long_faults: settings.has_long_faults,
+            members: 0,
+            points: Vec::new(),
+            numbering: Numbering::PerGrain,
+        };
+        Self { settings: Arc::new(settings), body, space, runs: 0, simulated: Duration::ZERO, divergence: None }
     }
 
     /// Runs the test without faults, with a fault at each point, and with the random faults of these seeds.
@@ -53,6 +53,9 @@ impl<'a> Search<'a> {
         if self.space.actions.contains(&Action::RollingUpgrade) {
             let upgraded = self.check_plan(&systematic::upgrade())?;
             self.check_passes(PASSES_AFTER_UPGRADE, &upgraded.plan, &upgraded.points)?;
+        }
+        if self.settings.has_long_faults {
+            self.check_passes(LONG_PASSES, &Plan::default(), &self.space.points.clone())?;
         }
         eprintln!("runs with random faults: the seeds {seeds:?}");
         for seed in seeds {
@@ -141,6 +144,7 @@ impl<'a> Search<'a> {
         let is_included = |kind| !self.settings.excluded.contains(&kind);
         action.kind().is_none_or(is_included)
             && (action != Action::Disconnect || is_included(FaultKind::Outage))
+            && (action != Action::StaggeredOutage || self.settings.has_long_faults)
             && (self.settings.has_database || !action.needs_database())
             && (run.has_next_version || !action.needs_next_version())
     }

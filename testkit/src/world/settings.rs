@@ -13,6 +13,7 @@ type Configure = dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder + Send + S
 pub(super) struct Settings {
     pub(super) seeds: u64,
     pub(super) excluded: Vec<FaultKind>,
+    pub(super) has_long_faults: bool,
     pub(super) has_database: bool,
     pub(super) has_witness: bool,
     #[cfg(feature = "sqlite")]
@@ -38,6 +39,7 @@ impl Default for Settings {
         Self {
             seeds: 20,
             excluded: Vec::new(),
+            has_long_faults: false,
             has_database: true,
             has_witness: true,
             #[cfg(feature = "sqlite")]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::fault::{Action, Fault};
+use super::fault::{Action, Fault, MAX_LONG_FAULT};
 use super::plan::{Plan, PlannedFault, Point, PointKind, ReachedPoint};
 
 const BRIEF: Duration = Duration::from_millis(200);
@@ -32,6 +32,12 @@ pub(super) const PASSES_AFTER_UPGRADE: &[Pass] = &[
     Pass::new(Action::RollbackAll, Selection::EachEffect, Duration::ZERO),
     Pass::new(Action::Crash, Selection::EachEffect, BRIEF),
     Pass::new(Action::CrashAfterCommit, Selection::Each(PointKind::Commit), BRIEF),
+];
+
+/// Stored deadlines expire while all members are down, which is cheap to simulate. Timeouts in memory need an outage.
+pub(super) const LONG_PASSES: &[Pass] = &[
+    Pass::new(Action::CrashAll, Selection::EachEffect, MAX_LONG_FAULT),
+    Pass::new(Action::StaggeredOutage, Selection::Each(PointKind::Commit), MAX_LONG_FAULT),
 ];
 
 /// One run for each selected point, with the same fault.

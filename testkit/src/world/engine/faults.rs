@@ -79,6 +79,7 @@ impl BeginningFault<'_> {
             Action::LateCommit => self.interrupt_commits(host, Interruption::AppliedAfter(duration)),
             Action::UnreliableCommits => self.degrade_database(Condition::UnreliableCommits, Some(host)),
             Action::Outage => self.degrade_database(Condition::Down, None),
+            Action::StaggeredOutage => self.stagger_outage(),
             Action::LoseDatabase => self.degrade_database(Condition::Unreachable, Some(host)),
             Action::SlowDatabase => self.degrade_database(Condition::Slow, None),
             Action::Restart => self.supervisor.deploy(Rollout::Only(member), None),
@@ -101,6 +102,7 @@ impl BeginningFault<'_> {
 
     fn crash(&mut self, member: usize, commits: Interruption) {
         self.interrupt_commits(Host::Member(member), commits);
+        self.supervisor.downtime_until = self.supervisor.downtime_until.max(self.now + self.fault.duration);
         let member = self.supervisor.member(member);
         self.shared.lock().network.lose_output(member.host);
         member.end_process();
@@ -140,6 +142,20 @@ impl BeginningFault<'_> {
     fn interrupt_commits(&self, host: Host, how: Interruption) {
         let state = &mut *self.shared.lock();
         state.database.interrupt_commits(self.now, host, how, &mut state.history);
+    }
+
+    /// The fault's member and the client regain the database last.
+    fn stagger_outage(&mut self) {
+        self.degrade_database(Condition::Down, Some(Host::Member(self.fault.member)));
+        self.degrade_database(Condition::Down, Some(Host::Client));
+
+        let state = &mut *self.shared.lock();
+        for other in (0..state.members).filter(|other| *other != self.fault.member) {
+            let host = Host::Member(other);
+            let duration = state.database.shorten_outage(self.fault.duration);
+            state.database.degrade(Period { condition: Condition::Down, host: Some(host), until: self.now + duration });
+            state.note(format!("for {host}, the outage lasts {duration:?}"));
+        }
     }
 
     fn degrade_database(&mut self, condition: Condition, host: Option<Host>) {

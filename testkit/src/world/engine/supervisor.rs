@@ -18,6 +18,8 @@ pub(super) struct Supervisor {
     pub(super) next_kinds: Option<Vec<Kind>>,
     /// The end of the last fault, apart from the downtime of members.
     pub(super) faults_until: Duration,
+    /// The time until which a crash keeps a member down. The timeout of the recovery begins then.
+    pub(super) downtime_until: Duration,
     first_kinds: Vec<Kind>,
     /// The members that a deploy is replacing. Its next batch waits until they have started.
     restarting: Vec<usize>,
@@ -47,6 +49,7 @@ impl Supervisor {
             members: Vec::new(),
             next_kinds: None,
             faults_until: Duration::ZERO,
+            downtime_until: Duration::ZERO,
             first_kinds: Vec::new(),
             restarting: Vec::new(),
             batches: VecDeque::new(),
