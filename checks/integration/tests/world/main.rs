@@ -3,6 +3,7 @@
 
 mod faults;
 mod history;
+mod long_faults;
 mod mistakes;
 mod nonces;
 mod search;
