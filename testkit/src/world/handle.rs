@@ -18,7 +18,7 @@ use super::node::Node;
 use super::plan::PointKind;
 use super::settings::Settings;
 use super::settle::{WORK_TIMEOUT, settle, stale_grains};
-use super::state::{Command, Injection, Shared};
+use super::state::{Command, CreateKinds, Injection, Shared};
 use crate::boxed::BoxFuture;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -54,12 +54,24 @@ impl World {
         members: usize,
         kinds: K,
     ) -> impl Future<Output = ClusterContext> + use<'_, K> {
-        assert!(members > 0, "a cluster needs at least one member");
-        assert!(!self.has_started(), "a world has one cluster: call `start` once");
-        let kinds = kinds.into_iter().collect();
-        let mut state = self.shared.lock();
-        state.members = members;
-        state.commands.push(Command::StartMembers(kinds));
+        let kinds: Vec<_> = kinds.into_iter().collect();
+        self.start_members(members, Arc::new(move || kinds.clone()));
+        self.join()
+    }
+
+    /// Like [`start`](Self::start), but each process of a member calls `kinds` when it starts, as your `main` would.
+    /// A service that `kinds` creates belongs to that process, and is new after a restart, like a cache. One that it
+    /// captures is shared and survives, like an external system.
+    ///
+    /// # Panics
+    /// If `members` is zero, or the cluster was already started.
+    #[track_caller]
+    pub fn start_with<K, F>(&self, members: usize, kinds: F) -> impl Future<Output = ClusterContext> + use<'_, K, F>
+    where
+        K: IntoIterator<Item = Kind>,
+        F: Fn() -> K + Send + Sync + 'static,
+    {
+        self.start_members(members, Arc::new(move || kinds().into_iter().collect()));
         self.join()
     }
 
@@ -181,6 +193,15 @@ impl World {
             Ok(rows) => rows,
             Err(error) => self.fail("a query has failed", format!("`{}`: {error}", sql.text())).await,
         }
+    }
+
+    #[track_caller]
+    fn start_members(&self, members: usize, kinds: Arc<CreateKinds>) {
+        assert!(members > 0, "a cluster needs at least one member");
+        assert!(!self.has_started(), "a world has one cluster: call `start` once");
+        let mut state = self.shared.lock();
+        state.members = members;
+        state.commands.push(Command::StartMembers(kinds));
     }
 
     fn has_started(&self) -> bool {

@@ -11,7 +11,7 @@ use super::history::Event;
 use super::host::{Host, ProcessId};
 use super::settings::Settings;
 use super::socket::SimulatedNetwork;
-use super::state::Shared;
+use super::state::{CreateKinds, Shared};
 use super::storage::SimulatedStorage;
 
 const GRACE_PERIOD: Duration = Duration::from_secs(8);
@@ -25,16 +25,31 @@ pub(super) struct Control {
     pub(super) terminate: Notify,
 }
 
+/// The kinds of a member.
+pub(super) struct Program {
+    pub(super) create_kinds: Arc<CreateKinds>,
+    /// What the next version changes or adds, if this is that version.
+    pub(super) next_kinds: Vec<Kind>,
+}
+
 pub(super) struct Node {
     pub(super) shared: Shared,
     pub(super) settings: Arc<Settings>,
     pub(super) process: ProcessId,
 }
 
+impl Program {
+    fn into_kinds(self) -> Vec<Kind> {
+        let mut unchanged = (self.create_kinds)();
+        unchanged.retain(|kind| self.next_kinds.iter().all(|next| next.name() != kind.name()));
+        self.next_kinds.into_iter().chain(unchanged).collect()
+    }
+}
+
 impl Node {
     /// Runs a member until it is terminated or evicted, or fails to start.
-    pub(super) async fn run_member(self, kinds: Vec<Kind>, control: Arc<Control>) {
-        let config = match self.configure(kinds) {
+    pub(super) async fn run_member(self, program: Program, control: Arc<Control>) {
+        let config = match self.configure(program.into_kinds()) {
             Ok(config) => config,
             Err(error) => return self.shared.lock().fail("the configuration is invalid", error.to_string()),
         };

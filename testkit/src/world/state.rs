@@ -93,13 +93,16 @@ pub(super) struct RunningTurn {
 
 /// A request of the test to the engine.
 pub(super) enum Command {
-    StartMembers(Vec<Kind>),
+    StartMembers(Arc<CreateKinds>),
     SetNextVersion(Vec<Kind>),
     ClientStarted(ClusterContext),
     Spawn(usize, Task),
     StartNow(usize),
     Heal,
 }
+
+/// Each process of a member calls it once.
+pub(super) type CreateKinds = dyn Fn() -> Vec<Kind> + Send + Sync;
 
 pub(super) struct Task {
     pub(super) run: Box<dyn FnOnce(ClusterContext) -> BoxFuture<'static, ()> + Send>,

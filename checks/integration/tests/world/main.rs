@@ -7,5 +7,6 @@ mod long_faults;
 mod mistakes;
 mod nonces;
 mod search;
+mod services;
 mod settle;
 mod shop;

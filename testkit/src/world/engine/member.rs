@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::{ClusterContext, Kind};
+use gristmill::ClusterContext;
 use tokio::task::JoinHandle;
 
 use super::clock::Clock;
 use crate::world::history::{Entry, Event, Version};
 use crate::world::host::{Host, ProcessId};
-use crate::world::node::{Control, Node};
+use crate::world::node::{Control, Node, Program};
 use crate::world::process::{LocalTime, Process};
 use crate::world::settings::Settings;
 use crate::world::state::{Shared, Task};
@@ -68,7 +68,7 @@ impl Member {
         self.current.as_ref().filter(|current| !current.is_terminating)?.control.context.get()
     }
 
-    pub(super) fn start_process(&mut self, settings: Arc<Settings>, seed: u64, kinds: Vec<Kind>) {
+    pub(super) fn start_process(&mut self, settings: Arc<Settings>, seed: u64, program: Program) {
         let id = ProcessId { host: self.host, restarts: self.starts };
         self.starts += 1;
         self.record(id, Event::Started(self.version));
@@ -76,7 +76,7 @@ impl Member {
         let process = Process::new(id, seed, self.shared.clone());
         let control = Arc::<Control>::default();
         let node = Node { shared: self.shared.clone(), settings, process: id };
-        let main = process.spawn(Box::pin(node.run_member(kinds, Arc::clone(&control))));
+        let main = process.spawn(Box::pin(node.run_member(program, Arc::clone(&control))));
         self.current = Some(MemberProcess {
             process,
             main,

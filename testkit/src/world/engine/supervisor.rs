@@ -9,9 +9,10 @@ use gristmill::{ClusterContext, Kind};
 use super::member::Member;
 use crate::world::history::Version;
 use crate::world::host::{Host, ProcessId};
+use crate::world::node::Program;
 use crate::world::process::Process;
 use crate::world::settings::Settings;
-use crate::world::state::Shared;
+use crate::world::state::{CreateKinds, Shared};
 
 pub(super) struct Supervisor {
     pub(super) members: Vec<Member>,
@@ -20,7 +21,7 @@ pub(super) struct Supervisor {
     pub(super) faults_until: Duration,
     /// The time until which a crash keeps a member down. The timeout of the recovery begins then.
     pub(super) downtime_until: Duration,
-    first_kinds: Vec<Kind>,
+    create_kinds: Arc<CreateKinds>,
     /// The members that a deploy is replacing. Its next batch waits until they have started.
     restarting: Vec<usize>,
     batches: VecDeque<Batch>,
@@ -44,13 +45,13 @@ struct Batch {
 }
 
 impl Supervisor {
-    pub(super) const fn new(shared: Shared, settings: Arc<Settings>, seed: u64) -> Self {
+    pub(super) fn new(shared: Shared, settings: Arc<Settings>, seed: u64) -> Self {
         Self {
             members: Vec::new(),
             next_kinds: None,
             faults_until: Duration::ZERO,
             downtime_until: Duration::ZERO,
-            first_kinds: Vec::new(),
+            create_kinds: Arc::new(Vec::new),
             restarting: Vec::new(),
             batches: VecDeque::new(),
             shared,
@@ -59,17 +60,10 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn start(&mut self, kinds: Vec<Kind>) {
+    pub(super) fn start(&mut self, create_kinds: Arc<CreateKinds>) {
         let count = self.shared.lock().members;
         self.members = (0..count).map(|number| Member::new(number, self.shared.clone())).collect();
-        if let Some(next_kinds) = &mut self.next_kinds {
-            for kind in &kinds {
-                if next_kinds.iter().all(|next| next.name() != kind.name()) {
-                    next_kinds.push(kind.clone());
-                }
-            }
-        }
-        self.first_kinds = kinds;
+        self.create_kinds = create_kinds;
     }
 
     #[expect(clippy::indexing_slicing, reason = "the numbers in plans are taken modulo the number of members")]
@@ -102,8 +96,9 @@ impl Supervisor {
         for member in &mut self.members {
             if member.process().is_none() && member.down_until <= now && (may_join || !member.is_new()) {
                 let next_kinds = self.next_kinds.as_ref().filter(|_| member.version == Version::Next);
-                let kinds = next_kinds.unwrap_or(&self.first_kinds).clone();
-                member.start_process(Arc::clone(&self.settings), self.seed, kinds);
+                let next_kinds = next_kinds.cloned().unwrap_or_default();
+                let program = Program { create_kinds: Arc::clone(&self.create_kinds), next_kinds };
+                member.start_process(Arc::clone(&self.settings), self.seed, program);
             }
             may_join &= member.context().is_some();
         }
