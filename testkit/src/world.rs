@@ -12,6 +12,7 @@
 
 mod backup;
 mod builder;
+mod caller;
 mod database;
 mod engine;
 mod fault;

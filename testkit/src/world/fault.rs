@@ -19,7 +19,8 @@ pub(super) const MAX_LONG_FAULT: Duration = Duration::from_secs(120);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FaultKind {
-    /// A process is killed, its host fails, or all processes are killed at once. They restart later.
+    /// A process is killed, its host fails, or all processes are killed at once. They restart later. A caller
+    /// that [may crash](crate::World::may_crash) does so.
     Crash,
     /// A process is paused, possibly until after its eviction.
     Stall,
@@ -86,6 +87,7 @@ actions! {
     CrashAfterCommit: "crash-after-commit", Some(FaultKind::Crash);
     HostFailure: "host-failure", Some(FaultKind::Crash);
     CrashAll: "crash-all", Some(FaultKind::Crash);
+    CallerCrash: "caller-crash", Some(FaultKind::Crash);
     Stall: "stall", Some(FaultKind::Stall);
     Partition: "partition", Some(FaultKind::Network);
     Disconnect: "disconnect", Some(FaultKind::Network);
@@ -120,15 +122,15 @@ impl Action {
         matches!(self, Self::CrashAfterCommit | Self::FailedCommit | Self::UnacknowledgedCommit | Self::LateCommit)
     }
 
-    /// Whether random runs use it. They do not wait in real time.
+    /// Whether random runs inject it into the cluster. They do not wait in real time.
     #[must_use]
     pub const fn is_random(self) -> bool {
-        !matches!(self, Self::CrashInRealTime)
+        !matches!(self, Self::CrashInRealTime | Self::CallerCrash)
     }
 
     /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
     pub(super) const fn may_be_long(self) -> bool {
-        matches!(self.kind(), Some(FaultKind::Crash | FaultKind::Stall))
+        matches!(self, Self::Crash | Self::CrashAfterCommit | Self::HostFailure | Self::CrashAll | Self::Stall)
             || matches!(self, Self::Partition | Self::Disconnect | Self::CutLink)
             || matches!(self, Self::Outage | Self::StaggeredOutage | Self::LoseDatabase)
     }
@@ -171,6 +173,7 @@ impl fmt::Display for Fault {
             Action::CrashAfterCommit => write!(f, "{member} crashes{downtime}, but its commit is applied"),
             Action::HostFailure => write!(f, "{member} crashes with its host, which is down for {time:?}"),
             Action::CrashAll => write!(f, "all members crash{downtime}"),
+            Action::CallerCrash => write!(f, "the caller crashes"),
             Action::Stall => write!(f, "{member} stalls for {time:?}"),
             Action::Partition => write!(f, "{member} is partitioned from the other members for {time:?}"),
             Action::Disconnect => write!(f, "{member} reaches no other host for {time:?}"),

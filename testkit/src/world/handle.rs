@@ -114,7 +114,7 @@ impl World {
 
     /// Waits until the faults have ended, the cluster has recovered, and all durable calls, jobs and messages of topics
     /// are done. Plain reads then succeed: faults resume only with the next [`retry`](Self::retry),
-    /// [`jump`](Self::jump) or `settle`, or a call that commits a change.
+    /// [`may_crash`](Self::may_crash), [`jump`](Self::jump) or `settle`, or a call that commits a change.
     ///
     /// It waits for retries, and for scheduled calls, waiting jobs and flushes that are due within ten seconds. The run
     /// fails if work keeps failing, or keeps running for five simulated minutes. A dead letter counts as done.
@@ -277,7 +277,7 @@ impl World {
     }
 
     /// Returns the current time.
-    fn resume_faults(&self) -> Duration {
+    pub(super) fn resume_faults(&self) -> Duration {
         let mut state = self.shared.lock();
         state.injection = Injection::On;
         state.now

@@ -66,7 +66,8 @@ impl Injector {
     }
 
     pub(super) fn random(seed: u64, space: &FaultSpace) -> Self {
-        Self { drawn: draw_faults(seed, space), ..Self::planned(&Plan::new(seed), space.numbering) }
+        let plan = Plan { seed, faults: Vec::from_iter(draw_caller_crash(seed, space)) };
+        Self { drawn: draw_faults(seed, space), ..Self::planned(&plan, space.numbering) }
     }
 
     /// Returns the faults that this event triggers.
@@ -105,6 +106,17 @@ impl Injector {
         *count += 1;
         Point { kind, grain, number }
     }
+}
+
+/// A caller that may crash does so in half of the seeds, in addition to the faults of the cluster.
+fn draw_caller_crash(seed: u64, space: &FaultSpace) -> Option<PlannedFault> {
+    let mut random = Random::new(seed, "caller");
+    if !space.actions.contains(&Action::CallerCrash) || random.one_in(2) {
+        return None;
+    }
+    let points: Vec<_> = space.points.iter().filter(|reached| reached.point.kind == PointKind::Caller).collect();
+    let point = points.get(random.below(points.len()))?.point;
+    Some(PlannedFault { point, delay: Duration::ZERO, fault: Fault::new(Action::CallerCrash, 0, Duration::ZERO) })
 }
 
 fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {

@@ -50,6 +50,8 @@ pub(super) enum PointKind {
     StepEnd,
     /// A commit was sent, and has not reached the database.
     Commit,
+    /// The future of `World::may_crash` is about to continue, or has begun to wait.
+    Caller,
 }
 
 impl Plan {
@@ -71,11 +73,12 @@ impl Point {
 }
 
 impl PointKind {
-    const ALL: [Self; 6] = [Self::Start, Self::TurnBegin, Self::TurnEnd, Self::StepBegin, Self::StepEnd, Self::Commit];
+    const ALL: [Self; 7] =
+        [Self::Start, Self::TurnBegin, Self::TurnEnd, Self::StepBegin, Self::StepEnd, Self::Commit, Self::Caller];
 
-    /// Whether random faults use it. Most turns end at the time at which they begin.
+    /// Whether the random faults of the cluster use it. Most turns end at the time at which they begin.
     pub(super) const fn is_random(self) -> bool {
-        !matches!(self, Self::TurnBegin)
+        !matches!(self, Self::TurnBegin | Self::Caller)
     }
 
     const fn name(self) -> &'static str {
@@ -86,6 +89,7 @@ impl PointKind {
             Self::StepBegin => "step-begin",
             Self::StepEnd => "step-end",
             Self::Commit => "commit",
+            Self::Caller => "caller",
         }
     }
 }

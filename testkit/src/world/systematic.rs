@@ -15,6 +15,7 @@ const MIN_INTERRUPTED_WORK: Duration = Duration::from_millis(10);
 
 /// The passes that find the most mistakes come first.
 pub(super) const PASSES: &[Pass] = &[
+    Pass::new(Action::CallerCrash, Selection::Each(PointKind::Caller), Duration::ZERO),
     Pass::new(Action::Crash, Selection::EachEffect, BRIEF),
     Pass::new(Action::CrashAfterCommit, Selection::Each(PointKind::Commit), BRIEF),
     Pass::new(Action::Crash, Selection::DuringWork, BRIEF),

@@ -1,6 +1,7 @@
 //! The simulation of real nodes, as users see it: its faults, its search and its reports.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
+mod callers;
 mod faults;
 mod history;
 mod long_faults;

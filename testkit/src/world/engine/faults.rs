@@ -57,6 +57,8 @@ impl BeginningFault<'_> {
                     self.crash(member, APPLIED_AT_ONCE);
                 }
             }
+            // `World::may_crash` carries it out, at its own points.
+            Action::CallerCrash => {}
             Action::Stall => {
                 let until = self.last_for(duration);
                 self.supervisor.member(member).stall(until);
