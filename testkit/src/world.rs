@@ -36,6 +36,7 @@ mod socket;
 mod state;
 mod storage;
 mod systematic;
+mod waits;
 
 pub use self::builder::{WorldBuilder, simulate};
 pub use self::fault::FaultKind;

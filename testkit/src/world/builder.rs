@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gristmill::ClusterConfigBuilder;
 
@@ -107,6 +108,7 @@ impl WorldBuilder {
 
 #[track_caller]
 fn check(mut search: Search<'_>, seeds: Range<u64>) {
+    search.usual_duration = Some(Duration::ZERO);
     if replay_if_asked(&mut search) {
         return;
     }

@@ -31,6 +31,7 @@ use super::plan::{Plan, ReachedPoint};
 use super::process::{self, Input, LocalTime, Process, TICK};
 use super::settings::Settings;
 use super::state::{Command, Shared, Violation};
+use super::waits::describe_waits;
 
 /// Tokio does not reveal its next timer, so a process without input runs this often. What its timers send is late by
 /// up to this time.
@@ -44,6 +45,9 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(4 * 60);
 
 /// It also ends a crash loop, in which each recovery restarts the other timeouts.
 const RUN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// How much longer than usual a run may take after its faults, before it reports what it waits for.
+const OVERDUE_AFTER: Duration = Duration::from_secs(20);
 
 /// The unoptimized futures of a test and of a node's startup are large.
 const STACK_SIZE: usize = 16 * 1024 * 1024;
@@ -81,6 +85,8 @@ struct Engine<'a> {
     body: Option<BodyFuture<'a>>,
     /// The last time at which a fault was in effect, or the cluster was stable.
     recovery_start: Duration,
+    /// The last time at which a fault was in effect.
+    last_fault: Duration,
 }
 
 impl Run {
@@ -100,14 +106,20 @@ impl Run {
 }
 
 /// Runs the body on a new thread, which has no thread-local values of an earlier run and no runtime of the caller.
-pub(super) fn run(settings: &Arc<Settings>, injector: Injector, body: &Body<'_>) -> Run {
+/// If it takes much longer than `usual_duration`, it reports what it waits for.
+pub(super) fn run(
+    settings: &Arc<Settings>,
+    injector: Injector,
+    body: &Body<'_>,
+    usual_duration: Option<Duration>,
+) -> Run {
     let (heartbeat, watchdog) = watchdog::new();
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("gristmill-simulation".into()).stack_size(STACK_SIZE);
         let thread = builder.spawn_scoped(scope, || {
             // For the backend. Each process has an environment of its own.
             let mut environment = Environment::new(injector.injected.seed, Duration::ZERO, Instant::now());
-            environment.scope(|| Engine::new(settings, injector, body).run(heartbeat))
+            environment.scope(|| Engine::new(settings, injector, body).run(heartbeat, usual_duration))
         });
         let thread = thread.unwrap_or_else(|error| panic!("cannot start a thread: {error}"));
         watchdog.watch();
@@ -132,11 +144,12 @@ impl<'a> Engine<'a> {
             client_context: None,
             body: Some(body(World { shared: shared.clone(), settings: Arc::clone(settings) })),
             recovery_start: Duration::ZERO,
+            last_fault: Duration::ZERO,
             shared,
         }
     }
 
-    fn run(mut self, heartbeat: Heartbeat) -> Run {
+    fn run(mut self, heartbeat: Heartbeat, usual_duration: Option<Duration>) -> Run {
         while self.body.is_some() && self.shared.lock().violation.is_none() {
             self.route_input();
             self.run_processes();
@@ -147,6 +160,9 @@ impl<'a> Engine<'a> {
                 self.check_liveness();
                 self.shared.lock().has_unsaved_state = self.supervisor.has_unsaved_state();
                 heartbeat.beat();
+                if usual_duration.is_some_and(|usual| self.is_overdue(usual)) {
+                    heartbeat.explain(|| self.describe_delay());
+                }
             }
             self.advance();
         }
@@ -217,6 +233,9 @@ impl<'a> Engine<'a> {
             || state.faults.iter().next().is_some()
             || state.database.has_late_commits();
 
+        if has_faults {
+            self.last_fault = self.now;
+        }
         if has_faults || disagreement.is_none() {
             self.recovery_start = self.now;
         }
@@ -231,10 +250,22 @@ impl<'a> Engine<'a> {
         } else {
             state.stable_since.get_or_insert(self.now);
         }
+        state.disagreement = disagreement;
         if self.now > RUN_TIMEOUT {
             let advice = "To skip a long time, use `world.jump` instead of `sleep`";
-            state.fail("the test hangs", format!("it still runs after {RUN_TIMEOUT:?} of simulated time. {advice}"));
+            let waits = describe_waits(&state);
+            let message = format!("it still runs after {RUN_TIMEOUT:?} of simulated time. {advice}.\n{waits}");
+            state.fail("the test hangs", message);
         }
+    }
+
+    fn is_overdue(&self, usual_duration: Duration) -> bool {
+        self.now > self.last_fault.max(self.supervisor.downtime_until) + usual_duration + OVERDUE_AFTER
+    }
+
+    fn describe_delay(&self) -> String {
+        let state = self.shared.lock();
+        format!("the run GRISTMILL_REPLAY={} may hang:\n{}", state.injector.injected, describe_waits(&state))
     }
 
     fn advance(&mut self) {

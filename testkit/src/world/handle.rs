@@ -99,6 +99,7 @@ impl World {
     {
         let place = Location::caller();
         async move {
+            let _wait = self.shared.lock().begin_wait(&format!("`retry` at {place}"));
             let began = self.resume_faults();
             let mut backoff = FIRST_BACKOFF;
             loop {
@@ -127,6 +128,7 @@ impl World {
     #[inline(never)]
     fn settle_boxed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let _wait = self.shared.lock().begin_wait("`settle`");
             self.note("settle begins");
             self.resume_faults();
             self.await_work().await;
@@ -211,6 +213,7 @@ impl World {
     #[inline(never)]
     fn join(&self) -> BoxFuture<'_, ClusterContext> {
         Box::pin(async move {
+            let _wait = self.shared.lock().begin_wait("`start`");
             self.await_stable_cluster().await;
             let context = match self.start_client().await {
                 Ok(context) => context,

@@ -23,6 +23,7 @@ pub use super::settle::Unfinished;
 use super::settle::settle;
 pub use super::state::Violation;
 use super::state::{Command, Task};
+use super::waits::describe_waits;
 
 /// Prepares the runs of a test, and leaves their choice to the caller.
 pub fn search(builder: WorldBuilder, test: &(impl AsyncFn(&World) + Sync)) -> Search<'_> {
@@ -55,6 +56,9 @@ pub trait Internals {
 
     /// The entries from a position on.
     fn history_from(&self, position: usize) -> Vec<Entry>;
+
+    /// What the report of a hang would list now.
+    fn waits(&self) -> String;
 
     /// Fails the run.
     fn violate(&self, rule: &str, message: impl Into<String>);
@@ -112,6 +116,10 @@ impl Internals for World {
 
     fn history_from(&self, position: usize) -> Vec<Entry> {
         self.shared.lock().history.get(position..).unwrap_or_default().to_vec()
+    }
+
+    fn waits(&self) -> String {
+        describe_waits(&self.shared.lock())
     }
 
     fn violate(&self, rule: &str, message: impl Into<String>) {

@@ -22,6 +22,8 @@ pub struct Search<'a> {
     settings: Arc<Settings>,
     body: Box<Body<'a>>,
     space: FaultSpace,
+    /// The simulated time of the run without faults, or zero before it. `None` if no run reports a delay.
+    pub(super) usual_duration: Option<Duration>,
     /// The number of runs so far.
     pub runs: usize,
     /// Their simulated time.
@@ -43,7 +45,15 @@ impl<'a> Search<'a> {
             points: Vec::new(),
             numbering: Numbering::PerGrain,
         };
-        Self { settings: Arc::new(settings), body, space, runs: 0, simulated: Duration::ZERO, divergence: None }
+        Self {
+            settings: Arc::new(settings),
+            body,
+            space,
+            usual_duration: None,
+            runs: 0,
+            simulated: Duration::ZERO,
+            divergence: None,
+        }
     }
 
     /// Runs the test without faults, with a fault at each point, and with the random faults of these seeds.
@@ -68,6 +78,7 @@ impl<'a> Search<'a> {
     /// Finds the injection points of the test. A second run shows whether they are the same each time.
     pub fn check_without_faults(&mut self) -> Result<(), Box<Failure>> {
         let first = self.check_plan(&Plan::default())?;
+        self.usual_duration = self.usual_duration.map(|_| first.duration);
         let mut second = self.run(&Plan::default());
         let divergence = Divergence::between(&first, &second);
         if second.violation.is_some() {
@@ -134,7 +145,7 @@ impl<'a> Search<'a> {
     }
 
     fn run_with(&mut self, injector: Injector) -> Run {
-        let run = engine::run(&self.settings, injector, &self.body);
+        let run = engine::run(&self.settings, injector, &self.body, self.usual_duration);
         self.runs += 1;
         self.simulated += run.duration;
         run

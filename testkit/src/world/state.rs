@@ -51,6 +51,12 @@ pub(super) struct State {
     pub(super) faults: Queue<Fault>,
     /// Since when no fault is in effect, and all nodes agree on the members.
     pub(super) stable_since: Option<Duration>,
+    /// Why the nodes do not agree on the members.
+    pub(super) disagreement: Option<String>,
+    /// The methods of `World` that the test awaits.
+    pub(super) waits: Vec<Weak<str>>,
+    /// The one that it has called last.
+    pub(super) last_wait: Option<String>,
 
     pub(super) history: Vec<Entry>,
     /// The length of the history at the end of the last `settle`.
@@ -137,6 +143,9 @@ impl Shared {
             injection: Injection::Off,
             faults: Queue::new(),
             stable_since: None,
+            disagreement: None,
+            waits: Vec::new(),
+            last_wait: None,
             history: Vec::new(),
             settled_entries: 0,
             turns: Vec::new(),
@@ -180,6 +189,15 @@ impl State {
 
     pub(super) fn note(&mut self, text: impl Into<String>) {
         self.record(Event::Note(text.into()));
+    }
+
+    /// The wait lasts until the result is dropped.
+    pub(super) fn begin_wait(&mut self, what: &str) -> Arc<str> {
+        let wait = Arc::from(what);
+        self.waits.retain(|wait| wait.strong_count() > 0);
+        self.waits.push(Arc::downgrade(&wait));
+        self.last_wait = Some(what.into());
+        wait
     }
 
     /// Ends the run. The first violation counts.

@@ -3,6 +3,7 @@
 
 mod callers;
 mod faults;
+mod hangs;
 mod history;
 mod long_faults;
 mod mistakes;

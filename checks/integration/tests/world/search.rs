@@ -137,7 +137,7 @@ fn test_that_polls_for_ever_is_reported() {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     });
-    assert_in_order(&report, &["the test hangs"]);
+    assert_in_order(&report, &["the test hangs", "a future of its own", "after `retry` at", "search.rs"]);
 }
 
 #[test]
