@@ -9,7 +9,7 @@ use gristmill::ClusterConfigBuilder;
 use super::fault::FaultKind;
 use super::handle::World;
 use super::plan::Plan;
-use super::report::Failure;
+use super::report::{Failure, print_history};
 use super::search::Search;
 use super::settings::Settings;
 use crate::stored::counted;
@@ -156,9 +156,7 @@ pub fn replay_if_asked(search: &mut Search<'_>) -> bool {
         "the replay has not reached all of its faults, because this is another test or the code has changed: unset \
          GRISTMILL_REPLAY"
     );
-    for entry in run.history.iter().filter(|entry| entry.event.text().is_some()) {
-        eprintln!("{entry}");
-    }
+    print_history(&run);
     true
 }
 

@@ -1,7 +1,11 @@
 //! The text of a failed simulation.
 
+mod changes;
+mod lines;
+
 use std::fmt;
 
+use self::lines::{fold, lines};
 use super::engine::Run;
 use super::history::{Entry, Event};
 use super::state::Violation;
@@ -46,6 +50,13 @@ impl Divergence {
             }
             previous = Some(first);
         }
+    }
+}
+
+/// Prints the whole history of a run that has passed.
+pub(super) fn print_history(run: &Run) {
+    for line in lines(visible(run)) {
+        eprintln!("{}", line.text);
     }
 }
 
@@ -107,10 +118,11 @@ impl fmt::Display for Failure {
 }
 
 impl Failure {
-    /// A long history is cut to the lines around its first fault, and its end.
+    /// Repetitions are folded. A history that is still long is cut to the lines around its first fault, and its end.
     fn write_history(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<_> = visible(&self.run).collect();
-        let first_fault = lines.iter().position(|entry| matches!(entry.event, Event::Fault(_))).unwrap_or(0);
+        let lines = lines(visible(&self.run));
+        let lines = if f.alternate() { lines } else { fold(lines) };
+        let first_fault = lines.iter().position(|line| line.is_fault).unwrap_or(0);
         let start = first_fault.saturating_sub(MAX_LINES / 3);
         let around_fault = start..start + 2 * MAX_LINES / 3;
         let shows_all = f.alternate() || lines.len() <= MAX_LINES;
@@ -126,7 +138,7 @@ impl Failure {
                 writeln!(f, "      ...  ({omitted} more, which a replay shows)")?;
                 omitted = 0;
             }
-            writeln!(f, "{line}")?;
+            writeln!(f, "{}", line.text)?;
         }
         Ok(())
     }

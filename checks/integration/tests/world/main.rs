@@ -8,6 +8,7 @@ mod history;
 mod long_faults;
 mod mistakes;
 mod nonces;
+mod reports;
 mod search;
 mod services;
 mod settle;
