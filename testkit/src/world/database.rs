@@ -6,6 +6,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill::ClusterIdentity;
 use gristmill::storage::{GrainStorage, StorageError};
 use tokio::sync::oneshot;
 
@@ -25,6 +26,7 @@ type Execute = Box<dyn FnOnce(&dyn GrainStorage) -> Response + Send>;
 
 pub(super) struct Database {
     conditions: Vec<Period>,
+    grain_outage: Option<GrainOutage>,
     random: Random,
     pub(super) requests: Queue<Request>,
     pub(super) replies: Queue<Reply>,
@@ -68,14 +70,25 @@ pub(super) struct Period {
     pub(super) until: Duration,
 }
 
+/// The commits of one grain fail, as they do while its row is locked or its shard is down.
+struct GrainOutage {
+    grain: ClusterIdentity,
+    until: Duration,
+}
+
 impl Database {
     pub(super) fn new(seed: u64) -> Self {
         let random = Random::new(seed, "database");
-        Self { conditions: Vec::new(), random, requests: Queue::new(), replies: Queue::new() }
+        Self { conditions: Vec::new(), grain_outage: None, random, requests: Queue::new(), replies: Queue::new() }
     }
 
     pub(super) fn degrade(&mut self, period: Period) {
         self.conditions.push(period);
+    }
+
+    /// A run has at most one such outage: the first call counts.
+    pub(super) fn fail_commits_of(&mut self, grain: &ClusterIdentity, until: Duration) {
+        self.grain_outage.get_or_insert_with(|| GrainOutage { grain: grain.clone(), until });
     }
 
     /// The duration of an outage for a host that reconnects early: shorter by between 1/64 and one half.
@@ -86,6 +99,7 @@ impl Database {
 
     pub(super) fn heal(&mut self) {
         self.conditions.clear();
+        self.grain_outage = None;
     }
 
     /// Whether a commit whose caller has received an error may still be applied.
@@ -94,7 +108,7 @@ impl Database {
     }
 
     pub(super) fn submit(&mut self, now: Duration, mut request: Request, history: &mut Vec<Entry>) {
-        match self.condition(now, request.process.host) {
+        match self.condition(now, request.process.host).max(self.condition_of_grain(now, &request)) {
             Some(Condition::Unreachable) => {
                 self.fail(now + RESPONSE_TIMEOUT, &mut request, StorageError::Failed("no response".into()));
                 history.extend(request.entry(now, CommitOutcome::Lost));
@@ -170,6 +184,12 @@ impl Database {
             (_, Some(_)) => self.random.milliseconds(1..=5),
             (_, None) => Duration::ZERO,
         }
+    }
+
+    fn condition_of_grain(&self, now: Duration, request: &Request) -> Option<Condition> {
+        let outage = self.grain_outage.as_ref()?;
+        let summary = request.commit.as_ref()?.summary.as_ref()?;
+        (now < outage.until && summary.grain == outage.grain).then_some(Condition::Down)
     }
 
     fn condition(&self, now: Duration, host: Host) -> Option<Condition> {

@@ -30,7 +30,8 @@ pub enum FaultKind {
     ClockSkew,
     /// A commit fails, is not acknowledged, or is applied after its member has given up.
     Commit,
-    /// The database is down, slow, or unreachable for one member.
+    /// The database is down, slow, or unreachable for one member. With
+    /// [long faults](crate::WorldBuilder::long_faults), it may also fail the commits of one grain.
     Outage,
     /// Members shut down gracefully and restart: one of them, one after another, or all at once.
     Restart,
@@ -104,6 +105,7 @@ actions! {
     UnreliableCommits: "unreliable-commits", Some(FaultKind::Commit);
     Outage: "outage", Some(FaultKind::Outage);
     StaggeredOutage: "staggered-outage", Some(FaultKind::Outage);
+    GrainOutage: "grain-outage", Some(FaultKind::Outage);
     LoseDatabase: "lose-database", Some(FaultKind::Outage);
     SlowDatabase: "slow-database", Some(FaultKind::Outage);
     Restart: "restart", Some(FaultKind::Restart);
@@ -125,7 +127,7 @@ impl Action {
     /// Whether random runs inject it into the cluster. They do not wait in real time.
     #[must_use]
     pub const fn is_random(self) -> bool {
-        !matches!(self, Self::CrashInRealTime | Self::CallerCrash)
+        !matches!(self, Self::CrashInRealTime | Self::CallerCrash | Self::GrainOutage)
     }
 
     /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
@@ -190,6 +192,7 @@ impl fmt::Display for Fault {
             Action::UnreliableCommits => write!(f, "commits of {member} fail or arrive late for {time:?}"),
             Action::Outage => write!(f, "the database is down for {time:?}"),
             Action::StaggeredOutage => write!(f, "the database is down for up to {time:?}, longest for {member}"),
+            Action::GrainOutage => write!(f, "the commits of one grain fail for {time:?}"),
             Action::LoseDatabase => write!(f, "{member} cannot reach the database for {time:?}"),
             Action::SlowDatabase => write!(f, "the database is slow for {time:?}"),
             Action::Restart => write!(f, "{member} restarts gracefully"),

@@ -12,7 +12,7 @@ use gristmill::storage::GrainStorage;
 use gristmill::{ClusterConfig, ClusterContext, ClusterIdentity, Kind};
 
 use super::database::{Database, Request};
-use super::fault::Fault;
+use super::fault::{Action, Fault};
 use super::history::{Entry, Event, Version};
 use super::host::{Host, ProcessId};
 use super::injector::Injector;
@@ -248,6 +248,9 @@ impl State {
                 self.injection = Injection::On;
             }
             self.reach(PointKind::Commit, Some(&summary.grain));
+            if let Some(fault) = self.faults.iter().find(|fault| fault.action == Action::GrainOutage) {
+                self.database.fail_commits_of(&summary.grain, self.now + fault.duration);
+            }
         }
         self.database.submit(self.now, request, &mut self.history);
     }

@@ -35,11 +35,10 @@ pub(super) const PASSES_AFTER_UPGRADE: &[Pass] = &[
     Pass::new(Action::CrashAfterCommit, Selection::Each(PointKind::Commit), BRIEF),
 ];
 
-/// Stored deadlines expire while all members are down, which is cheap to simulate. Timeouts in memory need an outage.
-pub(super) const LONG_PASSES: &[Pass] = &[
-    Pass::new(Action::CrashAll, Selection::EachEffect, MAX_LONG_FAULT),
-    Pass::new(Action::StaggeredOutage, Selection::Each(PointKind::Commit), MAX_LONG_FAULT),
-];
+/// One grain falls behind while the timeouts of the others expire. After a fault that stops all grains, the late work
+/// would race with those timeouts, and often win.
+pub(super) const LONG_PASSES: &[Pass] =
+    &[Pass::new(Action::GrainOutage, Selection::Each(PointKind::Commit), MAX_LONG_FAULT)];
 
 /// One run for each selected point, with the same fault.
 #[derive(Debug)]

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
+use futures_util::future::{join_all, try_join_all};
+use gristmill::calls::Request;
 use gristmill::durable::Job;
+use gristmill::storage::Sql;
 use gristmill::{Kind, Turn};
-use gristmill_testkit::internal::{Action, CommitOutcome, Event, Fault, Host, Internals as _, run_once, search};
+use gristmill_testkit::internal::{Action, Event, Fault, Internals as _, run_once, search};
 use gristmill_testkit::{FaultKind, World};
 use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
 use crate::shop::{Wallet, assert_in_order, failure};
 
@@ -38,11 +42,22 @@ impl Account {
             return;
         }
         job.update("time out", move |payer, turn| match on_timeout {
-            OnTimeout::Refund if payer.is_decided => {}
-            OnTimeout::Refund => payer.cents += 100,
+            OnTimeout::Refund => payer.refund(),
             OnTimeout::AskThePayee => _ = turn.send(AccountClient::new(turn, "payee").revoke()),
         })
         .await;
+    }
+
+    pub(crate) fn pay_with_scheduled_refund(&mut self, turn: &Turn<Self>) {
+        self.cents -= 100;
+        turn.send(AccountClient::new(turn, "payee").credit());
+        turn.after(30 * SECOND).send(turn.me().refund());
+    }
+
+    fn refund(&mut self) {
+        if !self.is_decided {
+            self.cents += 100;
+        }
     }
 
     fn credit(&mut self, turn: &Turn<Self>) {
@@ -70,12 +85,12 @@ impl Account {
     }
 }
 
-fn conserves_money(on_timeout: OnTimeout) -> impl AsyncFn(&World) + Sync {
+fn conserves_money(members: usize, pay: fn(&AccountClient) -> Request<()>) -> impl AsyncFn(&World) + Sync {
     async move |world| {
-        let context = world.start(2, [Kind::of::<Account>()]).await;
+        let context = world.start(members, [Kind::of::<Account>()]).await;
         let payer = AccountClient::new(&context, "payer");
         let payee = AccountClient::new(&context, "payee");
-        world.retry(|| payer.pay(on_timeout).once("17")).await;
+        world.retry(|| pay(&payer).once("17")).await;
         world.settle().await;
         assert_eq!(payer.balance().await.unwrap() + payee.balance().await.unwrap(), 0);
     }
@@ -83,26 +98,40 @@ fn conserves_money(on_timeout: OnTimeout) -> impl AsyncFn(&World) + Sync {
 
 #[test]
 #[ignore = "drill"]
-fn finds_a_refund_after_a_timeout() {
-    let report = failure(World::builder().long_faults().seeds(0), conserves_money(OnTimeout::Refund));
-    assert_in_order(&report, &[r#"the timeout of "receipt""#, "after 1 fault:", "120s", "left: 100"]);
+fn finds_a_scheduled_refund() {
+    let test = conserves_money(1, AccountClient::pay_with_scheduled_refund);
+    let report = failure(World::builder().long_faults().seeds(0), test);
+    assert_in_order(&report, &["turn refund", "after 1 fault:", "120s", "left: 100"]);
+}
 
-    let (_, plan) = report.split_once("GRISTMILL_REPLAY=").unwrap();
-    let run = search(World::builder(), &conserves_money(OnTimeout::AskThePayee)).run(&plan.parse().unwrap());
-    assert!(run.history.iter().any(|entry| entry.to_string().contains("turn revoke")));
-    assert_eq!(run.violation, None);
+#[test]
+#[ignore = "long"]
+fn finds_a_refund_after_the_timeout_of_a_job() {
+    for members in [1, 3] {
+        let report = failure(
+            World::builder().long_faults().seeds(0),
+            conserves_money(members, |payer| payer.pay(OnTimeout::Refund)),
+        );
+        assert_in_order(&report, &[r#"turn update "time out""#, "after 1 fault:", "120s", "left: 100"]);
+
+        let (_, plan) = report.split_once("GRISTMILL_REPLAY=").unwrap();
+        let run = search(World::builder(), &conserves_money(members, |payer| payer.pay(OnTimeout::AskThePayee)))
+            .run(&plan.parse().unwrap());
+        assert!(run.history.iter().any(|entry| entry.to_string().contains("turn revoke")));
+        assert_eq!(run.violation, None);
+    }
 }
 
 #[test]
 #[ignore = "long"]
 fn short_faults_let_no_timeout_of_30_seconds_expire() {
-    World::builder().simulate(conserves_money(OnTimeout::Refund));
+    World::builder().simulate(conserves_money(2, |payer| payer.pay(OnTimeout::Refund)));
 }
 
 #[test]
 #[ignore = "long"]
 fn accepts_a_refund_that_the_payee_decides() {
-    World::builder().long_faults().simulate(conserves_money(OnTimeout::AskThePayee));
+    World::builder().long_faults().seeds(4).simulate(conserves_money(2, |payer| payer.pay(OnTimeout::AskThePayee)));
 }
 
 #[test]
@@ -130,24 +159,27 @@ fn only_the_option_adds_long_and_staggered_faults() {
 
 #[test]
 fn staggered_outage_ends_last_for_its_member() {
-    run_once(World::builder(), 0, async |world| {
-        world.start(3, [Kind::of::<Wallet>()]).await;
-        let began = world.elapsed();
-        world.inject(Fault::new(Action::StaggeredOutage, 1, 8 * SECOND));
-        world.settle().await;
+    #[derive(Default, Clone)]
+    struct Probe;
 
-        let first_commit = |member| {
-            let history = world.history_from(0).into_iter();
-            let mut own = history.filter(|entry| entry.process.is_some_and(|it| it.host == Host::Member(member)));
-            own.find_map(|entry| match entry.event {
-                Event::Commit(sent, outcome) if sent.sent_at > began && outcome != CommitOutcome::Lost => {
-                    Some(sent.sent_at - began)
-                }
-                _ => None,
-            })
+    #[gristmill::grain(memory)]
+    impl Probe {
+        pub(crate) async fn has_database(&mut self, turn: &Turn<Self>) -> bool {
+            turn.query(Sql::new("SELECT item FROM sales")).await.is_ok()
+        }
+    }
+
+    run_once(World::builder().tables("CREATE TABLE sales (item TEXT)"), 0, async |world| {
+        world.start(3, [Kind::of::<Probe>().local()]).await;
+        let probe_after = async |milliseconds: u64| {
+            sleep(Duration::from_millis(milliseconds)).await;
+            let probe = move |context| async move {
+                ProbeClient::new(&context, milliseconds.to_string()).has_database().await.unwrap()
+            };
+            try_join_all((0..3).map(|member| world.spawn_on(member, probe))).await.unwrap()
         };
-        assert!(first_commit(1).unwrap() >= 8 * SECOND);
-        let earliest = first_commit(0).min(first_commit(2)).unwrap();
-        assert!((4 * SECOND..8 * SECOND).contains(&earliest), "{earliest:?}");
+        world.inject(Fault::new(Action::StaggeredOutage, 1, 8 * SECOND));
+        let probes = join_all([3_900, 7_900, 8_100].map(&probe_after)).await;
+        assert_eq!(probes, [[false; 3], [true, false, true], [true; 3]]);
     });
 }

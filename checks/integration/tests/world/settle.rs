@@ -203,6 +203,20 @@ fn retries_are_awaited_beyond_the_horizon() {
 }
 
 #[test]
+#[ignore = "long"]
+fn work_that_a_long_fault_has_delayed_is_awaited() {
+    for work in RETRIED {
+        World::builder().long_faults().seeds(0).simulate(async |world| {
+            let service = Arc::new(Service::default());
+            let worker = WorkerClient::new(&world.start(1, [Kind::with::<Worker>(Arc::clone(&service))]).await, "a");
+            world.retry(|| worker.start(work).once("start")).await;
+            world.settle().await;
+            assert!(service.done() > 0, "{work:?}");
+        });
+    }
+}
+
+#[test]
 fn queue_of_one_way_messages_is_awaited() {
     with_worker(async |world, worker, service| {
         for _ in 0..4 {

@@ -82,6 +82,8 @@ impl BeginningFault<'_> {
             Action::UnreliableCommits => self.degrade_database(Condition::UnreliableCommits, Some(host)),
             Action::Outage => self.degrade_database(Condition::Down, None),
             Action::StaggeredOutage => self.stagger_outage(),
+            // `State::submit` has begun it, because only the commit names the grain.
+            Action::GrainOutage => _ = self.last_for(duration),
             Action::LoseDatabase => self.degrade_database(Condition::Unreachable, Some(host)),
             Action::SlowDatabase => self.degrade_database(Condition::Slow, None),
             Action::Restart => self.supervisor.deploy(Rollout::Only(member), None),
