@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use crate::change::{Call, Change, ChangeId, DurableCall, ErrorKind, ExecutionId, Grain, PlannedError};
 use crate::grains::{self, CallOptions, LedgerClient, Refused};
 use crate::random::Random;
-use crate::recorder::Recorder;
+use crate::recorder::{Moment, Recorder};
 use crate::setup::Setup;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +66,18 @@ pub(crate) struct Accepted {
 #[derive(Debug)]
 pub(crate) struct Deleting(pub(crate) Grain);
 
+/// An operation is about to deactivate this grain.
+#[derive(Debug)]
+pub(crate) struct Deactivating {
+    pub(crate) grain: Grain,
+    pub(crate) started: Moment,
+}
+
+/// That request has succeeded.
+pub(crate) struct Deactivated {
+    pub(crate) started: Moment,
+}
+
 pub(crate) type Reply = Result<ExecutionId, CallError<Refused>>;
 
 impl Caller {
@@ -92,9 +104,14 @@ impl Caller {
         self.random.pick(&Grain::LEDGERS)
     }
 
+    pub(crate) fn ledger_or_tracker(&mut self) -> Grain {
+        if self.random.one_in(4) { Grain::Tracker } else { self.any_ledger() }
+    }
+
+    /// One that accepts durable calls and idempotency keys.
     pub(crate) fn any_grain(&mut self) -> Grain {
-        if self.random.one_in(3) {
-            self.random.pick(&[Grain::Profile, Grain::Tally, Grain::Relay])
+        if self.random.one_in(2) {
+            self.random.pick(&[Grain::Profile, Grain::Tally, Grain::Relay, Grain::Tracker, Grain::Session])
         } else {
             self.any_ledger()
         }
@@ -107,9 +124,8 @@ impl Caller {
 
     /// A change that succeeds, and has no effect but its entry in the log.
     pub(crate) fn change(&mut self) -> Change {
-        let id = ChangeId { number: self.next_id(), sender: None };
         let duration = if self.random.one_in(5) { self.random.milliseconds(1..200) } else { Duration::ZERO };
-        Change { id, tag: self.tag, error: None, effects: Vec::new(), duration }
+        Change { tag: self.tag, duration, ..Change::new(self.next_id()) }
     }
 
     /// A change that may be refused, or may fail or panic at first.
@@ -132,6 +148,18 @@ impl Caller {
 
     pub(crate) fn ledger(&self, ledger: Grain) -> LedgerClient {
         LedgerClient::new(&self.context, ledger.name())
+    }
+
+    pub(crate) async fn deactivate(&self, grain: Grain) {
+        self.record_deactivation(grain, self.context.grain(grain.identity()).deactivate()).await;
+    }
+
+    pub(crate) async fn record_deactivation<T, E>(&self, grain: Grain, request: impl Future<Output = Result<T, E>>) {
+        let started = self.recorder.now();
+        self.recorder.record_and_note(Deactivating { grain, started });
+        if request.await.is_ok() {
+            self.recorder.record(Deactivated { started });
+        }
     }
 
     /// Makes a plain or a keyed call.

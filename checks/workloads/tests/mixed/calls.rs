@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::caller::{Caller, Mode, TIMEOUT};
+use crate::change::Grain;
 use crate::feature::{Feature, operation};
 
 pub(crate) const FEATURE: Feature = Feature {
@@ -23,7 +24,7 @@ pub(crate) const FEATURE: Feature = Feature {
 };
 
 async fn call(mut caller: Caller) {
-    let target = caller.any_grain();
+    let target = grain_or_actor(&mut caller);
     let change = caller.unreliable_change();
     caller.call(target, &change, Mode::Plain, TIMEOUT).await;
 }
@@ -47,7 +48,7 @@ async fn call_with_duplicates(mut caller: Caller) {
 }
 
 async fn send_in_sequence(mut caller: Caller) {
-    let target = caller.any_grain();
+    let target = grain_or_actor(&mut caller);
     for mode in [Mode::OneWay, Mode::OneWay, Mode::OneWay, Mode::Plain] {
         let change = caller.change();
         caller.call(target, &change, mode, TIMEOUT).await;
@@ -56,8 +57,12 @@ async fn send_in_sequence(mut caller: Caller) {
 }
 
 async fn send_burst(mut caller: Caller) {
-    let target = caller.any_grain();
+    let target = grain_or_actor(&mut caller);
     let messages: Vec<_> =
         (0..4).map(|_| (caller.change(), caller.random.pick(&[Mode::Plain, Mode::OneWay]))).collect();
     join_all(messages.iter().map(|(change, mode)| caller.call(target, change, *mode, TIMEOUT))).await;
+}
+
+fn grain_or_actor(caller: &mut Caller) -> Grain {
+    if caller.random.one_in(6) { Grain::Till } else { caller.any_grain() }
 }

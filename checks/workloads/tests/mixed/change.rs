@@ -19,8 +19,16 @@ pub(crate) enum Grain {
     Profile,
     /// A trait grain.
     Tally,
-    /// A memory grain.
+    /// A memory grain that commits in each turn.
     Relay,
+    /// A struct grain that writes behind, and has timers and presence.
+    Tracker,
+    /// A struct grain with hooks.
+    Session,
+    /// A local memory grain that commits in batches.
+    Batcher,
+    /// A hosted actor.
+    Till,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +40,15 @@ pub(crate) struct Change {
     /// They precede the error, which must undo them.
     pub(crate) effects: Vec<Effect>,
     pub(crate) duration: Duration,
+    /// The hook that has made it up.
+    #[serde(skip)]
+    pub(crate) hook: Option<Hook>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hook {
+    OnActivate,
+    OnDeactivate,
 }
 
 /// Printed as `1203`, or as `1203<e7` if execution 7 has sent it.
@@ -67,12 +84,14 @@ pub(crate) enum Effect {
     /// Cancels the scheduled call with this name.
     Cancel(u8),
     Publish(Delivery, Change),
-    /// Only for a ledger.
+    /// Only for a subscriber.
     Subscribe(Delivery),
-    /// Only for a ledger.
+    /// Only for a subscriber.
     Unsubscribe(Delivery),
     /// Only for a ledger.
     Job(JobEffect),
+    /// Only for the tracker, which starts a timer with this period.
+    StartTimer(Duration),
     /// Inserts a row with this primary key into an SQL table.
     TakeSeat(u32),
     Delete,
@@ -109,8 +128,10 @@ impl Grain {
     /// The other ledgers are never deleted, so their logs and subscriptions last.
     pub(crate) const DELETABLE_LEDGER: Self = Self::Ledger(2);
     pub(crate) const LEDGERS: [Self; 3] = [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2)];
-    pub(crate) const STORED: [Self; 5] =
-        [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2), Self::Profile, Self::Tally];
+    pub(crate) const STORED: [Self; 7] =
+        [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2), Self::Profile, Self::Tally, Self::Tracker, Self::Session];
+    pub(crate) const SUBSCRIBERS: [Self; 5] =
+        [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2), Self::Tracker, Self::Session];
 
     /// `None` for a grain of the library.
     pub(crate) fn of(identity: &ClusterIdentity) -> Option<Self> {
@@ -119,6 +140,10 @@ impl Grain {
             "profile" => Some(Self::Profile),
             "tally" => Some(Self::Tally),
             "relay" => Some(Self::Relay),
+            "tracker" => Some(Self::Tracker),
+            "session" => Some(Self::Session),
+            "batcher" => Some(Self::Batcher),
+            "till" => Some(Self::Till),
             _ => None,
         }
     }
@@ -129,6 +154,10 @@ impl Grain {
             Self::Profile => "profile",
             Self::Tally => "tally",
             Self::Relay => "relay",
+            Self::Tracker => "tracker",
+            Self::Session => "session",
+            Self::Batcher => "batcher",
+            Self::Till => "till",
         };
         (kind, self.name()).into()
     }
@@ -139,6 +168,11 @@ impl Grain {
 }
 
 impl Change {
+    pub(crate) const fn new(number: u32) -> Self {
+        let id = ChangeId { number, sender: None };
+        Self { id, tag: None, error: None, effects: Vec::new(), duration: Duration::ZERO, hook: None }
+    }
+
     pub(crate) fn with(mut self, effect: Effect) -> Self {
         self.effects.push(effect);
         self
@@ -148,12 +182,25 @@ impl Change {
         self.effects.iter().filter_map(|effect| if let Effect::Send(call) = effect { Some(call) } else { None })
     }
 
+    pub(crate) fn messages(&self, delivery: Delivery) -> impl Iterator<Item = ChangeId> {
+        self.effects.iter().filter_map(move |effect| match effect {
+            Effect::Publish(topic, message) if *topic == delivery => Some(message.id),
+            _ => None,
+        })
+    }
+
     pub(crate) fn seat(&self) -> Option<u32> {
         self.effects.iter().find_map(|effect| if let Effect::TakeSeat(seat) = effect { Some(*seat) } else { None })
     }
 
     pub(crate) fn deletes(&self) -> bool {
         self.effects.contains(&Effect::Delete)
+    }
+
+    pub(crate) fn has_durable_effect(&self) -> bool {
+        self.effects
+            .iter()
+            .any(|effect| !matches!(effect, Effect::Publish(Delivery::AtMostOnce, _) | Effect::StartTimer(_)))
     }
 
     pub(crate) fn always_fails(&self) -> bool {

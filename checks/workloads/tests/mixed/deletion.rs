@@ -21,7 +21,8 @@ pub(crate) const FEATURE: Feature = Feature {
     expected_counts: &["deletion: committed"],
 };
 
-const TARGETS: [Grain; 3] = [Grain::DELETABLE_LEDGER, Grain::DELETABLE_LEDGER, Grain::Tally];
+const TARGETS: [Grain; 5] =
+    [Grain::DELETABLE_LEDGER, Grain::DELETABLE_LEDGER, Grain::Tally, Grain::Tracker, Grain::Session];
 
 /// A deletion from outside has returned `Ok`.
 #[derive(Debug)]

@@ -1,28 +1,37 @@
-//! The workload's grains. Each but the meter has a method `apply`, which [executes](execution::execute) a change.
+//! The workload's grains. Each but the meter [executes](execution::execute) changes.
 #![allow(unreachable_pub, reason = "`pub` makes a method part of a grain's client")]
 
+mod batcher;
 mod client;
 mod execution;
 mod ledger;
 pub(crate) mod meter;
 pub(crate) mod profile;
 mod relay;
+pub(crate) mod session;
 mod tally;
+mod till;
+pub(crate) mod tracker;
 
 use std::time::Duration;
 
 use gristmill::hosting::IncomingCall;
 use gristmill::{GrainError, Kind};
 
+use self::batcher::Batcher;
 pub(crate) use self::client::{CallOptions, TAG, call, notify, topic};
 pub(crate) use self::execution::{Execution, Refused};
 pub(crate) use self::ledger::{Ledger, LedgerClient, job};
 use self::meter::Meter;
 pub(crate) use self::relay::Receipt;
 use self::relay::Relay;
+use self::session::Session;
 use self::tally::{StoredTally, Tally as _};
 pub(crate) use self::tally::{TallyClient, TallyLog};
+use self::till::Till;
+use self::tracker::Tracker;
 use crate::recorder::Recorder;
+use crate::setup::Setup;
 
 /// The interceptor of the ledgers denies calls with this tag.
 pub(crate) const DENIED_TAG: u32 = u32::MAX;
@@ -30,25 +39,32 @@ pub(crate) const DENIED_TAG: u32 = u32::MAX;
 /// Short enough to occur in a run.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) fn first_version(recorder: &Recorder) -> [Kind; 5] {
+/// Long enough for faults to find unsaved changes.
+const WRITE_BEHIND_DELAY: Duration = Duration::from_millis(1_500);
+
+pub(crate) fn first_version(recorder: &Recorder, setup: Setup) -> Vec<Kind> {
     let profile = Kind::with::<profile::first::Profile>(recorder.clone());
-    [ledger(recorder), profile, tally(recorder), Kind::with::<Relay>(recorder.clone()), Kind::of::<Meter>()]
+    with_common_kinds([profile, tally(recorder)], recorder, setup)
 }
 
 /// It adds a field to the profile, and an index to the tally.
-pub(crate) fn next_version(recorder: &Recorder) -> [Kind; 5] {
+pub(crate) fn next_version(recorder: &Recorder, setup: Setup) -> Vec<Kind> {
     let profile = Kind::with::<profile::next::Profile>(recorder.clone());
-    [
-        ledger(recorder),
-        profile,
-        tally(recorder).index(TallyLog::LATEST),
-        Kind::with::<Relay>(recorder.clone()),
-        Kind::of::<Meter>(),
-    ]
+    with_common_kinds([profile, tally(recorder).index(TallyLog::LATEST)], recorder, setup)
 }
 
-fn ledger(recorder: &Recorder) -> Kind {
-    Kind::with::<Ledger>(recorder.clone()).intercept(check_tag).idle_after(IDLE_TIMEOUT)
+fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) -> Vec<Kind> {
+    let till = Till(recorder.clone());
+    let common = [
+        Kind::with::<Ledger>(recorder.clone()).intercept(check_tag).idle_after(IDLE_TIMEOUT),
+        Kind::with::<Relay>(recorder.clone()),
+        Kind::of::<Meter>(),
+        Kind::with::<Tracker>(recorder.clone()).write_behind_delay(WRITE_BEHIND_DELAY).idle_after(IDLE_TIMEOUT),
+        Kind::with::<Session>(recorder.clone()).idle_after(IDLE_TIMEOUT),
+        Kind::with::<Batcher>(recorder.clone()).local().idle_after(IDLE_TIMEOUT),
+        Kind::actor("till", move || till.clone()).idle_after(IDLE_TIMEOUT),
+    ];
+    common.into_iter().chain(versioned).map(|kind| setup.configure(kind)).collect()
 }
 
 fn tally(recorder: &Recorder) -> Kind {

@@ -1,5 +1,6 @@
 //! What the rules judge: the observations of a run, its commits in the database's order, and what is stored at its end.
 
+mod activations;
 mod calls;
 mod commits;
 mod events;
@@ -9,27 +10,31 @@ mod rows;
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::ops::{Deref, RangeBounds};
+use std::ops::{Deref, Range, RangeBounds};
 
 use gristmill::storage::Order;
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::internal::{Entry, Event, Internals as _, Unfinished};
 
+pub(crate) use self::activations::Activation;
 pub(crate) use self::calls::StoredChange;
-pub(crate) use self::commits::{AppliedCommit, StoredState};
+pub(crate) use self::commits::{AppliedCommit, CommonState, StoredState};
 use self::jobs::StoredJob;
 pub(crate) use self::rows::RowVersion;
-use crate::caller::{Deleting, Returned};
+use crate::caller::{Deactivated, Deactivating, Deleting, Mode, Returned, Sent};
 use crate::change::{ChangeId, ExecutionId, Grain};
 use crate::counts::Counts;
 use crate::grains::Execution;
 use crate::recorder::{Moment, Observations, Observed, Recorder};
+use crate::setup::Setup;
 
 pub(crate) struct History {
+    pub(crate) setup: Setup,
     /// What was left when the cluster had settled, before any further call.
     pub(crate) unfinished: Unfinished,
     /// The simulation's own history.
     pub(crate) events: Vec<Observed<Event>>,
+    pub(crate) activations: Vec<Activation>,
     pub(crate) commits: Vec<AppliedCommit>,
     pub(crate) rows: Vec<RowVersion>,
     /// Each write of a change as a durable call.
@@ -56,7 +61,7 @@ pub(crate) struct Committed<'a> {
 }
 
 impl History {
-    pub(crate) async fn read(recorder: &Recorder, unfinished: Unfinished) -> Self {
+    pub(crate) async fn read(recorder: &Recorder, setup: Setup, unfinished: Unfinished) -> Self {
         let database = recorder.world.database().unwrap();
         let all_keys = [0].as_slice()..[u8::MAX].as_slice();
         let remaining_rows = database.scan(all_keys, Order::Ascending, i32::MAX as usize).await.unwrap();
@@ -73,7 +78,9 @@ impl History {
 
         let observations = recorder.observations();
         let history = Self {
+            setup,
             unfinished,
+            activations: activations::all_activations(&events),
             committed,
             commit_order,
             stored_calls,
@@ -155,6 +162,14 @@ impl History {
         self.observed::<Deleting>().any(|deleting| deleting.0 == grain && deleting.at < by)
     }
 
+    /// A request that has failed, or was repeated, may arrive at any later time.
+    pub(crate) fn is_deactivation_requested(&self, grain: Grain, period: &Range<Moment>) -> bool {
+        self.observed::<Deactivating>().filter(|it| it.grain == grain && it.at < period.end).any(|request| {
+            let reply = self.observed::<Deactivated>().find(|reply| reply.started == request.started);
+            reply.is_none_or(|reply| reply.at > period.start || self.loses_a_peer(&(request.at..reply.at)))
+        })
+    }
+
     pub(crate) fn settled_at(&self) -> Moment {
         self.observed::<Settled>().next().unwrap().at
     }
@@ -165,6 +180,24 @@ impl History {
 
     pub(crate) fn executions_of(&self, change: ChangeId) -> impl Iterator<Item = &Observed<Execution>> {
         self.executions.iter().filter(move |execution| execution.change.id == change)
+    }
+
+    /// Without an `on_activate` that precedes the activation.
+    pub(crate) fn executions_in(&self, activation: &Activation) -> impl Iterator<Item = &Observed<Execution>> {
+        let own =
+            self.executions.iter().filter(|it| it.grain == activation.grain && it.process == Some(activation.process));
+        own.filter(|execution| activation.contains(execution.at))
+    }
+
+    /// Whether it handles a direct call that needs no commit.
+    pub(crate) fn may_stay_in_memory(&self, execution: &Execution) -> bool {
+        matches!(execution.grain, Grain::Tracker | Grain::Batcher | Grain::Till)
+            && !execution.change.has_durable_effect()
+            && self.observed::<Sent>().any(|sent| sent.change == execution.change.id && sent.mode != Mode::Keyed)
+    }
+
+    pub(crate) fn is_acknowledged(&self, execution: ExecutionId) -> bool {
+        self.observed::<Returned>().any(|returned| returned.result == Ok(execution))
     }
 
     pub(crate) fn committed_at(&self, execution: ExecutionId) -> Option<Moment> {

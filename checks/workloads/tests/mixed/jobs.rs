@@ -16,7 +16,7 @@ use self::rules::{Approving, IDLE_WITHIN};
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::ErrorKind::{Failure, Refusal};
 use crate::change::job::{Instruction, JobEffect, PlannedJob, Work};
-use crate::change::{Call, Change, DurableCall, Effect, Grain};
+use crate::change::{Call, Change, DurableCall, Effect, Grain, PlannedError};
 use crate::feature::{Feature, operation};
 
 pub(crate) const FEATURE: Feature = Feature {
@@ -26,8 +26,10 @@ pub(crate) const FEATURE: Feature = Feature {
         operation!(move_job),
         operation!(move_long_step).rarity(4),
         operation!(delete_during_job).rarity(4),
+        operation!(delete_during_last_call).rarity(4),
         operation!(delete_in_update).rarity(4),
         operation!(retry_dead_job).rarity(3),
+        operation!(retry_refused_call).rarity(4),
         operation!(discard_dead_job).rarity(4),
         operation!(retry_and_discard_failing_job).rarity(4),
         operation!(approve_idle_job).rarity(10),
@@ -53,7 +55,7 @@ async fn cancel_job(mut caller: Caller) {
     let job = any_job(&mut caller);
     start(&mut caller, &job).await;
     if caller.random.one_in(3) {
-        deactivate(&caller, job.target).await;
+        caller.deactivate(job.target).await;
     }
     // The results of steps queue up behind a slow turn.
     let change = Change { duration: caller.random.milliseconds(0..100), ..caller.change() };
@@ -66,7 +68,7 @@ async fn move_job(mut caller: Caller) {
     let job = job_with(&mut caller, steps);
     start(&mut caller, &job).await;
     for _ in 0..2 {
-        deactivate(&caller, job.target).await;
+        caller.deactivate(job.target).await;
         sleep(caller.random.milliseconds(100..500)).await;
     }
 }
@@ -76,7 +78,7 @@ async fn move_long_step(mut caller: Caller) {
     let steps = [work(&mut caller, 11_500..14_000)];
     let job = job_with(&mut caller, steps);
     start(&mut caller, &job).await;
-    deactivate(&caller, job.target).await;
+    caller.deactivate(job.target).await;
     let change = caller.change();
     caller.submit(job.target, &change).await;
 }
@@ -87,6 +89,18 @@ async fn delete_during_job(mut caller: Caller) {
     sleep(caller.random.milliseconds(0..100)).await;
     let deletion = caller.change().with(Effect::Delete);
     caller.call(job.target, &deletion, Mode::Plain, TIMEOUT).await;
+}
+
+async fn delete_during_last_call(mut caller: Caller) {
+    let target = caller.announce_deletion(Grain::DELETABLE_LEDGER);
+    let change = Change { duration: caller.random.milliseconds(0..100), ..caller.unreliable_change() };
+    let steps = [Instruction::Call(Call { target: Grain::Ledger(0), change })];
+    let fallback = Some(Call { target: Grain::Ledger(1), change: caller.change() });
+    let job = PlannedJob { target, fallback, ..job_with(&mut caller, steps) };
+    start(&mut caller, &job).await;
+    sleep(caller.random.milliseconds(0..50)).await;
+    let deletion = caller.change().with(Effect::Delete);
+    caller.call(target, &deletion, Mode::Plain, TIMEOUT).await;
 }
 
 /// The update deletes the grain itself, or sends a call that does.
@@ -117,6 +131,16 @@ async fn retry_dead_job(mut caller: Caller) {
     if has_stalled {
         stalling.await;
     }
+    operator::retry(&caller, job.target, Status::Refused).await;
+}
+
+async fn retry_refused_call(mut caller: Caller) {
+    let error = Some(PlannedError { kind: Refusal, executions: Some(1) });
+    let call = Call { target: caller.ledger_or_tracker(), change: Change { error, ..caller.change() } };
+    let steps = [update(&mut caller).into(), Instruction::Call(call).then(Refusal)];
+    let job = PlannedJob { fallback: None, ..job_with(&mut caller, steps) };
+    start(&mut caller, &job).await;
+    sleep(SHORT_JOB).await;
     operator::retry(&caller, job.target, Status::Refused).await;
 }
 
@@ -166,8 +190,4 @@ async fn start(caller: &mut Caller, job: &PlannedJob) {
 /// Without an idempotency key: a retry after a deletion would start a second job with the same number.
 async fn apply(caller: &Caller, ledger: Grain, change: Change, effect: JobEffect) {
     caller.call(ledger, &change.with(Effect::Job(effect)), Mode::Plain, TIMEOUT).await;
-}
-
-async fn deactivate(caller: &Caller, ledger: Grain) {
-    drop(caller.context.grain(ledger.identity()).deactivate().await);
 }

@@ -90,7 +90,7 @@ async fn drain_and_host(mut caller: Caller) {
 
 async fn deactivate(mut caller: Caller) {
     let grain = caller.any_grain();
-    drop(caller.context.operator("workload").end(grain.identity()).await);
+    caller.record_deactivation(grain, caller.context.operator("workload").end(grain.identity())).await;
 }
 
 async fn retry(caller: Caller) {

@@ -71,6 +71,11 @@ impl Recorder {
         self.observations.lock().unwrap().of_type::<T>().filter(|observed| matches(observed)).count()
     }
 
+    /// Copies of the values so far.
+    pub(crate) fn values<T: Any + Clone>(&self) -> Vec<T> {
+        self.observations.lock().unwrap().of_type::<T>().map(|observed| observed.value.clone()).collect()
+    }
+
     pub(crate) fn observations(&self) -> Observations {
         self.observations.lock().unwrap().clone()
     }

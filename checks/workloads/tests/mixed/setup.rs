@@ -8,20 +8,24 @@ use gristmill_testkit::{World, WorldBuilder};
 
 use self::Database::{Memory, Sqlite};
 use self::Membership::{Majority, Witness};
+use crate::change::Grain;
 
 const TABLES: &str = "CREATE TABLE seats (seat INTEGER PRIMARY KEY, execution INTEGER NOT NULL) STRICT";
 
+/// Room for about three of the stored grains.
+const SMALL_BUDGET: Option<usize> = Some(14_000);
+
 /// A seed selects one by its remainder.
 pub(crate) const SETUPS: [Setup; 9] = [
-    Setup { members: 3, membership: Witness, on_eviction: Stop, database: Memory, limit: None },
-    Setup { members: 2, membership: Witness, on_eviction: Rejoin, database: Sqlite, limit: None },
-    Setup { members: 3, membership: Majority, on_eviction: Rejoin, database: Memory, limit: NonZeroUsize::new(2) },
-    Setup { members: 2, membership: Witness, on_eviction: Stop, database: Memory, limit: NonZeroUsize::new(1) },
-    Setup { members: 3, membership: Witness, on_eviction: Rejoin, database: Memory, limit: None },
-    Setup { members: 1, membership: Witness, on_eviction: Stop, database: Sqlite, limit: None },
-    Setup { members: 4, membership: Witness, on_eviction: Rejoin, database: Memory, limit: None },
-    Setup { members: 3, membership: Majority, on_eviction: Stop, database: Memory, limit: None },
-    Setup { members: 2, membership: Witness, on_eviction: Rejoin, database: Memory, limit: NonZeroUsize::new(2) },
+    Setup { singleton: Some(Grain::Session), ..Setup::new(3, Witness, Stop) },
+    Setup { database: Sqlite, ..Setup::new(2, Witness, Rejoin) },
+    Setup { limit: NonZeroUsize::new(2), has_long_faults: true, ..Setup::new(3, Majority, Rejoin) },
+    Setup { limit: NonZeroUsize::new(1), has_long_faults: true, ..Setup::new(2, Witness, Stop) },
+    Setup { has_long_faults: true, ..Setup::new(3, Witness, Rejoin) },
+    Setup { database: Sqlite, ..Setup::new(1, Witness, Stop) },
+    Setup { singleton: Some(Grain::Relay), ..Setup::new(4, Witness, Rejoin) },
+    Setup { singleton: Some(Grain::Till), ..Setup::new(3, Majority, Stop) },
+    Setup { limit: NonZeroUsize::new(2), memory_budget: SMALL_BUDGET, ..Setup::new(2, Witness, Rejoin) },
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +36,9 @@ pub(crate) struct Setup {
     pub(crate) database: Database,
     /// The concurrency limit of each kind, for durable calls and for jobs.
     limit: Option<NonZeroUsize>,
+    pub(crate) singleton: Option<Grain>,
+    memory_budget: Option<usize>,
+    has_long_faults: bool,
 }
 
 /// What decides which members continue after a failure.
@@ -48,11 +55,27 @@ pub(crate) enum Database {
 }
 
 impl Setup {
+    const fn new(members: usize, membership: Membership, on_eviction: OnEviction) -> Self {
+        Self {
+            members,
+            membership,
+            on_eviction,
+            database: Memory,
+            limit: None,
+            singleton: None,
+            memory_budget: None,
+            has_long_faults: false,
+        }
+    }
+
     pub(crate) const fn index_of(seed: u64) -> usize {
         (seed % SETUPS.len() as u64) as usize
     }
 
-    pub(crate) fn limited(self, kind: Kind) -> Kind {
+    pub(crate) fn configure(self, mut kind: Kind) -> Kind {
+        if let Some(grain) = self.singleton.filter(|grain| grain.identity().kind == kind.name().as_str()) {
+            kind = kind.singleton(grain.name());
+        }
         kind.max_concurrent_durable_calls(self.limit).max_concurrent_jobs(self.limit)
     }
 
@@ -63,6 +86,12 @@ impl Setup {
         }
         if self.database == Sqlite {
             builder = builder.tables(TABLES);
+        }
+        if let Some(bytes) = self.memory_budget {
+            builder = builder.configure(move |config| config.memory_budget(bytes));
+        }
+        if self.has_long_faults {
+            builder = builder.long_faults();
         }
         builder
     }

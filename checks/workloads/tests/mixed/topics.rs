@@ -1,4 +1,4 @@
-//! A durable and an at-most-once topic. Ledgers and streams subscribe; turns, callers and producers publish.
+//! A durable and an at-most-once topic. Grains and streams subscribe; turns, callers and producers publish.
 
 mod log;
 mod rules;
@@ -61,18 +61,18 @@ struct Received {
 /// The subscriber must receive the message that follows immediately.
 async fn subscribe(mut caller: Caller) {
     let delivery = any_topic(&mut caller);
-    let ledger = caller.any_ledger();
+    let subscriber = caller.ledger_or_tracker();
     let change = caller.unreliable_change().with(Effect::Subscribe(delivery));
-    caller.submit(ledger, &change).await;
+    caller.submit(subscriber, &change).await;
     if caller.random.one_in(2) {
         publish(&mut caller, delivery, 1).await;
     }
 }
 
 async fn unsubscribe(mut caller: Caller) {
-    let ledger = caller.any_ledger();
+    let subscriber = caller.ledger_or_tracker();
     let change = caller.unreliable_change().with(Effect::Unsubscribe(any_topic(&mut caller)));
-    caller.submit(ledger, &change).await;
+    caller.submit(subscriber, &change).await;
 }
 
 async fn publish_in_a_turn(mut caller: Caller) {

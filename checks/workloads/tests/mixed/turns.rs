@@ -54,7 +54,7 @@ fn error_undoes_its_turn(history: &History) -> Verdict {
             ensure!(!is_committed, "{execution:?} is committed despite its {error:?}");
             let successor = history.observed::<Execution>().find(|next| next.previous == Some(execution.id));
             ensure!(successor.is_none(), "{successor:?} sees {execution:?} despite its {error:?}");
-        } else if !is_committed {
+        } else if !is_committed && !history.may_stay_in_memory(execution) {
             history.count("turn: commit lost");
         }
     }
@@ -64,7 +64,9 @@ fn error_undoes_its_turn(history: &History) -> Verdict {
 fn message_follows_the_commit_of_its_sender(history: &History) -> Verdict {
     for execution in history.observed::<Execution>() {
         let Some(sender) = execution.change.id.sender else { continue };
-        let sent = history.committed_at(sender);
+        let sender = history.execution(sender);
+        let is_unsaved = sender.error.is_none() && history.may_stay_in_memory(sender);
+        let sent = if is_unsaved { Some(sender.at) } else { history.committed_at(sender.id) };
         ensure!(sent.is_some_and(|sent| sent < execution.at), "{execution:?}, but its sender commits at {sent:?}");
     }
     Ok(())

@@ -20,9 +20,11 @@ use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::setup::Setup;
 
-/// Liveness is first, because its final operation must precede any call that could wake stuck work.
+/// The final operations of the first three must precede any call that could wake a grain.
 const FEATURES: &[Feature] = &[
     crate::liveness::FEATURE,
+    crate::singletons::FEATURE,
+    crate::followers::FEATURE,
     crate::turns::FEATURE,
     crate::calls::FEATURE,
     crate::reads::FEATURE,
@@ -37,7 +39,10 @@ const FEATURES: &[Feature] = &[
     crate::reminders::FEATURE,
     crate::deletion::FEATURE,
     crate::operator::FEATURE,
+    crate::hooks::FEATURE,
+    crate::timers::FEATURE,
     crate::activations::FEATURE,
+    crate::memory::FEATURE,
 ];
 
 /// The same in each run, because the faults of all seeds are spread over the length of seed 0.
@@ -56,8 +61,8 @@ struct Workload {
 
 pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
     let recorder = Recorder::new(world.clone(), counts);
-    world.next_version(grains::next_version(&recorder).map(|kind| setup.limited(kind)));
-    let context = world.start(setup.members, grains::first_version(&recorder).map(|kind| setup.limited(kind))).await;
+    world.next_version(grains::next_version(&recorder, setup));
+    let context = world.start(setup.members, grains::first_version(&recorder, setup)).await;
 
     let mut workload = Workload { context, recorder, setup, random: Random::new(world), started: 0 };
     workload.run_operations().await;
@@ -70,7 +75,7 @@ pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
     }
     workload.run_final_operations().await;
 
-    let history = History::read(&workload.recorder, unfinished).await;
+    let history = History::read(&workload.recorder, setup, unfinished).await;
     let only = only_rule();
     for rule in rules().filter(|rule| only.as_ref().is_none_or(|only| only == rule.name)) {
         if let Err(message) = (rule.check)(&history) {

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::membership::MemberId;
 use gristmill::monitoring::ClusterEvent;
-use gristmill_testkit::internal::{Event, ProcessId};
+use gristmill_testkit::internal::Event;
 
 use super::FinalCall;
 use crate::caller::Returned;
 use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
-use crate::history::{History, ordered_pairs};
+use crate::history::{Activation, History, ordered_pairs};
 use crate::recorder::Moment;
 
 pub(super) const RULES: &[Rule] = rules![
@@ -21,17 +21,6 @@ pub(super) const RULES: &[Rule] = rules![
     evicted_member_starts_no_turn,
     each_grain_answers_after_the_recovery,
 ];
-
-#[derive(Debug)]
-struct Activation {
-    grain: Grain,
-    process: ProcessId,
-    member: Option<MemberId>,
-    began: Moment,
-    ended: Option<Moment>,
-    /// The starts of its turns and reads.
-    turns: Vec<Moment>,
-}
 
 fn activation_runs_one_turn_at_a_time(history: &History) -> Verdict {
     let mut running = BTreeSet::new();
@@ -58,7 +47,7 @@ fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
         let eviction = old.member.and_then(|member| evictions.get(&member));
         eviction.is_some_and(|at| *at < new.began)
     };
-    for (first, second) in ordered_pairs(&activations(history)).filter(|(first, second)| first.overlaps(second)) {
+    for (first, second) in ordered_pairs(&history.activations).filter(|(first, second)| first.overlaps(second)) {
         // An activation that was loading its state during the eviction begins after the one that replaces it.
         let is_evicted = is_evicted_before(first, second) || is_evicted_before(second, first);
         ensure!(
@@ -71,7 +60,7 @@ fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
 }
 
 fn replaced_activation_starts_no_turn(history: &History) -> Verdict {
-    for (first, second) in ordered_pairs(&activations(history)).filter(|(first, second)| first.overlaps(second)) {
+    for (first, second) in ordered_pairs(&history.activations).filter(|(first, second)| first.overlaps(second)) {
         let Some(takeover) = second.turns.first() else { continue };
         ensure!(first.turns.iter().all(|turn| turn < takeover), "{first:?} continues after {second:?}");
     }
@@ -80,7 +69,7 @@ fn replaced_activation_starts_no_turn(history: &History) -> Verdict {
 
 fn evicted_member_starts_no_turn(history: &History) -> Verdict {
     let evictions = evictions(history);
-    for activation in activations(history) {
+    for activation in &history.activations {
         let Some(eviction) = activation.member.and_then(|member| evictions.get(&member)) else { continue };
         ensure!(activation.turns.iter().all(|turn| turn < eviction), "{activation:?} was evicted at {eviction:?}");
     }
@@ -136,43 +125,4 @@ fn is_split_brain(history: &History, first: &Activation, second: &Activation) ->
         })
     };
     !is_one_cluster && (is_stopped(first) || is_stopped(second))
-}
-
-fn activations(history: &History) -> Vec<Activation> {
-    let mut all: Vec<Activation> = Vec::new();
-    for event in &history.events {
-        let Some(process) = event.process else { continue };
-        let mut active = all.iter_mut().rev().filter(|it| it.process == process && it.ended.is_none());
-        match &event.value {
-            Event::Ended => active.for_each(|activation| activation.ended = Some(event.at)),
-            Event::Cluster(ClusterEvent::ActivationStarted { identity, member, .. }) => {
-                if let Some(activation) = active.find(|it| Some(it.grain) == Grain::of(identity)) {
-                    activation.member = Some(*member);
-                }
-            }
-            Event::Activity(activity) => {
-                let Some(grain) = Grain::of(&activity.grain) else { continue };
-                match (&activity.kind, active.find(|it| it.grain == grain)) {
-                    (ActivityKind::Activated, _) => all.push(Activation::new(grain, process, event.at)),
-                    (ActivityKind::Deactivated { .. }, Some(activation)) => activation.ended = Some(event.at),
-                    (ActivityKind::TurnBegan { .. } | ActivityKind::Read { .. }, Some(activation)) => {
-                        activation.turns.push(event.at);
-                    }
-                    _ => {}
-                }
-            }
-            _ => {}
-        }
-    }
-    all
-}
-
-impl Activation {
-    const fn new(grain: Grain, process: ProcessId, began: Moment) -> Self {
-        Self { grain, process, member: None, began, ended: None, turns: Vec::new() }
-    }
-
-    fn overlaps(&self, later: &Self) -> bool {
-        self.grain == later.grain && self.ended.is_none_or(|ended| ended > later.began)
-    }
 }

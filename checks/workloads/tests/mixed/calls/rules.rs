@@ -43,6 +43,9 @@ fn answer_is_that_of_an_execution(history: &History) -> Verdict {
 fn reply_follows_its_commit(history: &History) -> Verdict {
     for returned in history.observed::<Returned>() {
         let Ok(execution) = returned.result else { continue };
+        if history.may_stay_in_memory(history.execution(execution)) {
+            continue;
+        }
         let committed = history.committed_at(execution);
         ensure!(committed.is_some_and(|at| at < returned.at), "{returned:?}, but its commit is at {committed:?}");
     }

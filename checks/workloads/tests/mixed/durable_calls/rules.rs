@@ -1,10 +1,11 @@
 //! `docs/semantics/transactions.md` and `docs/semantics/scheduling.md`.
 
 use std::fmt;
+use std::time::{Duration, SystemTime};
 
 use gristmill_core::transaction::keys::Table;
 
-use crate::change::{Call, DurableCall, Effect, ErrorKind, Grain};
+use crate::change::{Call, DurableCall, Effect, ErrorKind, Grain, Hook};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::{Committed, History, ordered_pairs};
@@ -19,7 +20,11 @@ pub(super) const RULES: &[Rule] = rules![
     turn_id_identifies_its_message,
     scheduled_call_is_not_early,
     cancelled_call_has_no_effect,
+    hook_does_not_cancel_a_due_call,
 ];
+
+/// Without faults.
+const LOAD_TIME: Duration = Duration::from_millis(10);
 
 /// A call that a committed execution has sent.
 struct Outgoing<'a> {
@@ -113,11 +118,11 @@ fn turn_id_identifies_its_message(history: &History) -> Verdict {
 
 fn scheduled_call_is_not_early(history: &History) -> Verdict {
     for outgoing in Outgoing::all(history) {
-        let DurableCall { call, schedule: Some(schedule), .. } = outgoing.durable else { continue };
+        let DurableCall { call, schedule: Some(_), .. } = outgoing.durable else { continue };
         if is_commanded(history, Command::Retry, call.change.id) {
             continue;
         }
-        let due = outgoing.sender.clock + schedule.delay;
+        let due = outgoing.due();
         for execution in history.executions_of(call.change.id) {
             ensure!(execution.due >= due, "{execution:?} is due at {:?} instead of {due:?}", execution.due);
             let is_skewed = execution.clock + history.clock_offset(&(outgoing.sender.at..execution.at)) >= due;
@@ -133,7 +138,8 @@ fn scheduled_call_is_not_early(history: &History) -> Verdict {
 
 fn cancelled_call_has_no_effect(history: &History) -> Verdict {
     for outgoing in Outgoing::all(history) {
-        let Some(cancellation) = outgoing.cancellations(history).next() else { continue };
+        let mut cancellations = outgoing.cancellations(history);
+        let Some(cancellation) = cancellations.find(|it| !outgoing.may_have_woken(history, it)) else { continue };
         let Some(commit) = outgoing.commit(history) else {
             history.count("durable call: cancelled in time");
             continue;
@@ -148,6 +154,23 @@ fn cancelled_call_has_no_effect(history: &History) -> Verdict {
             "{outgoing:?} is committed after its cancellation by {:?}",
             cancellation.id
         );
+    }
+    Ok(())
+}
+
+fn hook_does_not_cancel_a_due_call(history: &History) -> Verdict {
+    for outgoing in Outgoing::all(history) {
+        let Some(hook) = outgoing.cancellations(history).next() else { continue };
+        // The activation begins before its hook, by the time that it takes to load the state.
+        let faults = history.faults_during(&(outgoing.sender.at..hook.at));
+        let loading = LOAD_TIME + faults.map(|fault| fault.duration).sum::<Duration>();
+        if hook.change.hook != Some(Hook::OnActivate) || hook.clock < outgoing.due() + loading {
+            continue;
+        }
+        history.count("hook: finds a due call");
+        let is_removed = history.is_deleted_during(hook.grain, &(outgoing.sender.at..))
+            || is_commanded(history, Command::Discard, outgoing.durable.call.change.id);
+        ensure!(is_removed || !outgoing.outcomes(history).is_empty(), "{:?} cancels {outgoing:?}", hook.execution);
     }
     Ok(())
 }
@@ -176,6 +199,17 @@ impl<'a> Outgoing<'a> {
         outcomes
     }
 
+    fn due(&self) -> SystemTime {
+        self.sender.clock + self.durable.schedule.map_or(Duration::ZERO, |schedule| schedule.delay)
+    }
+
+    /// Whether the execution is an `on_activate` for which this call may have been due.
+    fn may_have_woken(&self, history: &History, later: &Committed<'_>) -> bool {
+        let committed = later.clock + later.at.time.saturating_sub(later.execution.at.time);
+        let offset = history.clock_offset(&(self.sender.at..later.at));
+        later.change.hook == Some(Hook::OnActivate) && self.due() <= committed + offset
+    }
+
     /// Whether it must be handled before a call that was sent later.
     fn precedes(&self, later: &Self) -> bool {
         self.sender.grain == later.sender.grain
@@ -190,8 +224,14 @@ impl<'a> Outgoing<'a> {
         let sent_fallback = fallback.as_ref().filter(|fallback| history.last_stored(fallback.change.id).is_some());
         let change = sent_fallback.unwrap_or(call).change.id;
 
-        // A commit that both sends and removes a call writes no row.
         let row = history.last_stored(change);
+        if row.is_none() && self.sender.change.hook.is_some() && schedule.is_some() {
+            // It has waited in the row of the due call that it replaces.
+            return self.cancellations(history).next().is_some()
+                || history.is_deleted_during(self.sender.grain, &(self.sender.at..));
+        }
+
+        // A commit that both sends and removes a call writes no row.
         let Some(removed_at) = row.map_or(Some(self.sender.at), |row| row.removed) else { return false };
         let is_scheduled = schedule.is_some() && row.is_none_or(|row| row.table == Table::Schedule);
         let is_cancelled = self.cancellations(history).any(|cancellation| cancellation.at == removed_at);

@@ -5,13 +5,16 @@ use std::time::Duration;
 use gristmill::calls::{MetadataKey, Request};
 use gristmill::durable::{OutgoingCall, Sent};
 use gristmill::pubsub::Topic;
-use gristmill::{CallError, ClusterContext, GrainClient as _, RequestError, Turn};
+use gristmill::{CallError, ClusterContext, GrainClient as _, GrainRef, RequestError, Turn};
 
+use super::batcher::BatcherClient;
 use super::execution::Refused;
 use super::ledger::LedgerClient;
 use super::profile::first::ProfileClient;
 use super::relay::RelayClient;
+use super::session::SessionClient;
 use super::tally::{REFUSAL, TallyClient};
+use super::tracker::TrackerClient;
 use crate::change::{Call, Change, Delivery, DurableCall, ExecutionId, Grain, Schedule};
 
 pub(crate) const TAG: MetadataKey<u32> = MetadataKey::new("tag");
@@ -37,6 +40,10 @@ pub(crate) async fn call(
     if target == Grain::Tally {
         return call_tally(context, change, options).await;
     }
+    if target == Grain::Till {
+        let till = tagged_grain(context, target, change).deadline(options.timeout);
+        return till.request(json(change)).await.map(ExecutionId).map_err(CallError::Failed);
+    }
     let mut request = tagged_request(context, target, change).deadline(options.timeout);
     if let Some(key) = options.key {
         request = request.once(key);
@@ -47,6 +54,9 @@ pub(crate) async fn call(
 pub(crate) async fn notify(context: &ClusterContext, target: Grain, change: &Change) -> Result<(), CallError> {
     if target == Grain::Tally {
         return tagged_tally(context, change).apply_one_way(json(change)).await.map_err(CallError::Failed);
+    }
+    if target == Grain::Till {
+        return tagged_grain(context, target, change).notify(json(change)).await.map_err(CallError::Failed);
     }
     tagged_request(context, target, change).one_way().await
 }
@@ -77,7 +87,10 @@ pub(super) fn request(context: &ClusterContext, target: Grain, change: &Change) 
         Grain::Ledger(_) => LedgerClient::new(context, target.name()).apply(change.clone()),
         Grain::Profile => ProfileClient::new(context, target.name()).apply(change.clone()),
         Grain::Relay => RelayClient::new(context, target.name()).apply(change.clone()),
-        Grain::Tally => unreachable!("a trait grain has another type of request"),
+        Grain::Tracker => TrackerClient::new(context, target.name()).apply(change.clone()),
+        Grain::Session => SessionClient::new(context, target.name()).apply(change.clone()),
+        Grain::Batcher => BatcherClient::new(context, target.name()).apply(change.clone()),
+        Grain::Tally | Grain::Till => unreachable!("it has another type of request"),
     }
 }
 
@@ -108,10 +121,14 @@ async fn call_tally(
 }
 
 fn tagged_tally(context: &ClusterContext, change: &Change) -> TallyClient {
-    let tally = TallyClient::new(context, Grain::Tally.name());
+    TallyClient::from_grain(tagged_grain(context, Grain::Tally, change))
+}
+
+fn tagged_grain(context: &ClusterContext, target: Grain, change: &Change) -> GrainRef {
+    let grain = context.grain(target.identity());
     match change.tag {
-        Some(tag) => TallyClient::from_grain(tally.grain().clone().with(TAG, tag)),
-        None => tally,
+        Some(tag) => grain.with(TAG, tag),
+        None => grain,
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::client::{TAG, send, topic};
 use super::relay::RelayClient;
 use crate::change::{Change, Effect, ErrorKind, ExecutionId, Grain};
+use crate::metrics::record_metrics_at_exit;
 use crate::recorder::Recorder;
 
 /// A grain has begun to execute a change.
@@ -37,29 +38,11 @@ pub(crate) struct Refused(pub(crate) ExecutionId);
 
 /// Appends an execution to the log, and performs the effects that all forms of grain support. The grain adds its own,
 /// and then calls [`Execution::finish`].
-pub(super) fn execute<G>(
-    turn: &Turn<G>,
-    recorder: &Recorder,
-    log: &mut Vec<ExecutionId>,
-    mut change: Change,
-) -> Execution {
-    let id = ExecutionId(recorder.recorded::<Execution>(|_| true) as u32);
-    let grain = Grain::of(turn.identity()).unwrap();
-    change.set_sender_of_effects(id);
-
-    let execution = Execution {
-        id,
-        grain,
-        error: planned_error(recorder, grain, &change),
-        change,
-        previous: log.last().copied(),
-        tag: GrainContext::metadata(turn, TAG),
-        turn_id: turn.id(),
-        clock: turn.time_of_day(),
-        due: turn.due(),
-    };
+pub(super) fn execute<G>(turn: &Turn<G>, recorder: &Recorder, log: &mut Vec<ExecutionId>, change: Change) -> Execution {
+    let execution = Execution { turn_id: turn.id(), due: turn.due(), ..Execution::new(turn, recorder, log, change) };
+    record_metrics_at_exit(recorder, turn.cluster());
     recorder.record_and_note(execution.clone());
-    log.push(id);
+    log.push(execution.id);
     execution.perform_effects(turn);
     execution
 }
@@ -71,6 +54,24 @@ fn planned_error(recorder: &Recorder, grain: Grain, change: &Change) -> Option<E
 }
 
 impl Execution {
+    /// The next execution, without what only a turn knows.
+    pub(super) fn new(context: &GrainContext, recorder: &Recorder, log: &[ExecutionId], mut change: Change) -> Self {
+        let id = ExecutionId(recorder.recorded::<Self>(|_| true) as u32);
+        let grain = Grain::of(context.identity()).unwrap();
+        change.set_sender_of_effects(id);
+        Self {
+            id,
+            grain,
+            error: planned_error(recorder, grain, &change),
+            change,
+            previous: log.last().copied(),
+            tag: context.metadata(TAG),
+            turn_id: String::new(),
+            clock: context.time_of_day(),
+            due: context.time_of_day(),
+        }
+    }
+
     pub(super) async fn finish(self) -> Result<ExecutionId, CallError<Refused>> {
         if !self.change.duration.is_zero() {
             sleep(self.change.duration).await;
@@ -94,7 +95,7 @@ impl Execution {
                     turn.execute(insert.bind(i64::from(*seat)).bind(i64::from(self.id.0)));
                 }
                 Effect::Delete => turn.delete_grain(),
-                Effect::Subscribe(_) | Effect::Unsubscribe(_) | Effect::Job(_) => {}
+                Effect::Subscribe(_) | Effect::Unsubscribe(_) | Effect::Job(_) | Effect::StartTimer(_) => {}
             }
         }
         if self.grain == Grain::Relay || self.change.deletes() {

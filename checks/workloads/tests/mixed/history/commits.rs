@@ -32,8 +32,8 @@ pub(crate) struct StoredState {
 
 /// The field that all struct grains have.
 #[derive(Default, Deserialize)]
-struct CommonState {
-    log: Vec<ExecutionId>,
+pub(crate) struct CommonState {
+    pub(crate) log: Vec<ExecutionId>,
 }
 
 impl AppliedCommit {

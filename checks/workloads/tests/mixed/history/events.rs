@@ -4,7 +4,7 @@ use std::ops::RangeBounds;
 use std::time::Duration;
 
 use gristmill::generated::simulation::ActivityKind;
-use gristmill::monitoring::ClusterEvent;
+use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill_testkit::internal::{Event, ProcessId};
 
 use super::History;
@@ -50,6 +50,18 @@ impl History {
                 event,
                 Event::Ended | Event::Cluster(PeerDisconnected { .. } | MemberQuarantined { .. } | Fenced { .. })
             )
+        })
+    }
+
+    /// Whether the members change, or one is told to leave.
+    pub(crate) fn may_move_grains(&self, period: &impl RangeBounds<Moment>) -> bool {
+        self.events_during(period).any(|event| match event {
+            Event::Cluster(ClusterEvent::Ordered { operation, .. }) => {
+                matches!(operation, Operation::Drain | Operation::Host)
+            }
+            Event::Cluster(ClusterEvent::TopologyUpdated(_) | ClusterEvent::MemberStatusChanged { .. }) => true,
+            Event::Note(text) => text == "begins a graceful shutdown",
+            _ => false,
         })
     }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event, Fault};
 
 use super::History;
@@ -26,6 +27,12 @@ impl History {
         self.faults_during(period).next().is_some()
     }
 
+    /// Whether a period has a fault other than a graceful restart or a deploy.
+    pub(crate) fn has_failures(&self, period: &Range<Moment>) -> bool {
+        self.faults_during(period)
+            .any(|it| !matches!(it.action.kind(), None | Some(FaultKind::Restart | FaultKind::Rollback)))
+    }
+
     /// The most by which the faults of a period make two readings of clocks disagree.
     pub(crate) fn clock_offset(&self, period: &Range<Moment>) -> Duration {
         let offset = |fault: Fault| match fault.action {
@@ -47,7 +54,7 @@ impl History {
         start..self.moment_at(end)
     }
 
-    fn faults(&self) -> impl Iterator<Item = Observed<Fault>> {
+    pub(crate) fn faults(&self) -> impl Iterator<Item = Observed<Fault>> {
         self.events.iter().filter_map(|event| {
             let Event::Fault(value) = event.value else { return None };
             Some(Observed { at: event.at, process: event.process, value })

@@ -19,7 +19,11 @@ pub(super) struct DiscardedJobs {
     pub(super) started: Moment,
 }
 
+/// A retry of the jobs of this ledger has started.
+pub(super) struct RetryingJobs(pub(super) Grain);
+
 pub(super) async fn retry(caller: &Caller, ledger: Grain, status: Status) {
+    caller.recorder.record(RetryingJobs(ledger));
     send(caller, command(ledger, status)).await;
 }
 

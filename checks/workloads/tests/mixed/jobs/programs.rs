@@ -52,7 +52,7 @@ fn any_step(caller: &mut Caller) -> PlannedStep {
         4 => Instruction::Work(Work { duration: caller.random.milliseconds(0..100), failures: 1 }),
         5 if caller.random.one_in(3) => Instruction::Update(Change { error: Some(PANICS_ONCE), ..caller.change() }),
         5 | 6 => update(caller),
-        7 => Instruction::Call(Call { target: caller.any_ledger(), change: caller.unreliable_change() }),
+        7 => Instruction::Call(Call { target: caller.ledger_or_tracker(), change: caller.unreliable_change() }),
         8 => Instruction::Sleep(caller.random.milliseconds(0..1_500)),
         _ => Instruction::AwaitState(caller.random.milliseconds(0..1_500)),
     };

@@ -1,4 +1,4 @@
-//! `docs/semantics/jobs.md`. `docs/internals/workloads.md` lists the rules J1 to J10.
+//! `docs/semantics/jobs.md`. `docs/internals/workloads.md` lists the rules J1 to J12.
 
 mod faults;
 mod lifecycle;
@@ -24,6 +24,7 @@ pub(super) const RULES: &[Rule] = job_rules![
     steps::call_of_job_is_committed_once,
     steps::wait_does_not_end_early,
     steps::planned_move_repeats_no_step,
+    steps::retry_repeats_a_refused_call,
     lifecycle::job_begins_after_its_commit,
     lifecycle::job_inherits_metadata,
     lifecycle::cancelled_job_records_nothing,
@@ -31,6 +32,7 @@ pub(super) const RULES: &[Rule] = job_rules![
     lifecycle::ended_job_leaves_no_rows,
     lifecycle::job_has_one_outcome,
     lifecycle::fallback_of_job_has_a_cause,
+    lifecycle::last_call_excludes_the_fallback,
     lifecycle::waiting_job_lets_its_grain_deactivate,
 ];
 

@@ -45,11 +45,13 @@ fn always_fails(history: &History, work: &PendingWork) -> bool {
     }
 }
 
-/// Whether the running turn of a grain is a recent attempt of a change that always fails.
+/// Whether the running turn of a grain is a recent attempt of a change that always fails, or a hook around one.
 fn is_retrying(history: &History, grain: &ClusterIdentity) -> bool {
     let now = history.settled_at();
     let last = history.observed::<Execution>().rfind(|it| it.at < now && it.grain.identity() == *grain);
-    last.is_some_and(|last| last.change.always_fails() && now.time < last.at.time + MAX_TURN)
+    last.is_some_and(|last| {
+        (last.change.always_fails() || last.change.hook.is_some()) && now.time < last.at.time + MAX_TURN
+    })
 }
 
 /// Pending work has no id, so this compares the numbers of calls.

@@ -9,7 +9,7 @@ use super::log::{StoredMessage, stored_messages, stored_subscribers};
 use super::subscriptions::{Subscription, subscribing_turn};
 use super::{Published, Publishing, Received};
 use crate::caller::TIMEOUT;
-use crate::change::{ChangeId, Delivery, Effect, ErrorKind, Grain};
+use crate::change::{ChangeId, Delivery, ErrorKind, Grain};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::{Committed, History, ordered_pairs};
@@ -153,7 +153,7 @@ fn at_most_once_message_is_not_lost_without_a_cause(history: &History) -> Verdic
 
 /// A run does not wait for the topic to end a backoff, or to resume after a move or a fault.
 fn handled_message_leaves_the_log(history: &History) -> Verdict {
-    let mut attempts = Grain::LEDGERS.into_iter().filter_map(|grain| last_attempt(history, grain));
+    let mut attempts = Grain::SUBSCRIBERS.into_iter().filter_map(|grain| last_attempt(history, grain));
     let may_back_off = attempts.any(|attempt| attempt.error.is_some());
     for StoredMessage { id, row } in stored_messages(history) {
         if row.removed.is_some() {
@@ -194,13 +194,13 @@ fn topic_stores_exactly_its_subscribers(history: &History) -> Verdict {
     for delivery in TOPICS {
         let stored = stored_subscribers(history, delivery);
         let subscriptions = Subscription::all(history, delivery);
-        for grain in Grain::LEDGERS {
+        for grain in Grain::SUBSCRIBERS {
             let Some(last) = subscriptions.iter().rfind(|it| it.grain == grain) else { continue };
             if history.deletions(grain).any(|at| last.ended == Some(at)) {
                 history.count("topic: deleted subscriber");
             }
             let ended = last.ended;
-            let is_recent = ended.is_some_and(|at| at > history.settled_at());
+            let is_recent = ended.unwrap_or(last.began) > history.settled_at();
             ensure!(
                 is_recent || stored.contains(&grain) == ended.is_none(),
                 "{delivery:?} stores {stored:?}, but the subscription of {grain:?} has ended at {ended:?}"
@@ -258,13 +258,9 @@ fn sequences(history: &History, delivery: Delivery) -> Vec<Sequence> {
 fn publications(history: &History, delivery: Delivery) -> Vec<Publication> {
     let mut all = Vec::new();
     for commit in history.committed() {
-        for effect in &commit.change.effects {
-            if let Effect::Publish(topic, message) = effect
-                && *topic == delivery
-            {
-                all.push(Publication { message: message.id, started: commit.at, publisher: Some(commit.grain) });
-            }
-        }
+        let started = if history.may_stay_in_memory(&commit) { commit.execution.at } else { commit.at };
+        let publisher = Some(commit.grain);
+        all.extend(commit.change.messages(delivery).map(|message| Publication { message, started, publisher }));
     }
     for published in history.observed::<Published>().filter(|it| it.delivery == delivery) {
         let started = published.started;
@@ -273,10 +269,12 @@ fn publications(history: &History, delivery: Delivery) -> Vec<Publication> {
     all
 }
 
-/// Includes those whose publication has an unknown outcome.
+/// Includes those whose publication has an unknown outcome, and those of a change that was lost.
 fn messages(history: &History, delivery: Delivery) -> BTreeSet<ChangeId> {
     let attempts = history.observed::<Publishing>().filter(|it| it.delivery == delivery).map(|it| it.message);
-    publications(history, delivery).iter().map(|it| it.message).chain(attempts).collect()
+    let unsaved = history.observed::<Execution>().filter(|it| it.error.is_none() && history.may_stay_in_memory(it));
+    let unsaved = unsaved.flat_map(|it| it.change.messages(delivery));
+    publications(history, delivery).iter().map(|it| it.message).chain(attempts).chain(unsaved).collect()
 }
 
 fn handled(history: &History, delivery: Delivery) -> Vec<Committed<'_>> {

@@ -8,9 +8,10 @@ use gristmill_testkit::internal::Event;
 
 use super::faults::may_lose_runner;
 use super::steps::commits_of;
-use crate::change::job::{Instruction, JobEffect, JobNumber};
+use crate::change::job::{Instruction, JobEffect, JobNumber, PlannedStep};
 use crate::change::{Call, Change, Effect, ErrorKind, Grain};
 use crate::feature::{Verdict, ensure};
+use crate::followers::is_followed;
 use crate::grains::Execution;
 use crate::grains::job::{AttemptBegan, AttemptEnded, StepReached, WorkBegan, WorkEnded};
 use crate::history::History;
@@ -29,6 +30,7 @@ pub(crate) const EXPECTED_COUNTS: &[&str] = &[
     "job: DeadLetter to Queued",
     "job: DeadLetter to Ended",
     "job: DeletedWhenComplete",
+    "job: asks again",
     IDLE,
 ];
 
@@ -162,10 +164,30 @@ pub(super) fn fallback_of_job_has_a_cause(history: &History, job: &StoredJob) ->
     Ok(())
 }
 
+/// J11.
+pub(super) fn last_call_excludes_the_fallback(history: &History, job: &StoredJob) -> Verdict {
+    let [steps] = &job.plan.program.branches[..] else { return Ok(()) };
+    let Some(PlannedStep { instruction: Instruction::Call(call), error: None }) = steps.last() else { return Ok(()) };
+    // The deletion of the target removes its reply.
+    if history.is_deleted_during(call.target, &(..)) {
+        return Ok(());
+    }
+    let commits = commits_of(history, &call.change);
+    ensure!(
+        commits.is_empty() || job.fallbacks.is_empty(),
+        "its last call is committed at {commits:?}, and it falls back at {:?}",
+        job.fallbacks
+    );
+    Ok(())
+}
+
 /// J10.
 pub(super) fn waiting_job_lets_its_grain_deactivate(history: &History, job: &StoredJob) -> Verdict {
     let Some(approving) = history.observed::<Approving>().find(|it| it.0 == job.number) else { return Ok(()) };
     let now = approving.at;
+    if is_followed(history, job.plan.target) {
+        return Ok(());
+    }
 
     let last = history.events.iter().rfind(|event| event.at < now && uses(event, job.plan.target)).unwrap();
     if history.is_deactivated(job.plan.target, &(last.at..now)) {

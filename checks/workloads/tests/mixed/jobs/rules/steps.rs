@@ -8,12 +8,13 @@ use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::internal::{Event, Fault, Host};
 
 use super::faults::{is_local, may_lose_runner};
-use crate::change::job::Instruction;
+use crate::change::job::{Instruction, StepId};
 use crate::change::{Call, Change};
 use crate::feature::{Verdict, ensure};
 use crate::grains::job::{AttemptEnded, StepReached, StepResult, StepReturned, WorkBegan};
 use crate::history::History;
-use crate::history::jobs::{Record, StoredJob};
+use crate::history::jobs::{Record, Status, StoredJob};
+use crate::jobs::operator::RetryingJobs;
 use crate::recorder::{Moment, Observed};
 
 /// What the only host of a kind leaves to steps, of the simulation's grace period of eight seconds.
@@ -41,12 +42,22 @@ pub(super) fn recorded_step_never_begins_again(history: &History, job: &StoredJo
 pub(super) fn step_has_one_result(history: &History, job: &StoredJob) -> Verdict {
     let mut recorded = BTreeSet::new();
     for Record { at, step } in &job.records {
-        ensure!(recorded.insert((&step.name, step.number, step.is_deadline)), "{step:?} is recorded again at {at:?}");
+        let is_first = recorded.insert((&step.name, step.number, step.is_deadline));
+        let mut ids = job
+            .plan
+            .program
+            .steps()
+            .map(|(id, _)| id)
+            .filter(|id| id.name() == step.name && id.index == step.number as usize);
+        ensure!(is_first || ids.any(|id| may_ask_again(history, job, id, *at)), "{step:?} is recorded again at {at:?}");
     }
 
     for returned in results_of(history, job) {
-        let first = results_of(history, job).find(|first| first.step == returned.step).unwrap();
-        ensure!(returned.result == first.result, "{returned:?} differs from {first:?}");
+        for earlier in results_of(history, job).filter(|it| it.step == returned.step && it.at < returned.at) {
+            let is_void = matches!(earlier.result, StepResult::Refused(_))
+                && may_ask_again(history, job, returned.step, returned.at);
+            ensure!(returned.result == earlier.result || is_void, "{returned:?} differs from {earlier:?}");
+        }
 
         // The commit that ends a job may also be the one that has accepted the result.
         let record = job.record(returned.step);
@@ -119,10 +130,32 @@ pub(super) fn planned_move_repeats_no_step(history: &History, job: &StoredJob) -
     Ok(())
 }
 
+/// J12.
+pub(super) fn retry_repeats_a_refused_call(history: &History, job: &StoredJob) -> Verdict {
+    let Some(retry) = job.transitions.iter().find(|it| it.from == Status::DeadLetter && it.to == Status::Queued) else {
+        return Ok(());
+    };
+    let Some(last) = results_of(history, job).filter(|it| it.at < retry.at).last() else { return Ok(()) };
+    if job.plan.program.branches.len() == 1
+        && matches!(last.result, StepResult::Refused(_))
+        && let Some(next) = results_of(history, job).find(|it| it.at > retry.at && it.step == last.step)
+    {
+        ensure!(next.result != last.result, "{next:?} replays the refusal after {retry:?}");
+        history.count("job: asks again");
+    }
+    Ok(())
+}
+
 pub(super) fn commits_of(history: &History, change: &Change) -> Vec<Moment> {
     let mut commits: Vec<_> = history.commits_of(change.id).map(|commit| commit.at).collect();
     commits.sort();
     commits
+}
+
+/// Whether the step is a call that was refused, and an operator has retried the jobs of its grain.
+fn may_ask_again(history: &History, job: &StoredJob, step: StepId, by: Moment) -> bool {
+    results_of(history, job).any(|it| it.step == step && it.at < by && matches!(it.result, StepResult::Refused(_)))
+        && history.observed::<RetryingJobs>().any(|retry| retry.0 == job.plan.target && retry.at < by)
 }
 
 fn may_be_repeated(

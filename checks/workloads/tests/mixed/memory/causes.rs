@@ -1,0 +1,115 @@
+//! The causes for which `docs/semantics/` lets an activation lose what it holds in memory.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use gristmill::monitoring::ClusterEvent;
+use gristmill::storage::{NewState, StorageError};
+use gristmill_testkit::FaultKind;
+use gristmill_testkit::internal::{CommitOutcome, Event};
+
+use crate::change::Grain;
+use crate::history::{Activation, History};
+use crate::recorder::Moment;
+
+/// A node publishes an event shortly after it has stopped its grains.
+const EVENT_LAG: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Crash,
+    Eviction,
+    Discard,
+    Deletion,
+    OtherWriter,
+    /// The end of a deactivation timeout, or of the grace period of a shutdown, drain or withdrawal.
+    Timeout,
+    /// Only for a memory grain without `on_deactivate`.
+    Move,
+    /// Only for a memory grain without `on_deactivate`.
+    IdleOrStopped,
+}
+
+struct End<'a> {
+    history: &'a History,
+    activation: &'a Activation,
+    life: Range<Moment>,
+}
+
+/// `None` if the activation has not ended, or should have lost nothing.
+pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause> {
+    let end = End { history, activation, life: activation.began..activation.ended? };
+    let is_relay = activation.grain == Grain::Relay;
+    let cause = match activation.reason.as_deref() {
+        None if !end.has_exited() => Cause::Crash,
+        _ if end.is_deleted() => Cause::Deletion,
+        Some("discarded") => Cause::Discard,
+        Some("idle") if is_relay => Cause::IdleOrStopped,
+        Some("stopped") if is_relay && end.is_requested() => Cause::IdleOrStopped,
+        Some("moves to another member" | "its member shuts down") if is_relay => Cause::Move,
+        _ if end.is_evicted() => Cause::Eviction,
+        _ if end.has_other_writer() => Cause::OtherWriter,
+        None | Some("aborted") if end.may_time_out() => Cause::Timeout,
+        _ => return None,
+    };
+    Some(cause)
+}
+
+impl End<'_> {
+    fn own_events(&self) -> impl Iterator<Item = &Event> {
+        let period = self.life.start..self.history.moment_at(self.life.end.time + EVENT_LAG);
+        let events = self.history.events.iter().filter(move |event| period.contains(&event.at));
+        events.filter(|event| event.process == Some(self.activation.process)).map(|event| &event.value)
+    }
+
+    fn own_commits(&self) -> impl Iterator<Item = &CommitOutcome> {
+        let events = self.history.events.iter().filter(|event| event.process == Some(self.activation.process));
+        events.filter_map(|event| {
+            let Event::Commit(sent, outcome) = &event.value else { return None };
+            let is_own = sent.commit.state.as_ref()?.grain == self.activation.grain.identity();
+            (is_own && (self.life.start.time..=self.life.end.time).contains(&sent.sent_at)).then_some(outcome)
+        })
+    }
+
+    fn has_exited(&self) -> bool {
+        self.own_events().any(|event| matches!(event, Event::Note(text) if text.starts_with("exits")))
+    }
+
+    fn is_evicted(&self) -> bool {
+        self.own_events().any(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { .. })))
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.history.is_deleted_during(self.activation.grain, &self.life)
+    }
+
+    fn is_requested(&self) -> bool {
+        self.history.is_deactivation_requested(self.activation.grain, &self.life)
+    }
+
+    /// Whether a commit of another activation may have been applied after this one had loaded its state.
+    fn has_other_writer(&self) -> bool {
+        let has_conflict = self.own_commits().any(|it| *it == CommitOutcome::Rejected(StorageError::StaleWriter));
+        let mut events = self.history.events.iter().rev().filter(|event| event.at < self.life.end);
+        let is_last_foreign = events.find_map(|event| {
+            let Event::Commit(sent, outcome @ (CommitOutcome::Applied | CommitOutcome::Unacknowledged)) = &event.value
+            else {
+                return None;
+            };
+            let change = sent.commit.state.as_ref().filter(|it| it.grain == self.activation.grain.identity())?;
+            let is_write = change.old.is_some() || change.new != NewState::Nothing;
+            let is_foreign = event.process != Some(self.activation.process) || sent.sent_at < self.life.start.time;
+            let may_be_missed = event.at > self.life.start || has_conflict || *outcome == CommitOutcome::Unacknowledged;
+            is_write.then_some(is_foreign && may_be_missed)
+        });
+        is_last_foreign == Some(true)
+    }
+
+    /// No turn of the workload is slow, so that takes a failure. One of the database alone ends no activation.
+    fn may_time_out(&self) -> bool {
+        let mut kinds = self.history.faults_during(&self.life).map(|fault| fault.action.kind());
+        let is_only_database = kinds.all(|kind| matches!(kind, Some(FaultKind::Outage | FaultKind::Commit)));
+        let is_planned = self.history.may_move_grains(&self.life) || self.is_requested();
+        self.history.has_failures(&self.life) && (is_planned || !is_only_database)
+    }
+}
