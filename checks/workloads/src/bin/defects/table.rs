@@ -291,4 +291,52 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "Err(error) => return Some(Err(interrupted(error))),",
         replacement: "Err(_) if $ON => return Some(Ok(Batch { end: Some(End::default()), ..Batch::default() })), $0",
     },
+    // A grain that moves skips `on_deactivate`.
+    Defect {
+        name: "MoveSkipsHook",
+        rule: "acknowledged_change_is_lost_only_with_a_cause",
+        file: "actors/src/grain/struct_grain/host/changes.rs",
+        text: "definition.on_deactivate",
+        replacement: "$0.filter(|_| !$ON || reason != DeactivationReason::OwnershipMoved)",
+    },
+    // A rejoin resets the count of lost write-behind changes.
+    Defect {
+        name: "ForgottenLoss",
+        rule: "loss_on_a_running_member_is_counted",
+        file: "actors/src/telemetry.rs",
+        text: "metrics.lost_unsaved_states = Arc::clone(&statistics.lost_unsaved_states);",
+        replacement: "if !$ON { $0 }",
+    },
+    // A change that is undone starts its timer.
+    Defect {
+        name: "UndoneTimer",
+        rule: "timer_ticks_from_its_start_to_its_stop",
+        file: "actors/src/grain/struct_grain/host/timers.rs",
+        text: "Ok(Some(pending)) =>",
+        replacement: "Ok(Some(pending)) if $ON => pending.apply(), $0",
+    },
+    // A grain does not learn that a reader has left.
+    Defect {
+        name: "LingeringReader",
+        rule: "exactly_the_readers_are_present",
+        file: "actors/src/grain/struct_grain/host/presence.rs",
+        text: "tracker.leave().await;",
+        replacement: "if !$ON { $0 }",
+    },
+    // A follower ends with a transient error.
+    Defect {
+        name: "FollowerGivesUp",
+        rule: "follower_outlasts_all_faults",
+        file: "actors/src/request/stream/follower.rs",
+        text: "Some(Err(error)) if is_transient(&error)",
+        replacement: "$0 && !$ON",
+    },
+    // Only calls activate a singleton.
+    Defect {
+        name: "PassiveSingleton",
+        rule: "singleton_is_active_without_a_caller",
+        file: "actors/src/grain/kind.rs",
+        text: "self.singletons.insert(name.to_string());",
+        replacement: "if !$ON { $0 }",
+    },
 ];
