@@ -12,7 +12,7 @@ pub(crate) const FEATURE: Feature = Feature {
     operations: &[operation!(suspend_session), operation!(end_session).rarity(3)],
     final_operations: &[],
     rules: rules::RULES,
-    expected_counts: &["hook: finds a due call", "hook: awaits a call", "hook: follows a deletion"],
+    expected_counts: &["hook: finds a due call", "hook: awaits a call", "hook: follows an end"],
 };
 
 /// The call that `on_activate` has scheduled activates the grain again.

@@ -1,5 +1,7 @@
 //! Finds the workload's changes in the tables of durable calls.
 
+use std::time::{Duration, SystemTime};
+
 use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::Table;
@@ -19,6 +21,7 @@ pub(crate) struct StoredChange {
     /// The commit that has removed or overwritten this row.
     pub(crate) removed: Option<Moment>,
     pub(crate) table: Table,
+    pub(crate) due: SystemTime,
     /// The id by which an operator knows it.
     pub(crate) id: Bytes,
     pub(crate) target: Grain,
@@ -54,6 +57,7 @@ impl StoredChange {
             at: row.written,
             removed: row.removed,
             table,
+            due: SystemTime::UNIX_EPOCH + Duration::from_millis(call.due),
             id: call.id,
             target,
             change,

@@ -1,18 +1,20 @@
 //! The hooks of `docs/semantics/activations.md`. The rules of memory judge a skipped `on_deactivate`.
 
 use std::ops::Range;
+use std::time::SystemTime;
 
-use gristmill_testkit::internal::Action;
+use gristmill_core::transaction::keys::Table;
 
 use crate::caller::{Mode, Returned, Sent};
 use crate::change::{Grain, Hook};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::session::HookCalled;
 use crate::history::History;
+use crate::operator::{Command, is_commanded};
 use crate::recorder::Moment;
 
 pub(super) const RULES: &[Rule] =
-    rules![hooks_enclose_the_changes, deleted_grain_stays_deleted, planned_end_lets_a_hook_call];
+    rules![hooks_enclose_the_changes, ended_grain_stays_ended, planned_end_lets_a_hook_call];
 
 fn hooks_enclose_the_changes(history: &History) -> Verdict {
     let commits = history.committed().filter(|commit| commit.grain == Grain::Session);
@@ -25,24 +27,28 @@ fn hooks_enclose_the_changes(history: &History) -> Verdict {
     Ok(())
 }
 
-fn deleted_grain_stays_deleted(history: &History) -> Verdict {
+/// Its subscriptions end with it, so only a call may run `on_activate` again.
+fn ended_grain_stays_ended(history: &History) -> Verdict {
     if history.setup.singleton == Some(Grain::Session) {
         return Ok(());
     }
-    for deleted in history.deletions(Grain::Session) {
-        let Some(hook) = history.committed().find(|it| it.grain == Grain::Session && it.at > deleted) else { continue };
-        history.count("hook: follows a deletion");
+    let commits = || history.committed().filter(|commit| commit.grain == Grain::Session);
+    let deactivations = commits().filter(|it| it.change.hook == Some(Hook::OnDeactivate)).map(|it| it.at);
+    for ended in history.deletions(Grain::Session).chain(deactivations) {
+        let Some(hook) = commits().find(|commit| commit.at > ended) else { continue };
+        history.count("hook: follows an end");
         ensure!(
-            may_be_called(history, &(deleted..hook.at))
-                || history.permits("A late first commit is not detected", hook.execution.at < deleted),
-            "{:?} undoes the deletion at {deleted:?}",
+            may_be_called(history, &(ended..hook.at), hook.clock)
+                || history.permits("A late first commit is not detected", hook.execution.at < ended),
+            "{:?} revives a grain that has ended at {ended:?}",
             hook.execution
         );
     }
     Ok(())
 }
 
-fn may_be_called(history: &History, period: &Range<Moment>) -> bool {
+/// `clock` is the wall clock of the hook that ends the period.
+fn may_be_called(history: &History, period: &Range<Moment>, clock: SystemTime) -> bool {
     let is_over = |sent: &Sent| {
         if sent.mode != Mode::Keyed {
             return history.executions_of(sent.change).any(|execution| execution.at < period.start);
@@ -52,19 +58,21 @@ fn may_be_called(history: &History, period: &Range<Moment>) -> bool {
         replies.filter(|reply| reply.result.is_ok()).count() == duplicates.count()
     };
     let mut direct = history.observed::<Sent>().filter(|it| it.target == Grain::Session && it.at < period.end);
-    let mut durable = history.stored_calls.iter().filter(|it| it.target == Grain::Session && it.at < period.end);
-    direct.any(|sent| !is_over(sent))
-        || durable.any(|call| !call.is_deferred && call.removed.is_none_or(|removed| removed > period.start))
+    let durable = history.stored_calls.iter().filter(|it| it.target == Grain::Session && it.at < period.end);
+    let mut due = durable.filter(|it| match it.table {
+        Table::Schedule => {
+            it.due <= clock + history.clock_offset(period) || is_commanded(history, Command::Retry, it.change.id)
+        }
+        table => table == Table::Inbox,
+    });
+    direct.any(|sent| !is_over(sent)) || due.any(|call| call.removed.is_none_or(|removed| removed > period.start))
 }
 
-/// Several members that stop at once may fail each other's calls.
+/// If restarts overlap, a member may hand its grains over to one that stops next.
 fn planned_end_lets_a_hook_call(history: &History) -> Verdict {
     for called in history.observed::<HookCalled>() {
         let period = called.started..called.at;
-        let actions: Vec<_> = history.faults_during(&period).map(|fault| fault.action).collect();
-        let may_stop_all =
-            matches!(actions[..], [Action::RestartAll | Action::UpgradeAll | Action::RollbackAll] | [_, _, ..]);
-        if history.has_failures(&period) || may_stop_all && history.setup.members > 1 {
+        if history.has_failures(&period) || history.setup.members > 1 && history.faults_during(&period).count() > 1 {
             continue;
         }
         ensure!(called.result.is_ok(), "{called:?}");

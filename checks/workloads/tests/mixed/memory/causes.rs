@@ -62,12 +62,14 @@ impl End<'_> {
         events.filter(|event| event.process == Some(self.activation.process)).map(|event| &event.value)
     }
 
-    fn own_commits(&self) -> impl Iterator<Item = &CommitOutcome> {
+    fn own_commits(&self) -> impl Iterator<Item = (&NewState, &CommitOutcome)> {
         let events = self.history.events.iter().filter(|event| event.process == Some(self.activation.process));
         events.filter_map(|event| {
             let Event::Commit(sent, outcome) = &event.value else { return None };
-            let is_own = sent.commit.state.as_ref()?.grain == self.activation.grain.identity();
-            (is_own && (self.life.start.time..=self.life.end.time).contains(&sent.sent_at)).then_some(outcome)
+            let change = sent.commit.state.as_ref()?;
+            let is_own = change.grain == self.activation.grain.identity();
+            (is_own && (self.life.start.time..=self.life.end.time).contains(&sent.sent_at))
+                .then_some((&change.new, outcome))
         })
     }
 
@@ -79,8 +81,12 @@ impl End<'_> {
         self.own_events().any(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { .. })))
     }
 
+    /// A deletion also ends the activation if its outcome is unknown.
     fn is_deleted(&self) -> bool {
-        self.history.is_deleted_during(self.activation.grain, &self.life)
+        let grain = self.activation.grain;
+        let is_attempted = self.own_commits().last().is_some_and(|(state, _)| *state == NewState::Nothing);
+        self.history.is_deleted_during(grain, &self.life)
+            || is_attempted && self.history.is_deletion_requested(grain, self.life.end)
     }
 
     fn is_requested(&self) -> bool {
@@ -89,7 +95,7 @@ impl End<'_> {
 
     /// Whether a commit of another activation may have been applied after this one had loaded its state.
     fn has_other_writer(&self) -> bool {
-        let has_conflict = self.own_commits().any(|it| *it == CommitOutcome::Rejected(StorageError::StaleWriter));
+        let has_conflict = self.own_commits().any(|(_, it)| *it == CommitOutcome::Rejected(StorageError::StaleWriter));
         let mut events = self.history.events.iter().rev().filter(|event| event.at < self.life.end);
         let is_last_foreign = events.find_map(|event| {
             let Event::Commit(sent, outcome @ (CommitOutcome::Applied | CommitOutcome::Unacknowledged)) = &event.value
