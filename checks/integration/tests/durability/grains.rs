@@ -293,7 +293,7 @@ pub(crate) fn following(length: u64, balance: i64, entry: Entry) -> Entry {
 }
 
 pub(crate) fn view(length: u64, balance: i64, totals: &Totals, member: &str) -> View {
-    View { length, balance, saves: totals.saves.len() as u64, last_row: None, member: member.into() }
+    View { length, balance, saves: totals.saves.len() as u64, last_row: None, epoch: 0, member: member.into() }
 }
 
 fn own_client(turn: &Turn) -> AccountClient {

@@ -5,11 +5,14 @@ use std::fmt;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::diary::Mode;
 use crate::messages::{Deposit, Effect, SetAlarm, StartJob, Transfer, View};
 
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) operations: Vec<Operation>,
+    /// They have rules and ids of their own.
+    pub(crate) diary_operations: Vec<Operation>,
     /// The members that left the topology while their process was alive, and when the client noticed.
     pub(crate) evictions: BTreeMap<String, Time>,
     pub(crate) has_witness: bool,
@@ -38,6 +41,7 @@ pub(crate) enum Action {
     Unsubscribe,
     Publish { fails_at_first: bool },
     Save,
+    Write(Mode),
     Read { with_rows: bool },
     Deactivate,
 }
@@ -64,6 +68,7 @@ pub(crate) struct Names {
     pub(crate) accounts: Vec<String>,
     pub(crate) counters: Vec<String>,
     pub(crate) wallets: Vec<String>,
+    pub(crate) diaries: Vec<String>,
 }
 
 impl Operation {
@@ -88,7 +93,7 @@ impl Action {
             Self::Subscribe => Some(Effect::Subscribed),
             Self::Unsubscribe => Some(Effect::Unsubscribed),
             Self::Publish { .. } => Some(Effect::Published),
-            Self::Save | Self::Read { .. } | Self::Deactivate => None,
+            Self::Save | Self::Write(_) | Self::Read { .. } | Self::Deactivate => None,
         }
     }
 }
@@ -119,9 +124,10 @@ impl Names {
 
     pub(crate) fn of_round(round: u32) -> Self {
         let names = |kind, count| (0..count).map(|index| format!("{}{round:04}-{kind}{index}", Self::PREFIX)).collect();
-        Self { accounts: names('a', 8), counters: names('c', 8), wallets: names('w', 8) }
+        Self { accounts: names('a', 8), counters: names('c', 8), wallets: names('w', 8), diaries: names('d', 10) }
     }
 
+    /// The grains that have a journal.
     pub(crate) fn all(&self) -> impl Iterator<Item = &String> {
         self.accounts.iter().chain(&self.counters).chain(&self.wallets)
     }
@@ -136,6 +142,19 @@ impl Names {
 
     pub(crate) fn is_wallet(name: &str) -> bool {
         name.contains("-w")
+    }
+
+    pub(crate) fn is_diary(name: &str) -> bool {
+        name.contains("-d")
+    }
+
+    /// The hooks of every second diary write nothing, because their commits would hide a missing flush or fence.
+    pub(crate) fn has_writing_hooks(diary: &str) -> bool {
+        diary.ends_with(['0', '2', '4', '6', '8'])
+    }
+
+    pub(crate) fn register_of(diary: &str) -> String {
+        diary.replace("-d", "-r")
     }
 
     /// The key of the topic that all wallets of a round share.

@@ -1,5 +1,6 @@
 //! End-to-end durability test: member processes on PostgreSQL, under process and network faults. By default there are
-//! two with the witness, as the guide recommends. They run struct grains, jobs, a durable topic and trait grains.
+//! two with the witness, as the guide recommends. They run struct grains, jobs, a durable topic, trait grains,
+//! write-behind changes and hooks.
 //!
 //! ```text
 //!  workload ──calls──► members ──► proxy ──► PostgreSQL
@@ -20,8 +21,10 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+mod activations;
 mod backup;
 mod database;
+mod diary;
 mod grains;
 mod history;
 mod members;
@@ -34,6 +37,7 @@ mod service;
 mod settings;
 mod snapshot;
 mod tally;
+mod trace;
 mod wallet;
 mod workers;
 mod workload;
@@ -95,15 +99,17 @@ async fn run(settings: Settings) {
     let length = settings.duration / rounds;
     for round in 1..=rounds + MAX_EXTRA_ROUNDS {
         service::clear();
+        trace::clear();
         let names = Names::of_round(round);
         let end = Instant::now() + length;
         let is_over = || {
             let may_end = round < rounds || tally.missing_faults().is_empty();
             Instant::now() >= if may_end { end } else { end + MAX_EXTENSION }
         };
-        let [load, processes, network, crashes] = [(); 4].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
-        let (mut operations, (), (), (), backup) = tokio::join!(
+        let [load, processes, network, crashes, writes] = [(); 5].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
+        let (mut operations, diary_operations, (), (), (), backup) = tokio::join!(
             workload::run(&client, &names, settings.rate, load, is_over),
+            workload::run_diaries(&client, &names, settings.rate, writes, is_over),
             nemesis.run(&proxy, processes, is_over),
             proxy.inject(network, is_over),
             workers::crash(&database.target, &tally, crashes, is_over),
@@ -114,7 +120,12 @@ async fn run(settings: Settings) {
         if tally.requires("shared_transactions") {
             tally.add("shared_transactions", snapshot::count_shared_transactions(&database, &names).await);
         }
-        let history = History { operations, evictions: nemesis.take_evictions(), has_witness: settings.has_witness };
+        let history = History {
+            operations,
+            diary_operations,
+            evictions: nemesis.take_evictions(),
+            has_witness: settings.has_witness,
+        };
 
         let verdict = oracle::check(&history, &snapshot);
         tally.add_round(&history, &snapshot, &verdict);

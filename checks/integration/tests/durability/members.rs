@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, fmt, process};
 
-use gristmill::{Kind, OnEviction, PostgresStorage, Timing};
+use gristmill::{ClusterConfigBuilder, Kind, OnEviction, PostgresStorage, Timing};
 use gristmill_testkit::ProcessCluster;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 
-use crate::grains;
 use crate::history::Time;
 use crate::settings::Settings;
+use crate::trace::{self, Event};
 use crate::wallet::Wallet;
+use crate::{diary, grains};
 
 const URL_FILE: &str = "url";
 const LOG_FILE: &str = "members.log";
@@ -55,19 +56,23 @@ pub(crate) fn truncate_log() {
     File::create(directory().join(LOG_FILE)).unwrap();
 }
 
+/// The address of this member process.
+pub(crate) fn address() -> String {
+    env::var(MEMBER_VARIABLE).unwrap().lines().next().unwrap().into()
+}
+
 fn is_member() -> bool {
     env::var_os(MEMBER_VARIABLE).is_some()
 }
 
 async fn cluster() -> ProcessCluster {
     let settings = Settings::from_environment();
-    ProcessCluster::start(settings.members, async |mut config, _| {
+    let configure = async |mut config: ClusterConfigBuilder, _: &Path| {
         log_to_file();
         let url = fs::read_to_string(directory().join(URL_FILE)).unwrap();
         // The proxy tells the members apart by this name.
-        let role = env::var(MEMBER_VARIABLE).unwrap();
         let separator = if url.contains('?') { '&' } else { '?' };
-        let url = format!("{url}{separator}application_name={}", role.lines().next().unwrap());
+        let url = format!("{url}{separator}application_name={}", address());
         let storage = PostgresStorage::connect(&url).await.unwrap();
         if settings.has_witness {
             // As in the guide: no seeds, and the default timing.
@@ -75,9 +80,10 @@ async fn cluster() -> ProcessCluster {
         }
         // A busy machine can cause evictions that the nemesis did not plan; the member must come back by itself.
         let config = config.storage(storage).on_eviction(OnEviction::Rejoin).kind(Kind::of::<Wallet>());
-        grains::kinds().into_iter().fold(config, |config, kind| config.kind(kind))
-    })
-    .await
+        grains::kinds().into_iter().chain(diary::kinds()).fold(config, |config, kind| config.kind(kind))
+    };
+    ProcessCluster::start_with(settings.members, configure, async |cluster, _| trace::record(&cluster, Event::Status))
+        .await
 }
 
 fn log_to_file() {

@@ -175,6 +175,9 @@ pub(crate) struct View {
     /// The id of the member that ran the turn.
     #[prost(string, tag = "5")]
     pub(crate) member: String,
+    /// The activation that ran the turn. Only a diary sets it.
+    #[prost(uint64, tag = "6")]
+    pub(crate) epoch: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::history::Time;
 use crate::proxy::Proxy;
 use crate::tally::{Fault, Tally};
-use crate::{members, service};
+use crate::{members, service, trace};
 
 /// How long the cluster may take to become complete again.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -36,6 +36,9 @@ const MAX_OUTAGE: Duration = Duration::from_secs(12);
 
 /// How long a fault waits for its member to run the step of a job, until one such fault has interrupted a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a fault that loses unsaved changes waits for its member to have some.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -80,9 +83,12 @@ impl Nemesis {
                 deck.extend(self.tally.requires_fault(Fault::Outage).then_some(Fault::Outage));
                 deck.shuffle(&mut random);
             }
-            // Faults that have not occurred yet come first.
-            deck.sort_by_key(|fault| self.tally.lacks(*fault));
+            // Faults that have not occurred yet, or have had no effect, come first.
+            deck.sort_by_key(|fault| self.tally.lacks(*fault) || self.tally.lacks_loss_by(*fault));
             let fault = deck.pop().unwrap();
+            if matches!(fault, Fault::Kill | Fault::LongStall) {
+                poll(WRITE_TIMEOUT, || trace::is_writing_behind(id).then_some(())).await;
+            }
             match fault {
                 Fault::Kill => self.aim_at_step(id, Fault::KillDuringStep).await,
                 Fault::ShortStall | Fault::LongStall => self.aim_at_step(id, Fault::StallDuringStep).await,

@@ -1,8 +1,9 @@
 //! Compares the history of a round with the stored data. [`Check`] lists the guarantees; their sources are the pages
-//! on transactions, reads, jobs and topics in docs/semantics/.
+//! on state, activations, transactions, reads, jobs and topics in docs/semantics/.
 
 mod answers;
 mod calls;
+mod diaries;
 mod jobs;
 mod reads;
 mod tests;
@@ -16,7 +17,7 @@ pub(crate) enum Check {
     /// Every journal entry builds on the previous one, and the totals match the last one.
     Continuity,
     /// An answered write and each call that it sent take effect exactly once. A write with an unknown outcome takes
-    /// effect at most once, and any other write never.
+    /// effect at most once, and any other write never. [`Loss`](Self::Loss) has the exception for write-behind.
     Conservation,
     /// Calls from one sender to one receiver are handled in order, except for those that failed.
     Order,
@@ -39,7 +40,20 @@ pub(crate) enum Check {
     Delivery,
     /// All subscribers see one order, which keeps that of each publisher.
     TopicOrder,
-    /// No call, due time, attempt marker, record of a job or message of a topic remains.
+    /// An acknowledged write-behind change is lost only with a cause that the reference lists.
+    Loss,
+    /// An activation loses only its last changes: a stored turn stores all before it, and what was loaded stays stored.
+    Suffix,
+    /// `on_activate` is stored before any change of its activation runs, and no change follows `on_deactivate`.
+    HookOrder,
+    /// The state and the durable call of a hook or of a write-behind method take effect together, and once.
+    Atomicity,
+    /// `on_deactivate` is skipped only with a cause that the reference lists.
+    Deactivation,
+    /// A running process counts each activation that loses changes. It also counts each `on_deactivate` that is
+    /// skipped, or is not stored before the next activation.
+    Counted,
+    /// No call, due time, attempt marker, record of a job, message of a topic or activation of a diary remains.
     Drained,
 }
 
@@ -56,6 +70,12 @@ pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
     /// The number of stale reads that overlapping activations explain.
     pub(crate) excused_reads: usize,
+    /// The number of activations whose unsaved changes a kill has lost.
+    pub(crate) losses_by_kill: usize,
+    /// The number of activations that lost changes on a running process, which counted them.
+    pub(crate) counted_losses: usize,
+    /// Likewise for those whose `on_deactivate` failed or was skipped.
+    pub(crate) counted_hook_failures: usize,
 }
 
 pub(crate) fn check(history: &History, snapshot: &Snapshot) -> Verdict {
@@ -71,7 +91,9 @@ pub(crate) fn check(history: &History, snapshot: &Snapshot) -> Verdict {
     jobs::check(history, snapshot, &mut verdict);
     topics::check_delivery(history, snapshot, &mut verdict);
     topics::check_order(snapshot, &mut verdict);
+    diaries::check(history, snapshot, &mut verdict);
     calls::check_drained(snapshot, &mut verdict);
+    verdict.violations.sort_by_key(|violation| violation.check);
     verdict
 }
 

@@ -318,6 +318,7 @@ fn grain_of(subject: Subject, commit: &[u8]) -> Option<&str> {
         Subject::TraitGrain => {
             return Names::first_in(commit).filter(|it| Names::is_account(it) || Names::is_counter(it));
         }
+        Subject::WriteBehind => return Names::first_in(commit).filter(|it| Names::is_diary(it)),
         Subject::StructGrain => b"Cwallet\0",
         Subject::Job => b"Jwallet\0",
         Subject::Topic => b"Cgristmill/topic\0",

@@ -18,7 +18,9 @@ pub(crate) fn write(verdict: &Verdict, history: &History, snapshot: &Snapshot, f
     let violations = verdict.violations.iter().map(|it| format!("{:?} {}: {}", it.check, it.grain, it.detail));
     write_file("violations.txt", violations);
     write_file("faults.txt", faults.iter().cloned());
-    write_file("history.txt", history.operations.iter().map(|operation| format!("{operation:?}")));
+    let operations = history.operations.iter().chain(&history.diary_operations);
+    write_file("history.txt", operations.map(|operation| format!("{operation:?}")));
+    write_file("diaries.txt", snapshot.diaries.iter().map(|(name, diary)| format!("{name} {diary:?}")));
     let stored = snapshot.grains.iter().flat_map(|(name, grain)| {
         let entries = grain.journal.iter().map(move |entry| format!("{name} {entry:?}"));
         entries.chain([format!("{name} {:?}", grain.totals)])

@@ -9,7 +9,8 @@
 //! | `GRISTMILL_DURABILITY_WITNESS` | `true` | `false` uses seeds and the majority rules |
 //! | `GRISTMILL_DURABILITY_MEMBERS` | 2, or 3 with seeds | the number of members |
 //!
-//! The rate is an upper bound, because the number of scripts in flight is limited.
+//! The rate is an upper bound, because the number of scripts in flight is limited. The diaries get operations at two
+//! thirds of that rate in addition.
 //!
 //! The seed determines the sequence of operations and faults, but not their timing, so a run does not replay exactly.
 

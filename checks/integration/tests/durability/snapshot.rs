@@ -7,14 +7,18 @@ use std::time::Duration;
 use gristmill::{ClusterContext, ClusterIdentity, GrainStorage as _, Sql};
 use gristmill_support::wait::Wait;
 use prost::Message as _;
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
+use crate::activations::{self, End};
 use crate::backup::Backup;
 use crate::database::Database;
+use crate::diary::{Diary, Line, Register};
 use crate::grains::{AccountClient, InspectorClient, counter_journal, counter_row};
 use crate::history::Names;
 use crate::messages::{DeadLetter, Effect, Entry, Totals};
 use crate::service::{self, Execution};
+use crate::trace::{self, Record};
 use crate::wallet::{Wallet, WalletClient};
 
 /// Selects the inboxes (`Q`), schedules (`S`) and due times (`D`) with their attempt markers, the jobs (`J`) and the
@@ -42,6 +46,8 @@ pub(crate) struct Snapshot {
     /// The operations that each wallet has written to the user table.
     pub(crate) deposit_rows: BTreeMap<String, Vec<u64>>,
     pub(crate) executions: Vec<Execution>,
+    pub(crate) diaries: BTreeMap<String, StoredDiary>,
+    pub(crate) trace: Vec<Record>,
     /// The keys of the [`PENDING_ROWS`] that remain.
     pub(crate) pending: Vec<String>,
 }
@@ -50,6 +56,13 @@ pub(crate) struct Snapshot {
 pub(crate) struct StoredGrain {
     pub(crate) totals: Totals,
     pub(crate) journal: Vec<Entry>,
+}
+
+#[derive(Debug, Default, Clone, PartialEq)]
+pub(crate) struct StoredDiary {
+    pub(crate) lines: Vec<Line>,
+    /// The lines in its register.
+    pub(crate) received: Vec<Line>,
 }
 
 impl Snapshot {
@@ -66,8 +79,15 @@ impl Snapshot {
             pending = drain(database, INBOX_ROWS).await;
             backup.end().await;
         }
-        if pending.is_empty() {
+        let trace = trace_when_deactivated(names).await;
+        let mut diaries = read_diaries(database, names).await;
+        while pending.is_empty() {
             pending = drain(database, PENDING_ROWS).await;
+            // A call that the client has given up can still activate a diary, whose hooks then send further calls.
+            let before = std::mem::replace(&mut diaries, read_diaries(database, names).await);
+            if diaries == before {
+                break;
+            }
         }
         let mut grains = BTreeMap::new();
         let mut deposit_rows = BTreeMap::new();
@@ -81,7 +101,7 @@ impl Snapshot {
         }
         let dead_letters =
             WAIT.until_ok("the dead letters are listed", async || inspector(client).dead_letters().await).await.letters;
-        Self { grains, dead_letters, deposit_rows, executions: service::executions(), pending }
+        Self { grains, dead_letters, deposit_rows, executions: service::executions(), diaries, trace, pending }
     }
 
     /// The entries of all journals that have this effect, each with its grain.
@@ -136,6 +156,34 @@ async fn drain(database: &Database, query: &'static str) -> Vec<String> {
     }
 }
 
+/// Waits until the diaries have become idle. The oracle reports those that remain active.
+async fn trace_when_deactivated(names: &Names) -> Vec<Record> {
+    WAIT.poll(
+        async || trace::read(),
+        |trace| {
+            let mut started = activations::of(trace).into_iter().filter(|activation| activation.has_started());
+            started.all(|it| it.end != End::Pending || !names.diaries.iter().any(|name| name == it.grain))
+        },
+    )
+    .await
+}
+
+async fn read_diaries(database: &Database, names: &Names) -> BTreeMap<String, StoredDiary> {
+    let mut diaries = BTreeMap::new();
+    for name in &names.diaries {
+        let diary: Diary = read_state(database, "diary", name).await;
+        let register: Register = read_state(database, "register", &Names::register_of(name)).await;
+        diaries.insert(name.clone(), StoredDiary { lines: diary.lines, received: register.lines });
+    }
+    diaries
+}
+
+async fn read_state<G: Default + DeserializeOwned>(database: &Database, kind: &str, name: &str) -> G {
+    let grain = ClusterIdentity::new(kind, name);
+    let record = WAIT.until_ok("the state is loaded", async || database.storage.load(&grain).await).await;
+    record.map_or_else(G::default, |record| serde_json::from_slice(&record.data).unwrap())
+}
+
 /// Returns a grain's data, and its entries in the user table.
 ///
 /// Fails if the grain changes meanwhile, which a call that the client has given up can still cause.
@@ -163,8 +211,7 @@ async fn read_grain(
 /// Reads from the database, because the memory of an activation may be stale.
 async fn read_totals(database: &Database, name: &str) -> Result<Totals, gristmill::StorageError> {
     if Names::is_wallet(name) {
-        let record = database.storage.load(&ClusterIdentity::new("wallet", name)).await?;
-        return Ok(record.map_or_else(Wallet::default, |record| serde_json::from_slice(&record.data).unwrap()).totals);
+        return Ok(read_state::<Wallet>(database, "wallet", name).await.totals);
     }
     let kind = if Names::is_counter(name) { "counter" } else { "account" };
     let record = database.storage.load(&ClusterIdentity::new(kind, name)).await?;

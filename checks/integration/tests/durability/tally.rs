@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use crate::database::Database;
+use crate::diary::{Mode, Source};
 use crate::history::{Action, History, Names, Outcome, Time};
 use crate::messages::Effect;
 use crate::oracle::Verdict;
@@ -34,6 +35,15 @@ const REQUIRED_WORK: &[&str] = &[
     "steps_repeated",
     "messages_received",
     "unsubscriptions",
+    "writes_behind",
+    "writes_plain",
+    "writes_keyed",
+    "writes_sending",
+    "on_activate_stored",
+    "on_deactivate_stored",
+    "losses_by_kill",
+    "counted_losses",
+    "counted_hook_failures",
 ];
 
 const REQUIRED_FAULTS: &[Fault] = &[
@@ -51,6 +61,7 @@ const REQUIRED_FAULTS: &[Fault] = &[
     Fault::LateCommit(Subject::StructGrain),
     Fault::LateCommit(Subject::Job),
     Fault::LateCommit(Subject::Topic),
+    Fault::LateCommit(Subject::WriteBehind),
     Fault::SharedCommit,
 ];
 
@@ -92,6 +103,7 @@ pub(crate) enum Subject {
     StructGrain,
     Job,
     Topic,
+    WriteBehind,
 }
 
 #[derive(Clone)]
@@ -109,7 +121,7 @@ struct Counts {
 }
 
 impl Subject {
-    pub(crate) const ALL: [Self; 4] = [Self::TraitGrain, Self::StructGrain, Self::Job, Self::Topic];
+    pub(crate) const ALL: [Self; 5] = [Self::TraitGrain, Self::StructGrain, Self::Job, Self::Topic, Self::WriteBehind];
 }
 
 impl Tally {
@@ -144,6 +156,16 @@ impl Tally {
         !self.0.lock().unwrap().faults.contains_key(&fault)
     }
 
+    /// Whether this fault should lose unsaved changes, but has lost none in the rounds so far.
+    pub(crate) fn lacks_loss_by(&self, fault: Fault) -> bool {
+        let losses = match fault {
+            Fault::Kill => "losses_by_kill",
+            Fault::LongStall => "counted_losses",
+            _ => return false,
+        };
+        self.0.lock().unwrap().work.get(losses) == Some(&0)
+    }
+
     pub(crate) fn fault(&self, fault: Fault, detail: impl fmt::Display) {
         *self.0.lock().unwrap().faults.entry(fault).or_default() += 1;
         self.note(format!("{fault:?} {detail}"));
@@ -173,7 +195,7 @@ impl Tally {
     }
 
     pub(crate) fn add_round(&self, history: &History, snapshot: &Snapshot, verdict: &Verdict) {
-        for operation in &history.operations {
+        for operation in history.operations.iter().chain(&history.diary_operations) {
             let name = match (&operation.outcomes[0].1, &operation.action) {
                 (Outcome::Answered(_), Action::StartJob(_)) => "jobs_started",
                 (Outcome::Answered(_), Action::CancelJob { .. }) => "jobs_cancelled",
@@ -186,6 +208,10 @@ impl Tally {
                 (Outcome::Answered(_), Action::Transfer(_)) => "transfers",
                 (Outcome::Answered(_), Action::SetAlarm(request)) if request.due.is_none() => "alarms_cancelled",
                 (Outcome::Answered(_), Action::SetAlarm(_)) => "alarms_set",
+                (Outcome::Answered(_), Action::Write(Mode::Behind)) => "writes_behind",
+                (Outcome::Answered(_), Action::Write(Mode::Plain)) => "writes_plain",
+                (Outcome::Answered(_), Action::Write(Mode::Keyed)) => "writes_keyed",
+                (Outcome::Answered(_), Action::Write(Mode::Sending)) => "writes_sending",
                 (Outcome::Answered(_), Action::Save) => "saves",
                 (Outcome::Answered(_), Action::Read { .. }) => "reads",
                 (Outcome::Answered(_), Action::Deactivate) => "deactivations",
@@ -208,6 +234,13 @@ impl Tally {
                 _ => {}
             }
         }
+        for line in snapshot.diaries.values().flat_map(|diary| &diary.lines) {
+            match line.source {
+                Source::OnActivate => self.add("on_activate_stored", 1),
+                Source::OnDeactivate => self.add("on_deactivate_stored", 1),
+                Source::Change(..) => {}
+            }
+        }
         let mut executed = BTreeSet::new();
         for execution in &snapshot.executions {
             if execution.result.is_none() {
@@ -216,10 +249,13 @@ impl Tally {
                 self.add("steps_repeated", 1);
             }
         }
-        self.add("operations", history.operations.len());
+        self.add("operations", history.operations.len() + history.diary_operations.len());
         self.add("evictions_observed", history.evictions.len());
         self.add("dead_letters", snapshot.dead_letters.len());
         self.add("stale_reads_during_overlap", verdict.excused_reads);
+        self.add("losses_by_kill", verdict.losses_by_kill);
+        self.add("counted_losses", verdict.counted_losses);
+        self.add("counted_hook_failures", verdict.counted_hook_failures);
         self.add("violations", verdict.violations.len());
     }
 

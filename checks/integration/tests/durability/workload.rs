@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use self::script::{Generator, Step};
+use crate::diary::{DiaryClient, Mode};
 use crate::grains::{AccountClient, CounterClient};
 use crate::history::{Action, Names, Operation, Outcome, Time};
 use crate::messages::View;
@@ -37,19 +38,49 @@ pub(crate) async fn run(
     is_over: impl Fn() -> bool,
 ) -> Vec<Operation> {
     let mut generator = Generator::new(names, random);
+    let first = generator.subscriptions();
+    run_scripts(client, Duration::from_secs(1) / rate, first, || generator.scripts(), is_over).await
+}
+
+/// Like [`run`], for the diaries. Other scripts that wait for the database do not hold these back.
+pub(crate) async fn run_diaries(
+    client: &ClusterContext,
+    names: &Names,
+    rate: u32,
+    random: impl Rng,
+    is_over: impl Fn() -> bool,
+) -> Vec<Operation> {
+    let mut generator = Generator::new(names, random);
+    let period = Duration::from_millis(1_500) / rate;
+    run_scripts(client, period, Vec::new(), || vec![generator.diary_script()], is_over).await
+}
+
+/// Reads every grain, which detects an activation that has remained stale.
+pub(crate) async fn read_all(client: &ClusterContext, names: &Names) -> Vec<Operation> {
+    let read = |grain: &String| Step::new(0, grain, Action::Read { with_rows: true });
+    join_all(names.all().map(|grain| run_step(client, read(grain)))).await
+}
+
+async fn run_scripts(
+    client: &ClusterContext,
+    period: Duration,
+    first: Vec<Step>,
+    mut next: impl FnMut() -> Vec<Vec<Step>>,
+    is_over: impl Fn() -> bool,
+) -> Vec<Operation> {
     let mut scripts = JoinSet::new();
     let mut operations = Vec::new();
-    for step in generator.subscriptions() {
+    for step in first {
         scripts.spawn(run_script(client.clone(), vec![step]));
     }
-    let mut ticks = interval(Duration::from_secs(1) / rate);
+    let mut ticks = interval(period);
     while !is_over() {
         ticks.tick().await;
         while let Some(finished) = scripts.try_join_next() {
             operations.extend(finished.unwrap());
         }
         if scripts.len() < MAX_SCRIPTS {
-            for script in generator.scripts() {
+            for script in next() {
                 scripts.spawn(run_script(client.clone(), script));
             }
         }
@@ -57,12 +88,6 @@ pub(crate) async fn run(
     operations.extend(scripts.join_all().await.into_iter().flatten());
     operations.sort_by_key(|operation| operation.began);
     operations
-}
-
-/// Reads every grain, which detects an activation that has remained stale.
-pub(crate) async fn read_all(client: &ClusterContext, names: &Names) -> Vec<Operation> {
-    let read = |grain: &String| Step::new(0, grain, Action::Read { with_rows: true });
-    join_all(names.all().map(|grain| run_step(client, read(grain)))).await
 }
 
 async fn run_script(client: ClusterContext, steps: Vec<Step>) -> Vec<Operation> {
@@ -95,6 +120,8 @@ async fn call_until_answered(client: &ClusterContext, step: &Step) -> Outcome {
     loop {
         let outcome = if Names::is_wallet(&step.grain) {
             call_wallet(client, step).await
+        } else if Names::is_diary(&step.grain) {
+            call_diary(client, step).await
         } else {
             call(client, step).await.map_or_else(classify, Outcome::Answered)
         };
@@ -124,7 +151,7 @@ async fn call(client: &ClusterContext, step: &Step) -> Result<View, RequestError
         Action::Read { .. } if is_counter => counter.read().await,
         Action::Read { with_rows } => account.read(with_rows).await,
         Action::Deactivate => account.grain().deactivate().await.map(|()| View::default()),
-        other => unreachable!("only a wallet takes {other:?}"),
+        other => unreachable!("a trait grain does not take {other:?}"),
     }
 }
 
@@ -139,11 +166,25 @@ async fn call_wallet(client: &ClusterContext, step: &Step) -> Outcome {
         Action::Unsubscribe => wallet.unsubscribe(step.id),
         Action::Publish { fails_at_first } => wallet.publish(step.id, fails_at_first),
         Action::Save => wallet.save(step.id),
+        Action::Write(_) => unreachable!("only a diary writes behind"),
         Action::Transfer(transfer) => return outcome_of(with_options(wallet.transfer(transfer), step).await),
         Action::Read { with_rows } => return outcome_of(wallet.read(with_rows).deadline(ATTEMPT_TIMEOUT).await),
         Action::Deactivate => {
             return wallet.as_ref().deactivate().await.map_or_else(classify, |()| Outcome::Answered(View::default()));
         }
+    };
+    outcome_of(with_options(request, step).await)
+}
+
+async fn call_diary(client: &ClusterContext, step: &Step) -> Outcome {
+    let diary = DiaryClient::new(client, &step.grain);
+    let request = match &step.action {
+        Action::Write(Mode::Plain) => diary.save(step.id),
+        Action::Write(mode) => diary.write(step.id, *mode),
+        Action::Deactivate => {
+            return diary.as_ref().deactivate().await.map_or_else(classify, |()| Outcome::Answered(View::default()));
+        }
+        other => unreachable!("a diary does not take {other:?}"),
     };
     outcome_of(with_options(request, step).await)
 }

@@ -1,5 +1,6 @@
 //! Each test damages a correct round in one way, and expects exactly the checks that cover the damage.
 
+mod diaries;
 mod jobs;
 mod topics;
 
@@ -83,7 +84,7 @@ impl Round {
         let length = totals.length;
         let balance = totals.balance;
         let saves = totals.saves.len() as u64;
-        let view = View { length, balance, saves, last_row: None, member: "first".into() };
+        let view = View { length, balance, saves, last_row: None, epoch: 0, member: "first".into() };
         let began = at(10 * id);
         let outcomes = vec![(at(10 * id + 1), Outcome::Answered(view))];
         let has_key = id <= SET_ALARM;

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, RngExt as _};
 
+use crate::diary::Mode;
 use crate::history::{Action, Names, epoch_millis};
 use crate::messages::{Credit, Deposit, Reaction, SetAlarm, StartJob, Transfer};
 
@@ -65,6 +66,19 @@ impl<'a, R: Rng> Generator<'a, R> {
             self.violation(counter)
         };
         names.counters.iter().map(deposit).collect()
+    }
+
+    /// Commits are rare, so that most diaries have unsaved changes when a fault occurs.
+    pub(super) fn diary_script(&mut self) -> Vec<Step> {
+        let diary = self.names.diaries.choose(&mut self.random).unwrap();
+        let step = match self.random.random_range(0..100) {
+            0..3 => self.plain(diary, Action::Write(Mode::Plain)),
+            3..6 => self.plain(diary, Action::Write(Mode::Sending)),
+            6..9 => self.once(diary, Action::Write(Mode::Keyed)),
+            9..14 => self.plain(diary, Action::Deactivate),
+            _ => self.plain(diary, Action::Write(Mode::Behind)),
+        };
+        vec![step]
     }
 
     fn script(&mut self) -> Vec<Step> {

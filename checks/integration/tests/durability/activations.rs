@@ -1,0 +1,111 @@
+//! Reconstructs the activations of diaries from the [trace](crate::trace): what each ran, and how it ended.
+
+use std::fmt;
+
+use crate::diary::{Line, Source};
+use crate::trace::{Event, Reason, Record, Status};
+
+pub(crate) struct Activation<'a> {
+    pub(crate) grain: &'a str,
+    pub(crate) epoch: u64,
+    /// Never empty. Includes the turns that were undone.
+    pub(crate) turns: Vec<Turn>,
+    /// The status of its process at the first turn.
+    pub(crate) before: &'a Status,
+    /// A status by which its process must have counted what it lost. `None` if the process was killed too early.
+    pub(crate) after: Option<&'a Status>,
+    pub(crate) end: End,
+}
+
+pub(crate) struct Turn {
+    pub(crate) line: Line,
+    pub(crate) previous: Option<Line>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum End {
+    /// It is still active, its member has not rejoined yet, or it was stopped while it was activating.
+    Pending,
+    /// Its process was killed while it was active.
+    Killed,
+    /// Its member was evicted, fenced itself or withdrew while it was active.
+    Left,
+    /// It has ended on a member in good standing.
+    Reported(Reason),
+}
+
+/// Returns the activations in the order of their first turns.
+pub(crate) fn of(trace: &[Record]) -> Vec<Activation<'_>> {
+    let mut activations = Vec::<Activation<'_>>::new();
+    for (index, record) in trace.iter().enumerate() {
+        let Event::Turn { grain, line, previous } = &record.event else { continue };
+        let turn = Turn { line: *line, previous: *previous };
+        if let Some(known) = activations.iter_mut().rfind(|it| it.epoch == line.epoch && it.grain == grain) {
+            known.turns.push(turn);
+            continue;
+        }
+        let before = &record.status;
+        let mut activation =
+            Activation { grain, epoch: line.epoch, turns: vec![turn], before, after: None, end: End::Pending };
+        activation.find_end(&trace[index..]);
+        activations.push(activation);
+    }
+    activations
+}
+
+impl<'a> Activation<'a> {
+    pub(crate) const fn line(&self, source: Source) -> Line {
+        Line { epoch: self.epoch, source }
+    }
+
+    pub(crate) fn lines(&self) -> impl DoubleEndedIterator<Item = Line> {
+        self.turns.iter().map(|turn| turn.line)
+    }
+
+    /// Whether it has run a change, which shows that `on_activate` has succeeded.
+    pub(crate) fn has_started(&self) -> bool {
+        self.lines().any(|line| line.is_change())
+    }
+
+    /// Whether it was stopped without time to flush, or to fence a commit in flight.
+    pub(crate) const fn is_cut_off(&self) -> bool {
+        matches!(self.end, End::Killed | End::Left | End::Reported(Reason::Forced))
+    }
+
+    fn find_end(&mut self, later: &'a [Record]) {
+        let Status { address, process, member, .. } = self.before;
+        let statuses = later.iter().map(|record| &record.status);
+        // Only a kill puts another process at an address.
+        let is_killed = statuses.clone().any(|it| it.address == *address && it.process != *process);
+        let rejoined = statuses.clone().rfind(|it| it.process == *process && it.member != *member && !it.has_left);
+        let has_left = rejoined.is_some() || statuses.clone().any(|it| it.member == *member && it.has_left);
+
+        for Record { event, status } in later {
+            let is_own = status.member == *member;
+            match event {
+                Event::Ended { grain, epoch, reason }
+                    if grain == self.grain && *epoch == self.epoch && is_own && !status.has_left =>
+                {
+                    self.end = End::Reported(*reason);
+                    self.after = Some(status);
+                    return;
+                }
+                // The grain has moved, and a stalled member may end its activation before it learns why.
+                Event::Turn { grain, .. } if grain == self.grain && !is_own && has_left => break,
+                _ => {}
+            }
+        }
+        if rejoined.is_some() {
+            self.end = End::Left;
+            self.after = rejoined;
+        } else if is_killed {
+            self.end = End::Killed;
+        }
+    }
+}
+
+impl fmt::Display for Activation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "activation {} of pid {}, end: {:?}", self.epoch, self.before.process, self.end)
+    }
+}

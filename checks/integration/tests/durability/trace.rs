@@ -1,0 +1,133 @@
+//! The members' record of the turns and activations of diaries. It is one file, which outlives a killed member and
+//! orders the records of all processes without a clock.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process;
+use std::sync::{Mutex, Once};
+use std::time::Duration;
+
+use gristmill::{ClusterContext, ClusterEvent, DeactivationReason, EventStream, MemberId, Unhealthy};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::diary::Line;
+use crate::members;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The records of about a tenth of a second.
+const LATEST_RECORDS: usize = 4;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) event: Event,
+    /// Read after the event.
+    pub(crate) status: Status,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Event {
+    /// A hook or a change runs, on a state that ends with the line `previous`.
+    Turn { grain: String, line: Line, previous: Option<Line> },
+    /// The activation has ended. A member that is fenced may not report that.
+    Ended { grain: String, epoch: u64, reason: Reason },
+    /// The process has started, or its status has changed.
+    Status,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Reason {
+    Forced,
+    Discarded,
+    Other,
+}
+
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Status {
+    pub(crate) address: String,
+    pub(crate) process: u32,
+    pub(crate) member: String,
+    /// The member was evicted, has fenced itself or has withdrawn. The process will rejoin under another id.
+    pub(crate) has_left: bool,
+    pub(crate) lost_unsaved_states: u64,
+    pub(crate) failed_deactivations: u64,
+}
+
+/// The first record also starts to observe the member, so the end of a recorded activation cannot be missed.
+pub(crate) fn record(cluster: &ClusterContext, event: Event) {
+    static OBSERVER: Once = Once::new();
+    OBSERVER.call_once(|| {
+        tokio::spawn(observe(cluster.clone(), cluster.events()));
+    });
+
+    // Keeps the statuses of a process in order.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _writing = WRITING.lock().unwrap();
+    let line = format!("\n{}", serde_json::to_string(&Record { event, status: status(cluster) }).unwrap());
+    File::options().create(true).append(true).open(path()).unwrap().write_all(line.as_bytes()).unwrap();
+}
+
+/// Skips a line that is incomplete because its member is still writing it, or was killed.
+pub(crate) fn read() -> Vec<Record> {
+    fs::read_to_string(path()).unwrap().lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+/// Whether one of the latest records is a write-behind change on this member, which a fault would probably lose.
+pub(crate) fn is_writing_behind(member: MemberId) -> bool {
+    let text = fs::read_to_string(path()).unwrap();
+    let mut latest = text.lines().rev().take(LATEST_RECORDS).filter_map(|line| serde_json::from_str(line).ok());
+    latest.any(|Record { event, status }| {
+        status.member == member.to_string() && matches!(event, Event::Turn { line, .. } if line.is_behind())
+    })
+}
+
+pub(crate) fn clear() {
+    File::create(path()).unwrap();
+}
+
+async fn observe(cluster: ClusterContext, mut events: EventStream) {
+    let mut recorded = None;
+    loop {
+        match timeout(POLL_INTERVAL, events.next()).await {
+            Ok(Some(ClusterEvent::ActivationTerminated { identity, member, epoch, reason, .. }))
+                if identity.kind == "diary" && member == cluster.id() =>
+            {
+                let reason = match reason {
+                    DeactivationReason::Unresponsive => Reason::Forced,
+                    DeactivationReason::Discarded => Reason::Discarded,
+                    _ => Reason::Other,
+                };
+                record(&cluster, Event::Ended { grain: identity.identity.clone(), epoch: epoch.get(), reason });
+            }
+            Ok(Some(ClusterEvent::Missed(count))) => panic!("the trace has missed {count} events"),
+            Ok(None) => return,
+            _ => {}
+        }
+        let current = Some(status(&cluster));
+        if current != recorded {
+            record(&cluster, Event::Status);
+            recorded = current;
+        }
+    }
+}
+
+fn status(cluster: &ClusterContext) -> Status {
+    // In this order, a concurrent rejoin cannot make the old member look healthy.
+    let has_left = !matches!(cluster.health(), Ok(()) | Err(Unhealthy::Isolated(_)));
+    let member = cluster.id().to_string();
+    let metrics = cluster.metrics().unwrap();
+    Status {
+        address: members::address(),
+        process: process::id(),
+        member,
+        has_left,
+        lost_unsaved_states: metrics.lost_unsaved_states,
+        failed_deactivations: metrics.failed_deactivations,
+    }
+}
+
+fn path() -> PathBuf {
+    members::directory().join("trace.log")
+}
