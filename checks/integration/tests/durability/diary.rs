@@ -9,8 +9,8 @@ use crate::history::Names;
 use crate::messages::View;
 use crate::trace::{self, Event};
 
-/// Most diaries have unsaved changes at any time, and yet an activation flushes several times.
-const WRITE_BEHIND_DELAY: Duration = Duration::from_secs(1);
+/// Most diaries have unsaved changes at any time, and yet many activations last until a flush is due.
+const WRITE_BEHIND_DELAY: Duration = Duration::from_secs(2);
 
 /// A diary becomes idle now and then.
 const IDLE_AFTER: Duration = Duration::from_secs(1);

@@ -37,7 +37,7 @@ const MAX_OUTAGE: Duration = Duration::from_secs(12);
 /// How long a fault waits for its member to run the step of a job, until one such fault has interrupted a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a fault that loses unsaved changes waits for its member to have some.
+/// How long a fault waits for any member to write behind, until one such fault has hit unsaved changes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -72,9 +72,9 @@ impl Nemesis {
         loop {
             self.wait_until_complete().await;
             sleep(SETTLING_TIME + Duration::from_millis(random.random_range(0..500))).await;
-            let member = random.random_range(0..self.addresses.len());
+            let mut member = random.random_range(0..self.addresses.len());
             let duration = Duration::from_millis(random.random_range(50..1_200));
-            let id = self.wait_until_complete().await[member];
+            let ids = self.wait_until_complete().await;
             if is_over() {
                 return;
             }
@@ -86,13 +86,26 @@ impl Nemesis {
             // Faults that have not occurred yet, or have had no effect, come first.
             deck.sort_by_key(|fault| self.tally.lacks(*fault) || self.tally.lacks_loss_by(*fault));
             let fault = deck.pop().unwrap();
-            if matches!(fault, Fault::Kill | Fault::LongStall) {
-                poll(WRITE_TIMEOUT, || trace::is_writing_behind(id).then_some(())).await;
+            let losing = match fault {
+                Fault::Kill => Some(Fault::KillWhileUnsaved),
+                Fault::LongStall => Some(Fault::StallWhileUnsaved),
+                _ => None,
+            };
+            if losing.is_some_and(|it| self.tally.lacks(it)) || self.tally.lacks_loss_by(fault) {
+                // A member that has just joined may have no grains yet.
+                let writer = || (member..ids.len()).chain(0..member).find(|it| trace::is_writing_behind(ids[*it]));
+                member = poll(WRITE_TIMEOUT, writer).await.unwrap_or(member);
             }
+            let id = ids[member];
             match fault {
                 Fault::Kill => self.aim_at_step(id, Fault::KillDuringStep).await,
                 Fault::ShortStall | Fault::LongStall => self.aim_at_step(id, Fault::StallDuringStep).await,
                 _ => {}
+            }
+            if let Some(losing) = losing
+                && trace::is_writing_behind(id)
+            {
+                self.tally.fault(losing, format!("member {id}"));
             }
             self.tally.fault(fault, format!("member {id} at {}", self.addresses[member]));
             if fault == Fault::Kill {

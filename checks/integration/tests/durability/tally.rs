@@ -78,6 +78,9 @@ pub(crate) enum Fault {
     /// A kill of a member that runs the step of a job.
     KillDuringStep,
     StallDuringStep,
+    /// A kill of a member that has just written behind.
+    KillWhileUnsaved,
+    StallWhileUnsaved,
     /// One member alone loses the database.
     Outage,
     CutAll,
@@ -221,7 +224,8 @@ impl Tally {
                 (Outcome::Unknown(_) | Outcome::Unexpected(_), _) => "unknown_outcomes",
             };
             self.add(name, 1);
-            self.add("duplicates", operation.outcomes.len() - 1);
+            let duplicates = if Names::is_diary(&operation.grain) { "writes_duplicated" } else { "duplicates" };
+            self.add(duplicates, operation.outcomes.len() - 1);
         }
         for entry in snapshot.grains.values().flat_map(|grain| &grain.journal) {
             match entry.effect() {

@@ -72,10 +72,10 @@ impl<'a, R: Rng> Generator<'a, R> {
     pub(super) fn diary_script(&mut self) -> Vec<Step> {
         let diary = self.names.diaries.choose(&mut self.random).unwrap();
         let step = match self.random.random_range(0..100) {
-            0..3 => self.plain(diary, Action::Write(Mode::Plain)),
-            3..6 => self.plain(diary, Action::Write(Mode::Sending)),
-            6..9 => self.once(diary, Action::Write(Mode::Keyed)),
-            9..14 => self.plain(diary, Action::Deactivate),
+            0..4 => self.plain(diary, Action::Write(Mode::Plain)),
+            4..8 => self.plain(diary, Action::Write(Mode::Sending)),
+            8..10 => self.once(diary, Action::Write(Mode::Keyed)),
+            10..13 => self.plain(diary, Action::Deactivate),
             _ => self.plain(diary, Action::Write(Mode::Behind)),
         };
         vec![step]
