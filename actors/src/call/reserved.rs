@@ -40,7 +40,7 @@ pub(crate) const DEFERRED: &str = gristmill_core::transaction::subscription::DEF
 pub(crate) const WAKE: &str = "+wake";
 /// Gives a turn to durable calls that have already been read.
 pub(crate) const TICKET: &str = "+next";
-/// Runs a postponed `on_activate` for a read. It never leaves the node.
+/// Runs a postponed `on_activate` for a read, or for a singleton that its owner does not declare.
 pub(crate) const START: &str = "+start";
 /// Deletes the grain.
 pub(crate) const DELETE: &str = "+delete";

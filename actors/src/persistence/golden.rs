@@ -98,6 +98,14 @@ fn stored_call_encoding_never_changes() {
 }
 
 #[test]
+fn successor_encoding_never_changes() {
+    let next = StoredCall { due: 5, ..StoredCall::default() };
+    let successor = gristmill_core::transaction::Successor { since: 300, call: Some(next) };
+    let call = StoredCall { successor: Some(Box::new(successor)), ..StoredCall::default() };
+    assert_eq!(call.encode_to_vec(), b"\xf2\x01\x07\x08\xac\x02\x12\x02\x38\x05");
+}
+
+#[test]
 fn fields_of_format_3_never_change() {
     let call = StoredCall {
         sender: Some(("lot", "vase").into()),

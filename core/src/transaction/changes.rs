@@ -156,7 +156,7 @@ impl Entry {
     #[must_use]
     pub fn discard(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let mut changes = Changes::default();
-        changes.remove(self);
+        changes.finish(self);
         if let Some(message) = DeferredMessage::of(&self.call) {
             let grain = self.call.target();
             changes
@@ -264,6 +264,17 @@ impl Changes {
         }
     }
 
+    /// Removes a call for good, and schedules its successor. A series decides itself when its successor begins.
+    pub(super) fn finish(&mut self, entry: &Entry) {
+        self.remove(entry);
+        if let Some(next) = entry.call.successor.as_ref().and_then(|successor| successor.call.as_ref())
+            && entry.is_scheduled()
+            && !entry.call.is_series()
+        {
+            self.schedule(entry.key.clone(), Stored::Read(None), next.clone());
+        }
+    }
+
     /// Replaces a call, keeping its position, and returns it as it will be stored.
     pub(super) fn rewrite(&mut self, entry: &Entry, mut call: StoredCall) -> Entry {
         self.remove(entry);
@@ -334,6 +345,12 @@ impl ScheduleChange {
     pub(super) fn ends_series(&self, replaced: Option<&StoredCall>) -> bool {
         let is_series = self.new.as_ref().is_some_and(StoredCall::is_series);
         self.stored == Stored::Unknown && replaced.is_some_and(StoredCall::is_series) && !is_series
+    }
+
+    /// Rewrites the stored call instead of replacing it. The commit then fails if that call is gone.
+    pub(super) fn keep(&mut self, call: StoredCall) {
+        self.stored = Stored::Taken(call.next);
+        self.new = Some(StoredCall { next: another_time(call.next), ..call });
     }
 
     fn write(&self, key: &Bytes, rows: &mut BTreeMap<Bytes, RowChange>) {

@@ -2,6 +2,7 @@
 
 mod committing;
 mod flushing;
+mod hooks;
 mod reads;
 mod recovering;
 mod turns;

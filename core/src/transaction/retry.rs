@@ -51,8 +51,8 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
 
 /// Replaces a call by its fallback, or else by a dead letter.
 pub(super) fn reject(changes: &mut Changes, entry: &Entry, error: String, now: u64) -> CallEvent {
-    changes.remove(entry);
-    let mut call = entry.call.clone();
+    changes.finish(entry);
+    let mut call = StoredCall { successor: None, ..entry.call.clone() };
     if let Some(message) = DeferredMessage::of(&call) {
         pass_message(changes, &call, &message, now);
         call = message.handler_call(call);

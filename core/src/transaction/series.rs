@@ -13,6 +13,7 @@ mod start;
 #[cfg(test)]
 mod tests;
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
@@ -29,7 +30,7 @@ use super::batch::turn::Outgoing;
 use super::changes::Entry;
 use super::stored::commit::Rows;
 pub use super::stored::format::SERIES;
-use super::stored::format::{StoredCall, encoded};
+use super::stored::format::{StoredCall, Successor, encoded};
 use super::stored::keys::{self, Table};
 use crate::work::recurrence::{Calendar, RecurrenceError, Timetable};
 
@@ -59,6 +60,11 @@ impl Series {
     #[must_use]
     pub fn last_run(&self) -> Option<&Bytes> {
         self.last_run.as_ref().map(|run| &run.id)
+    }
+
+    /// The nominal time of the first run that has not been sent.
+    pub(crate) const fn next_run(&self) -> u64 {
+        self.timetable.next()
     }
 
     /// The rule, for operators. `stored` is the call that stores the series.
@@ -99,14 +105,16 @@ impl Series {
         let grain = stored.target();
         if is_resent(stored) {
             let is_replaced = !rows.is_empty();
-            return Ok(if is_replaced { Vec::new() } else { vec![self.schedule(&grain, now)] });
+            return Ok(if is_replaced { Vec::new() } else { vec![self.schedule(&grain, now, None)] });
         }
+        let successor = stored.successor.as_deref();
         if self.has_pending_run(rows) {
             let sent = self.last_run.as_ref().map_or(0, |run| run.sent);
-            return Ok(vec![self.schedule(&grain, self.timetable.next_check(sent, now))]);
+            return Ok(vec![self.schedule(&grain, self.timetable.next_check(sent, now), successor)]);
         }
 
-        let due = self.timetable.take_run(now, calendar)?;
+        let until = successor.map_or(now, |successor| successor.since.min(now));
+        let due = self.timetable.take_run(until, calendar)?;
         let run = StoredCall { sent: now, ..run::copy_for(&self.call, due) };
         self.last_run = Some(SentRun::new(&run));
         let run = if run.is_for(&grain) {
@@ -114,7 +122,20 @@ impl Series {
         } else {
             Outgoing::Send(run)
         };
-        Ok(vec![run, self.schedule(&grain, now)])
+        let next = match successor.filter(|successor| self.next_run() > successor.since) {
+            None => self.schedule(&grain, now, successor),
+            Some(Successor { call: None, .. }) => return Ok(vec![run]),
+            Some(Successor { call: Some(call), .. }) => self.hand_over(call, due, now, calendar)?,
+        };
+        Ok(vec![run, next])
+    }
+
+    /// Schedules the successor of a series whose last run was `due`.
+    fn hand_over(self, call: &StoredCall, due: u64, now: u64, calendar: Calendar) -> Result<Outgoing, RecurrenceError> {
+        let Some(mut series) = Self::of(call) else { return Ok(Outgoing::Schedule(self.label(), call.clone())) };
+        series.timetable.follow_run(due, calendar)?;
+        series.last_run = self.last_run;
+        Ok(series.schedule(&call.target(), now, None))
     }
 
     fn has_pending_run(&self, rows: Rows) -> bool {
@@ -123,12 +144,13 @@ impl Series {
     }
 
     /// Schedules the series for its next run, but not before `earliest`.
-    fn schedule(&self, grain: &ClusterIdentity, earliest: u64) -> Outgoing {
+    fn schedule(&self, grain: &ClusterIdentity, earliest: u64, successor: Option<&Successor>) -> Outgoing {
         let stored = StoredCall {
             id: self.call.id.clone(),
             sent: self.call.sent,
             due: self.timetable.next().max(earliest),
             sender: Some(grain.clone()),
+            successor: successor.cloned().map(Box::new),
             ..StoredCall::new(grain, SERIES, encoded(self), 0)
         };
         Outgoing::Schedule(self.label(), stored)

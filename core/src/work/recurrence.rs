@@ -61,6 +61,12 @@ impl Timetable {
         }
     }
 
+    /// Skips a run that is too close to the last one of the replaced rule, which was `due`.
+    pub(crate) fn follow_run(&mut self, due: u64, calendar: Calendar) -> Result<(), RecurrenceError> {
+        self.next = self.next.max(self.run_after(due, calendar)?);
+        Ok(())
+    }
+
     /// Returns the nominal time of the run to send now, and moves past it.
     pub(crate) fn take_run(&mut self, now: u64, calendar: Calendar) -> Result<u64, RecurrenceError> {
         let due = if self.rule.catches_up { self.next } else { self.last_due(now.min(NEVER - 1), calendar)? };

@@ -27,6 +27,10 @@ impl Cell {
         if !self.may_resume(message).await {
             return Ok(InternalStep::Done);
         }
+        if driver.is_start_postponed() && driver.is_awaited(&published, state) {
+            Box::pin(self.start_before(driver, message)).await;
+            return Ok(InternalStep::Done);
+        }
         let source = if published.entry.is_durable { Source::Topic } else { Source::LiveTopic };
         Ok(match driver.begin_published(published, state) {
             Ok(call) => InternalStep::Call(Box::new(call), source),

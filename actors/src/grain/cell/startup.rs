@@ -5,22 +5,16 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::Cell;
-use crate::call::reserved::START;
-use crate::call::{Envelope, KEYED, TICKET};
+use crate::call::Envelope;
 use crate::grain::{ACTIVATING, ACTIVE};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
 impl Cell {
-    /// Waits until a grain that [was not ready](Driver::is_ready) is. Returns `false` if the message was put back.
+    /// Waits until a grain that [was not ready](Driver::is_ready) is. Returns `false` if the message must not run now.
     #[inline(never)]
     pub(super) fn prepare_turn<'a>(&'a self, driver: &'a Arc<Driver>, message: &'a Envelope) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            if needs_hooks(driver, message) && driver.take_postponed_start() {
-                self.requeue_first(message);
-                self.start(driver).await;
-                return false;
-            }
             if !driver.is_settled() {
                 // The wait may outlast an outage. In the queue, the message expires without having run.
                 self.requeue_first(message);
@@ -28,6 +22,15 @@ impl Cell {
                 return false;
             }
             driver.recovery().resume();
+            if driver.is_start_postponed() {
+                let checked =
+                    self.run("check for work", None, &mut self.running(), || driver.needs_hooks(message)).await;
+                let Some(needs_hooks) = checked.unwrap_or(Some(true)) else { return false };
+                if needs_hooks {
+                    self.start_before(driver, message).await;
+                    return false;
+                }
+            }
             self.may_resume(message).await
         })
     }
@@ -43,8 +46,10 @@ impl Cell {
         }
     }
 
-    /// After a failure, the queued messages go to the next activation.
-    async fn start(&self, driver: &Arc<Driver>) {
+    /// Puts a message back, and runs `on_activate`. After a failure, the queued messages go to the next activation.
+    pub(super) async fn start_before(&self, driver: &Arc<Driver>, message: &Envelope) {
+        driver.require_start();
+        self.requeue_first(message);
         self.context.change_phase(ACTIVE, ACTIVATING);
         // The state is in the driver, so the new value is no different from the one that the task has.
         if !matches!(self.make_grain().await, Ok(Ok(_))) {
@@ -52,14 +57,4 @@ impl Cell {
         }
         self.context.change_phase(ACTIVATING, ACTIVE);
     }
-}
-
-/// Whether the message leads to a method of a grain that has no stored data.
-fn needs_hooks(driver: &Driver, message: &Envelope) -> bool {
-    if let Some(job) = message.origin.metadata.calling_job()
-        && driver.deletion_hooks().is_some_and(|jobs| !jobs.admits_call(job))
-    {
-        return false;
-    }
-    !message.is_reserved() || [KEYED, TICKET, START].contains(&&*message.message)
 }

@@ -16,6 +16,7 @@ use smol_str::SmolStr;
 use tokio::time::timeout;
 
 use super::Driver;
+use super::startup::Startup;
 use super::subscriptions::SubscriptionCache;
 use super::turns::OpenTurn;
 use crate::call::metadata::Values;
@@ -118,8 +119,11 @@ impl Driver {
         }
         let mut inner = self.lock();
         let trace = published.entry.trace.as_str().into();
+        let is_postponed = inner.startup == Startup::Postponed;
         let turn = inner.turn.get_or_insert_default();
         let admission = match published.live {
+            // The read of the subscription may end at any moment, and no handler can run before the hook.
+            Some(_) if is_postponed && !cache.is_unsubscribed(&published.topic.identity) => Ok(Admission::Early),
             Some(_) => Ok(cache.admit(published, &self.grain)),
             None => published.admit(&self.grain, state, wall_clock(), &mut turn.transaction),
         };

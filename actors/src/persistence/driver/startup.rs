@@ -1,9 +1,20 @@
-//! Whether a struct grain has postponed its hooks until its first call.
+//! Whether a struct grain has postponed its hooks, and which messages end that.
 //!
-//! A late message of the library, such as that of a topic, also activates a grain that was deleted. Hooks that ran then
-//! could create it again.
+//! A late message of the library, such as that of a topic, also activates a grain that was deleted or deactivated.
+//! Hooks that ran then could undo its end, so they wait for a message that leads to a method.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use gristmill_core::topic::log::{Published, SubscriberState};
+use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::subscription::DeferredMessage;
+use gristmill_core::transaction::{Due, Entry};
 
 use super::Driver;
+use crate::call::reserved::{DEFERRED, JOB, START};
+use crate::call::{Envelope, KEYED, TICKET, WAKE};
+use crate::runtime::clock::wall_clock;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains postpone their hooks"))]
@@ -15,12 +26,63 @@ pub(super) enum Startup {
 }
 
 impl Driver {
-    /// Returns `true` if the hooks were postponed, so that the caller has to run `on_activate` now.
-    pub(crate) fn take_postponed_start(&self) -> bool {
+    pub(crate) fn is_start_postponed(&self) -> bool {
+        self.may_delay_turn.load(Ordering::Acquire) && self.lock().startup == Startup::Postponed
+    }
+
+    /// Whether the postponed hooks must run before a message. `None` for a wake that is to be ignored, because this is
+    /// not known yet. The sweeper repeats it. For a message of a topic, see [`is_awaited`](Self::is_awaited).
+    pub(crate) async fn needs_hooks(self: &Arc<Self>, message: &Envelope) -> Option<bool> {
+        if let Some(job) = message.origin.metadata.calling_job()
+            && self.deletion_hooks().is_some_and(|jobs| !jobs.admits_call(job))
+        {
+            return Some(false);
+        }
+        Some(match &*message.message {
+            KEYED | START => true,
+            JOB => self.lock().machine.has_record(),
+            TICKET => self.has_call_to_run().await,
+            WAKE => self.has_due_call(message.data.decode().unwrap_or_default()).await?,
+            _ => !message.is_reserved(),
+        })
+    }
+
+    /// Whether the grain is subscribed to the topic of a message, and has not handled that yet.
+    pub(crate) fn is_awaited(&self, published: &Published, state: SubscriberState) -> bool {
+        if published.live.is_some() {
+            return self.subscriptions().is_subscribed(&published.topic.identity);
+        }
+        state.position.is_some_and(|position| position < published.entry.number)
+    }
+
+    /// A topic may defer a message after the subscription has ended.
+    async fn has_call_to_run(self: &Arc<Self>) -> bool {
+        let next = self.lock().machine.next_call().map(DeferredMessage::of);
+        let Some(Some(message)) = next else { return next.is_some() };
+        matches!(self.position_in(&message.topic).await, Ok(Some(position)) if position < message.number)
+    }
+
+    /// A scheduled call to another grain gets no ticket, so its wake has to start the grain.
+    async fn has_due_call(&self, wake: Due) -> Option<bool> {
+        if wake.calls.is_empty() {
+            return Some(false);
+        }
+        // If the sweeper's clock is ahead, the hook would replace a call that is not due yet.
+        let now = wall_clock();
+        let due = wake.calls.iter().filter(|call| call.time <= now);
+        let ranges: Vec<_> = due.map(|call| keys::only(Table::Schedule.key(&self.grain, &[&call.id]))).collect();
+        if ranges.is_empty() {
+            return None;
+        }
+        let rows = self.storage.first_rows_of_each(ranges, 1).await.ok()?;
+        Some(Entry::all(rows).any(|entry| entry.call.next <= now && entry.call.method != DEFERRED))
+    }
+
+    /// Ends the postponement. The caller has to run `on_activate` now.
+    pub(crate) fn require_start(&self) {
         let mut inner = self.lock();
-        let before = std::mem::replace(&mut inner.startup, Startup::Required);
+        inner.startup = Startup::Required;
         self.update_mirrors(&inner);
-        before == Startup::Postponed
     }
 }
 
@@ -44,6 +106,6 @@ impl Driver {
             return;
         }
         drop(inner);
-        self.enqueue_hint(crate::call::Envelope::start());
+        self.enqueue_hint(Envelope::start());
     }
 }

@@ -70,6 +70,14 @@ impl SubscriptionCache {
         self.forget_highest(topic);
     }
 
+    pub(super) fn is_subscribed(&self, topic: &str) -> bool {
+        matches!(lock(&self.0).topics.get(topic), Some(Status::Subscribed(_)))
+    }
+
+    pub(super) fn is_unsubscribed(&self, topic: &str) -> bool {
+        lock(&self.0).topics.get(topic) == Some(&Status::Unsubscribed)
+    }
+
     pub(super) fn highest(&self, topic: &str) -> Option<u64> {
         lock(&self.0).highest.get(topic).copied()
     }

@@ -7,6 +7,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use gristmill_core::Member;
 use gristmill_core::singleton::SingletonBackoff;
@@ -15,7 +16,10 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::pid_cache::request_activation;
+use crate::call::reserved::START;
 use crate::node::Node;
+use crate::node::context::ClusterContext;
+use crate::request::GrainRef;
 use crate::runtime::environment::random;
 
 /// How often the request is repeated for an active grain, because the announcement of its end may be lost.
@@ -54,16 +58,28 @@ impl Singleton<'_> {
         let Some(owner) = owner else { return pending().await };
         let clock = self.node.clock;
         let mut backoff = self.backoff(owner);
+        let mut started = None;
         while !self.node.is_stopping() {
-            if let Err(failure) = request_activation(self.node, owner, &self.grain).await {
-                sleep(backoff.after_failure(clock.now(), &failure, random())).await;
-                continue;
+            match request_activation(self.node, owner, &self.grain).await {
+                Ok(location) if owner.id == self.node.me.id || started == Some(location) => {}
+                Ok(location) => started = self.start().await.then_some(location),
+                Err(failure) => {
+                    sleep(backoff.after_failure(clock.now(), &failure, random())).await;
+                    continue;
+                }
             }
             backoff.found_active(clock.now());
             if timeout(CHECK_INTERVAL, self.ended.notified()).await.is_ok() {
                 sleep(backoff.after_end(clock.now(), random())).await;
             }
         }
+    }
+
+    /// An owner that does not declare the singleton postpones its hooks. Returns whether the request was sent.
+    async fn start(&self) -> bool {
+        let cluster = ClusterContext::new(Arc::clone(self.node));
+        let grain = GrainRef::for_one_call(cluster, ClusterIdentity::clone(&self.grain));
+        grain.notify_encoded(START, Bytes::new()).await.is_ok()
     }
 
     fn backoff(&self, owner: &Member) -> SingletonBackoff {

@@ -1,6 +1,8 @@
 //! `on_activate` and `on_deactivate` of struct grains.
 
 mod deletion;
+mod due_work;
+mod ended;
 
 use std::sync::{Arc, Mutex};
 

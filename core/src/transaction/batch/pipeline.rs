@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::deletion::Deletion;
 use super::idempotency::IdempotencyKey;
 use super::row_cache::{CacheSlot, RowCache};
+use super::turn::HookTurn;
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::recovery::Receipt;
@@ -62,6 +63,8 @@ pub(crate) struct Batch<W, S> {
     /// The grain needs a record even if it has saved no state.
     pub(crate) needs_record: bool,
     pub(crate) deletion: Option<Box<Deletion>>,
+    /// Such a turn shares its batch with no other.
+    pub(crate) hook: Option<HookTurn>,
     /// The batch has changes on which the replies of later turns depend.
     pub(crate) has_turn: bool,
     /// The snapshot from which its first turn started.
@@ -247,6 +250,7 @@ impl<W, S> Batch<W, S> {
             statements: Vec::new(),
             needs_record: false,
             deletion: None,
+            hook: None,
             has_turn: false,
             base: None,
             result: None,

@@ -39,6 +39,7 @@ pub struct Transaction<S> {
     pub(crate) events: Vec<CallEvent>,
     /// The index entries of the stored state, if the turn deletes its grain.
     pub(crate) deletes: Option<Vec<Bytes>>,
+    pub(crate) hook: Option<HookTurn>,
     /// The memory of the grain may have changed.
     pub(crate) is_dirty: bool,
     /// The number of statements and changes of collections.
@@ -46,6 +47,22 @@ pub struct Transaction<S> {
     bytes: usize,
     /// The [`StoredCall::job_depth`] of its calls.
     job_depth: u32,
+}
+
+/// A turn that no message has caused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hook {
+    /// `on_activate`.
+    Activation,
+    /// `on_deactivate`.
+    Deactivation,
+}
+
+/// The turn of a hook that has changed the schedule.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HookTurn {
+    pub(crate) hook: Hook,
+    pub(crate) ended: u64,
 }
 
 /// An operation of a turn on a durable call.
@@ -88,6 +105,7 @@ impl<S> Default for Transaction<S> {
             timetables: BTreeMap::new(),
             events: Vec::new(),
             deletes: None,
+            hook: None,
             is_dirty: false,
             changes: 0,
             bytes: 0,
@@ -162,6 +180,12 @@ impl<S> Transaction<S> {
     /// Records how many jobs have led to this turn. Call it before the turn sends anything.
     pub const fn set_job_depth(&mut self, depth: u32) {
         self.job_depth = depth;
+    }
+
+    /// Records that the turn is a hook, which spares the scheduled calls that are due. Call it after the hook's code.
+    pub fn end_hook(&mut self, hook: Hook, now: u64) {
+        let changes_schedule = self.calls.iter().any(|call| !matches!(call, Outgoing::Send(_)));
+        self.hook = changes_schedule.then_some(HookTurn { hook, ended: now });
     }
 
     /// Sends another call if the one at this position is rejected.

@@ -159,8 +159,8 @@ impl Schedule {
                 let (own, others): (Vec<_>, _) = page.into_iter().partition(|entry| entry.call.is_for(grain));
                 for entry in others {
                     let changes = &mut self.reader.batch(pipeline).changes;
-                    changes.remove(&entry);
-                    changes.send(&StoredCall { sequence: None, ..entry.call });
+                    changes.finish(&entry);
+                    changes.send(&StoredCall { sequence: None, successor: None, ..entry.call });
                 }
                 match self.reader.admit(own, member, environment, pipeline) {
                     Some(rest) => self.backlog.extend(rest.into_iter().map(Position::from)),
@@ -193,6 +193,13 @@ impl Schedule {
         if let ScheduleStep::Reading(positions) = &mut self.step {
             positions.clear();
         }
+    }
+
+    /// Forgets what was read, and lists it again.
+    pub(crate) fn start_over<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+        let is_reading = matches!(self.step, ScheduleStep::Reading(_));
+        self.is_woken |= is_reading || self.reader.has_next() || !self.backlog.is_empty();
+        self.abandon(pipeline);
     }
 
     /// Takes the next page from the backlog, and returns the ranges of its rows.

@@ -46,7 +46,8 @@ impl Listed {
     #[must_use]
     pub fn new(entry @ Entry { key, call, .. }: &Entry) -> Self {
         // Another member may compare the digest, so it covers only the fields that version 0.1.2 knows.
-        let compared = StoredCall { failing_job: None, job_depth: 0, topic_backlog: None, ..call.clone() };
+        let compared =
+            StoredCall { failing_job: None, job_depth: 0, topic_backlog: None, successor: None, ..call.clone() };
         let digest = hash_128(&[&encoded(&compared)]).to_vec().into();
         Self { key: key.clone(), digest, needs_version: entry.is_scheduled() && call.next == call.due }
     }

@@ -263,12 +263,17 @@ impl<W, S> Batch<W, S> {
                 self.changes.put(keys::marker(&entry.key), RowChange::Clear);
             }
             if let Some(change) = self.changes.schedule.get_mut(&entry.key) {
-                if change.ends_series(Some(&entry.call)) {
+                let ends_series = change.ends_series(Some(&entry.call));
+                if ends_series && let Some(single) = &change.new {
+                    let method = single.method.clone();
+                    self.events.push(CallEvent::SeriesReplaced { grain: grain.clone(), method });
+                }
+                if let Some(spared) = self.hook.and_then(|hook| hook.spare(&entry.call, change.new.as_ref())) {
+                    change.keep(spared);
+                    continue;
+                }
+                if ends_series {
                     cancelled_runs.push(keys::paired(&entry.key));
-                    if let Some(single) = &change.new {
-                        let method = single.method.clone();
-                        self.events.push(CallEvent::SeriesReplaced { grain: grain.clone(), method });
-                    }
                 }
                 change.stored = Stored::Read(Some(entry.call.next));
             }

@@ -188,7 +188,13 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         transaction: Option<Box<Transaction<S>>>,
         now: u64,
     ) {
+        let is_hook = transaction.as_ref().is_some_and(|transaction| transaction.hook.is_some());
+        if is_hook && let Some(calls) = &mut self.calls {
+            // No call may overtake those that the hook spares.
+            calls.schedule.start_over(&mut self.pipeline);
+        }
         let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive())
+            || is_hook
             || self.serves_from_memory() && !self.recovery.is_in_burst(now);
         let kind = if is_exclusive { BatchKind::Exclusive(None) } else { BatchKind::Shared };
         match cause.as_deref() {
@@ -262,7 +268,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             }
             Outcome::Failed(error) => events.push(retry::fail(changes, entry, error, now, next(&mut self.sequence))),
             Outcome::Returned { .. } | Outcome::Interrupted => {
-                changes.remove(entry);
+                changes.finish(entry);
                 if let Some(message) = DeferredMessage::of(&entry.call) {
                     changes.send(&subscription::resumption(entry.call.target(), &message, 0, now));
                 }
@@ -276,7 +282,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// Adds a transaction to the last batch.
     fn record_transaction(&mut self, transaction: Transaction<S>) {
-        let Transaction { state, mut rows, statements, mut calls, events, deletes, changes, .. } = transaction;
+        let Transaction { state, mut rows, statements, mut calls, events, deletes, changes, hook, .. } = transaction;
         if deletes.is_some() {
             self.pipeline.row_cache.invalidate();
         } else {
@@ -284,10 +290,15 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
         let Some(batch) = self.pipeline.last() else { return };
         batch.statements = statements;
+        batch.hook = hook;
         batch.events.extend(events);
         if let Some(index_entries) = deletes {
             batch.state = Some(NewData::Cleared);
             batch.deletion = Some(Box::new(Deletion::new(&self.grain)));
+            for change in batch.changes.schedule.values_mut() {
+                // The successor of the call that deletes the grain.
+                change.new = None;
+            }
             // The job that deletes the grain has removed its own call.
             let jobs = keys::jobs(&self.grain, &[b"C"]);
             rows.retain(|key, change| key.starts_with(&jobs) && *change == RowChange::Clear);

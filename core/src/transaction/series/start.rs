@@ -42,7 +42,7 @@ impl<S> Transaction<S> {
     /// Stores each recurring call as a series. The [rows](Self::replaced_series) must have been read after the version
     /// of the record, and after all earlier turns were committed.
     pub fn start_series(&mut self, grain: &ClusterIdentity, rows: Rows) {
-        let stored = Entry::all(rows).filter_map(|entry| Series::of(&entry.call));
+        let stored = Entry::all(rows).filter_map(|entry| latest_series(&entry.call));
         let mut current: BTreeMap<_, _> = stored.map(|series| (series.label(), series)).collect();
         for outgoing in take(&mut self.calls) {
             match &outgoing {
@@ -51,7 +51,7 @@ impl<S> Transaction<S> {
                     if current.get(label) != Some(&series) {
                         // The version of a record keeps a late commit from moving the series back.
                         self.changes = self.changes.max(1);
-                        self.calls.push(series.schedule(grain, 0));
+                        self.calls.push(series.schedule(grain, 0, None));
                         current.insert(*label, series);
                     }
                     continue;
@@ -76,14 +76,17 @@ impl Series {
 
         series.timetable.continue_from(&replaced.timetable);
         series.last_run.clone_from(&replaced.last_run);
-        if series.timetable == replaced.timetable && is_equal(&series.call, &replaced.call) {
+        if series.timetable == replaced.timetable && series.call.is_equal(&replaced.call) {
             series.call.clone_from(&replaced.call);
         }
         series
     }
 }
 
-fn is_equal(one: &StoredCall, other: &StoredCall) -> bool {
-    let fallback = |call: &StoredCall| call.or.as_deref().map(StoredCall::hash);
-    one.hash() == other.hash() && fallback(one) == fallback(other)
+/// The series that a stored call is, or that it becomes once its due runs are sent.
+fn latest_series(stored: &StoredCall) -> Option<Series> {
+    match &stored.successor {
+        Some(successor) => Series::of(successor.call.as_ref()?),
+        None => Series::of(stored),
+    }
 }

@@ -18,7 +18,7 @@ fn series() -> StoredCall {
         call: StoredCall::new(&grain("bob"), "poll", Bytes::new(), 1),
         last_run: None,
     };
-    stored(&series.schedule(&grain("alice"), 0))
+    stored(&series.schedule(&grain("alice"), 0, None))
 }
 
 fn stored(outgoing: &Outgoing) -> StoredCall {

@@ -103,6 +103,20 @@ pub struct StoredCall {
     /// In the scheduled call `resume` of a topic, while a subscriber is behind.
     #[prost(message, optional, boxed, tag = "28")]
     pub topic_backlog: Option<Box<TopicBacklog>>,
+    /// In the schedule, set if a hook has replaced or cancelled the call while it was due. Version 0.1.3 drops it.
+    #[prost(message, optional, boxed, tag = "30")]
+    pub successor: Option<Box<Successor>>,
+}
+
+/// The change of a hook that waits until a scheduled call has ended.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Successor {
+    /// When the hook ran. A series still sends the runs up to this time.
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+    /// The call that is scheduled next under the same id. None after a cancellation.
+    #[prost(message, optional, tag = "2")]
+    pub call: Option<StoredCall>,
 }
 
 /// The part of a [`StoredCall`] that only a job has.
@@ -249,6 +263,12 @@ impl StoredCall {
 
     pub(crate) fn is_for(&self, grain: &ClusterIdentity) -> bool {
         self.kind == grain.kind && self.name == grain.identity
+    }
+
+    /// Whether both have the same target, method, message and fallback.
+    pub(crate) fn is_equal(&self, other: &Self) -> bool {
+        let fallback = |call: &Self| call.or.as_deref().map(Self::hash);
+        self.hash() == other.hash() && fallback(self) == fallback(other)
     }
 
     /// Records the error of an attempt of this call. In a wake-up, it replaces that of a job.

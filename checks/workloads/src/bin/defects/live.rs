@@ -5,6 +5,7 @@ mod hooks;
 mod hosting;
 mod limits;
 mod recovery;
+mod startup;
 mod topics;
 mod write_behind;
 
@@ -17,6 +18,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         hosting::DEFECTS,
         limits::DEFECTS,
         recovery::DEFECTS,
+        startup::DEFECTS,
         topics::DEFECTS,
         write_behind::DEFECTS,
     ]

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill_core::placement::DeactivationReason;
+use gristmill_core::transaction::Hook;
 use gristmill_messages::Payload;
 use gristmill_storage::{Reminder, StorageError};
 use tokio::sync::oneshot;
@@ -25,11 +26,12 @@ use crate::grain::struct_grain::shared::erased::{AnyView, Changed};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::DeletingTurn;
+use crate::runtime::clock::wall_clock;
 use crate::telemetry::activity::Source;
 use crate::telemetry::{observer, warn_throttled};
 
 impl Changes {
-    /// Returns `None` if the grain has no stored data. The cell then repeats the activation before the first call.
+    /// Returns `None` if the hooks are postponed. The cell then repeats the activation before the first method.
     pub(super) async fn load_or_postpone(
         &self,
         context: &GrainContext,
@@ -40,17 +42,22 @@ impl Changes {
         if driver.has_state() {
             if definition.on_activate.is_some() {
                 // In advance, because a timeout drops the hook.
-                node.failed_starts.insert(grain);
+                node.failed_starts.insert(grain, self.has_stored_state());
             }
             return definition.view(context, driver).map(Some);
         }
 
         let view = activate(definition, context, driver).await?;
-        let snapshot = driver.latest_snapshot();
-        let has_jobs = Current::of(snapshot.as_ref())?.jobs.as_ref().is_some_and(|jobs| !jobs.is_empty());
-        let exists = definition.format.is_none() || driver.has_record() || has_jobs || node.singletons.contains(grain);
-        let is_postponed = !exists && !node.failed_starts.contains(grain) && driver.postpone_start();
+        // No late message reaches a local grain.
+        let starts_at_once = node.config.hosting.is_local(&grain.kind)
+            || node.singletons.contains(grain)
+            || node.failed_starts.contains(grain, self.has_stored_state());
+        let is_postponed = !starts_at_once && driver.postpone_start();
         Ok((!is_postponed).then_some(view))
+    }
+
+    fn has_stored_state(&self) -> bool {
+        self.activation.definition.format.is_some() && self.activation.driver.has_record()
     }
 
     #[cold]
@@ -59,7 +66,7 @@ impl Changes {
         if let Some(jobs) = self.jobs.as_ref().filter(|_| call.name() == JOB) {
             return jobs.handle(call, &*definition.view(context, driver)?);
         }
-        // A subscription has no record if a memory grain or a late commit has made it.
+        // The durable call was not known to lead to a method when its turn began.
         driver.request_start();
         Err(GrainError::new(ErrorCode::Unavailable, "the grain is activating"))
     }
@@ -138,6 +145,8 @@ impl Changes {
             // Nothing would repeat the hook if a failed flush undid it.
             flusher.flush().await;
         }
+        let kind = if is_deactivation { Hook::Deactivation } else { Hook::Activation };
+        self.activation.driver.turn(|turn| turn.transaction.end_hook(kind, wall_clock()));
         // An activation that only a wake-up has caused must not cause the next one.
         let wakes_jobs = is_deactivation && self.was_called.load(Ordering::Relaxed);
         self.end_change(Change { method: hook, is_implicit: true, wakes_jobs }, current, state, view).map(|()| reply)

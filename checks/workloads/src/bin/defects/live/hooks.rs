@@ -224,7 +224,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "UnreportedHookFailure",
         rule: "hooks::failed_on_activate_of_a_new_grain_fails_its_callers",
         file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
-        text: "node.failed_starts.insert(grain);",
+        text: "node.failed_starts.insert(grain, self.has_stored_state());",
         replacement: "if !$ON { $0 }",
     },
     // A follower opens its stream again without the inherited metadata.
