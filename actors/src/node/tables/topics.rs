@@ -1,5 +1,6 @@
 //! What a node keeps for topics outside their activations.
 
+pub(crate) mod deaths;
 #[cfg(feature = "serde")]
 pub(crate) mod feed;
 pub(crate) mod handovers;
@@ -12,6 +13,7 @@ use std::sync::atomic::AtomicU64;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use self::deaths::Deaths;
 #[cfg(feature = "serde")]
 use self::feed::Feeds;
 use self::handovers::Handovers;
@@ -34,6 +36,7 @@ pub(crate) struct Topics {
     pub(crate) long_polls: Counts<()>,
     /// The other feeds, by the id of their reader. Removing one wakes it.
     pub(crate) sleeping_feeds: ConcurrentMap<u64, oneshot::Sender<()>>,
+    pub(crate) deaths: Deaths,
     pub(crate) handovers: Handovers,
     /// The hash of the last topology in which all members supported live topics.
     pub(crate) supported_in: AtomicU64,

@@ -467,7 +467,10 @@ impl MemberListState {
 
     fn publish_topology(&self, updated: TopologyUpdated) {
         let block = |dead: Quarantine| (dead.member.id, Block { reason: dead.to_string(), until: dead.until });
-        self.node.blocks.store(Arc::new(self.membership.quarantined().into_iter().map(block).collect()));
+        let before = self.node.blocks.swap(Arc::new(self.membership.quarantined().into_iter().map(block).collect()));
+        for member in self.node.blocks.load().keys().filter(|member| !before.contains_key(member)) {
+            self.node.topics.deaths.add(*member);
+        }
         publish(&self.node, updated);
     }
 

@@ -1,6 +1,7 @@
 //! Live topics: publishing without a commit, streams and subscribed grains.
 
 mod backlog;
+mod crashes;
 mod grains;
 mod publishing;
 mod streams;

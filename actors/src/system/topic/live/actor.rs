@@ -8,7 +8,7 @@ use std::time::Duration;
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::topic::live::{LiveTopic, Read, TICK};
 use gristmill_core::topic::log::Subscription;
-use gristmill_messages::{MemberId, TopologyVersion};
+use gristmill_messages::TopologyVersion;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -18,7 +18,6 @@ use super::sleepers::Sleepers;
 use super::{compat, delivery, subscribers};
 use crate::call::{Call, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall};
-use crate::node::Block;
 use crate::node::topics::work::{TopicWork, WorkGuard};
 use crate::runtime::environment::random;
 use crate::runtime::ractor_features::local_message;
@@ -57,8 +56,8 @@ pub(crate) struct LiveState {
     sleepers: Sleepers,
     /// The version of the last topology that was applied.
     seen: TopologyVersion,
-    /// The members that were declared dead by then.
-    dead: Arc<BTreeMap<MemberId, Block>>,
+    /// The number of the last death of a member by then.
+    last_death: u64,
     idle_ticks: u32,
     _ticks: Timer,
 }
@@ -91,14 +90,14 @@ impl Actor for LiveActor {
         let mut ticks = Timer::default();
         ticks.repeat(&myself, TICK, || LiveMessage::Tick);
         let seen = TopologyVersion::default();
-        let dead = context.cluster().instance().blocks.load_full();
+        let last_death = context.cluster().instance().topics.deaths.last_number();
         Ok(LiveState {
             context,
             topic,
             reads: BTreeMap::new(),
             sleepers: Sleepers::default(),
             seen,
-            dead,
+            last_death,
             idle_ticks: 0,
             _ticks: ticks,
         })
@@ -146,9 +145,9 @@ impl LiveState {
         let topology = self.context.cluster().topology();
         if replace(&mut self.seen, topology.version()) != topology.version() {
             self.topic.topology_changed();
-            let before = replace(&mut self.dead, self.context.cluster().instance().blocks.load_full());
-            for member in self.dead.keys().filter(|member| !before.contains_key(member)) {
-                self.topic.member_failed(&member.to_string());
+            for death in self.context.cluster().instance().topics.deaths.after(self.last_death) {
+                self.last_death = death.number;
+                self.topic.member_failed(&death.member.to_string());
             }
         }
     }
