@@ -62,6 +62,15 @@ tests:
       - { series: 'gristmill_lost_unsaved_states_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_lost_unsaved_states_total{job="good"}', values: 4+0x20 0+0x19 }
 
+      - { series: 'gristmill_unhandled_errors_total{job="bad"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_unhandled_errors_total{job="good"}', values: 4+0x20 0+0x19 }
+
+      - { series: 'gristmill_failed_deactivations_total{job="bad"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_failed_deactivations_total{job="good"}', values: 4+0x20 0+0x19 }
+
+      - { series: 'gristmill_missed_topic_messages_total{job="bad"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_missed_topic_messages_total{job="good"}', values: 4+0x20 0+0x19 }
+
       - { series: 'gristmill_diverged_jobs_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_diverged_jobs_total{job="good"}', values: 4+0x20 0+0x19 }
 
@@ -87,6 +96,9 @@ tests:
           - { labels: '{job="bad", alertname="GristmillMessagesAreLost"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillStateIsUnsaved"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillUnsavedStateIsLost"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillErrorsAreUnhandled"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillDeactivationsFail"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillTopicMessagesAreMissed"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillJobsDiverge"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillNodeStandsStill"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillWrongSetting"}', value: 1 }

@@ -38,17 +38,18 @@ mod timer;
 #[cfg(feature = "serde")]
 mod typed_timer;
 
-use std::any::Any;
 use std::fmt::Display;
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
+use futures_util::FutureExt as _;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, SqlRow, StorageError};
 use smol_str::SmolStr;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::Instant;
 
 pub use self::hosted::{Answer, HostedCall};
@@ -65,8 +66,10 @@ use crate::persistence::Driver;
 use crate::runtime::boxed::BoxFuture;
 use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
-use crate::telemetry::observer;
+use crate::runtime::tasks::panic_message;
 use crate::telemetry::statistics::{Begun, KindSlot, Registration, RunningWork};
+use crate::telemetry::unhandled::ErrorSource;
+use crate::telemetry::{observer, warn_throttled};
 pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
@@ -264,14 +267,20 @@ impl GrainContext {
     /// ```
     ///
     /// Calls from the task inherit no deadline, metadata or trace context. The returned handle can
-    /// [abort](AbortHandle::abort) the task.
+    /// [abort](AbortHandle::abort) the task. A panic ends only the task. It is logged, and shown on the dashboard.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.spawn_boxed(Box::pin(work))
     }
 
     #[inline(never)]
     fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> AbortHandle {
-        self.spawn_unboxed(work)
+        let cluster = self.cluster.clone();
+        let identity = Arc::clone(&self.identity);
+        self.spawn_unboxed(async move {
+            if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
+                cluster.instance().telemetry.unhandled_panic(ErrorSource::Task, &identity, &*panic);
+            }
+        })
     }
 
     fn spawn_unboxed(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
@@ -281,7 +290,9 @@ impl GrainContext {
             return runtime.spawn(async {}).abort_handle();
         }
         let tasks = &mut background.tasks.get_or_insert_default().spawned;
-        while tasks.try_join_next().is_some() {}
+        while let Some(ended) = tasks.try_join_next() {
+            self.report_task_end(ended);
+        }
         tasks.spawn_on(Running::on_behalf_of(Some(Arc::clone(&self.identity)), work), runtime)
     }
 
@@ -346,6 +357,24 @@ impl GrainContext {
         }
     }
 
+    /// Logs the message of a panic, which the caller does not receive.
+    fn log_panic(&self, method: &str, panic: &str) {
+        let identity = &self.identity;
+        warn_throttled!(self.cluster.instance(), %identity, message = method, panic, "a grain panicked");
+    }
+
+    /// Reports an error of this grain that no caller receives.
+    fn report_unhandled(&self, source: ErrorSource, method: &str, error: &dyn Display) {
+        self.cluster.instance().telemetry.unhandled(source, &self.identity, method, error);
+    }
+
+    /// Reports the panic of a task that catches all panics except those of its destructors.
+    fn report_task_end(&self, ended: Result<(), JoinError>) {
+        if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+            self.report_unhandled(ErrorSource::Destructor, "", &panic_message(&*panic));
+        }
+    }
+
     /// Returns the driver, creating it on first use. `None` if the member has no storage backend.
     pub(crate) fn driver(&self) -> Option<&Arc<Driver>> {
         if let Some(driver) = self.driver.get() {
@@ -366,7 +395,9 @@ impl GrainContext {
     /// Returns `true` if a spawned task is still running.
     pub(crate) fn has_tasks(&self) -> bool {
         lock(&self.background).tasks.as_mut().is_some_and(|tasks| {
-            while tasks.spawned.try_join_next().is_some() {}
+            while let Some(ended) = tasks.spawned.try_join_next() {
+                self.report_task_end(ended);
+            }
             !tasks.spawned.is_empty()
         })
     }
@@ -388,7 +419,10 @@ impl GrainContext {
         self.interrupt_streams();
         let tasks = lock(&self.background).tasks.take();
         if let Some(mut tasks) = tasks {
-            tasks.spawned.shutdown().await;
+            tasks.spawned.abort_all();
+            while let Some(ended) = tasks.spawned.join_next().await {
+                self.report_task_end(ended);
+            }
         }
     }
 
@@ -436,8 +470,4 @@ impl GrainContext {
     fn change_phase(&self, from: u8, to: u8) -> u8 {
         self.phase.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).unwrap_or_else(|other| other)
     }
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied()).unwrap_or("see the log")
 }

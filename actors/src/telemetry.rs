@@ -2,10 +2,12 @@
 
 pub(crate) mod activity;
 pub(crate) mod event;
+pub(crate) mod incidents;
 pub(crate) mod metrics;
 pub(crate) mod observer;
 pub(crate) mod statistics;
 pub(crate) mod throttle;
+pub(crate) mod unhandled;
 pub(crate) mod wording;
 
 use std::fmt::Display;
@@ -62,6 +64,9 @@ impl Telemetry {
         metrics.lost_unsaved_states = Arc::clone(&statistics.lost_unsaved_states);
         metrics.lost_memory_states = Arc::clone(&statistics.lost_memory_states);
         metrics.failed_deactivations = Arc::clone(&statistics.failed_deactivations);
+        metrics.lost_messages = Arc::clone(&statistics.lost_messages);
+        metrics.missed_topic_messages = Arc::clone(&statistics.missed_topic_messages);
+        metrics.unhandled_errors = Arc::clone(&statistics.unhandled_errors);
         Self {
             metrics,
             statistics,

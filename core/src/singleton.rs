@@ -15,6 +15,17 @@ const MIN_LIFETIME: Duration = Duration::from_secs(1);
 /// Less than for durable work, because nothing takes the place of a singleton, and there are few of them.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
+/// An activation that ends sooner is short. This includes a `stop` in `on_activate`, which takes up to 10 s.
+const STABLE_LIFETIME: Duration = Duration::from_secs(15);
+
+/// So many short activations in a row are a restart loop.
+const RESTART_LOOP: u32 = 5;
+
+/// A singleton keeps ending soon after its activation.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} activations in a row have each ended within {STABLE_LIFETIME:?}")]
+pub struct RestartLoop(u32);
+
 /// The backoff of one singleton on one owner.
 #[derive(Debug)]
 pub struct SingletonBackoff {
@@ -26,13 +37,15 @@ pub struct SingletonBackoff {
     failures: u32,
     /// Consecutive transient failures and short activations.
     retries: u32,
+    /// Consecutive activations that have ended within [`STABLE_LIFETIME`].
+    restarts: u32,
 }
 
 impl SingletonBackoff {
     /// Creates the backoff of the owner.
     #[must_use]
     pub const fn of_owner(policy: RetryPolicy) -> Self {
-        Self { policy, requesters: 1, active_since: None, failures: 0, retries: 0 }
+        Self { policy, requesters: 1, active_since: None, failures: 0, retries: 0, restarts: 0 }
     }
 
     /// Creates the backoff of another of the kind's hosts. Together, they retry no more often than the owner.
@@ -69,8 +82,16 @@ impl SingletonBackoff {
         if has_run { delay.saturating_mul(self.requesters) } else { delay }
     }
 
+    /// Returns the restart loop that the latest activations form, if any.
+    #[must_use]
+    pub fn restart_loop(&self) -> Option<RestartLoop> {
+        (self.restarts >= RESTART_LOOP).then_some(RestartLoop(self.restarts))
+    }
+
     fn record_end(&mut self, now: Timestamp) {
-        if self.active_since.take().is_some_and(|since| now.since(since) >= MIN_LIFETIME) {
+        let Some(lifetime) = self.active_since.take().map(|since| now.since(since)) else { return };
+        self.restarts = if lifetime < STABLE_LIFETIME { self.restarts.saturating_add(1) } else { 0 };
+        if lifetime >= MIN_LIFETIME {
             self.retries = 0;
         }
     }

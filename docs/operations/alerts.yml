@@ -203,6 +203,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} may have lost acknowledged write-behind changes"
 
+      - alert: GristmillErrorsAreUnhandled
+        expr: increase(gristmill_unhandled_errors_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has had errors that no caller received"
+
+      - alert: GristmillDeactivationsFail
+        expr: increase(gristmill_failed_deactivations_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has ended grains without completing their on_deactivate"
+
+      - alert: GristmillTopicMessagesAreMissed
+        expr: increase(gristmill_missed_topic_messages_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} may have missed messages of topics"
+
       - alert: GristmillJobsDiverge
         expr: increase(gristmill_diverged_jobs_total[1h]) > 0
         labels: { severity: ticket }

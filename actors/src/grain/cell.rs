@@ -12,6 +12,7 @@
 
 mod backlog;
 mod deletion;
+mod errors;
 mod mailbox;
 mod permit;
 mod published;

@@ -30,9 +30,10 @@ use crate::grain::settings::KindSettings;
 use crate::request::serve_backlog;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
-use crate::runtime::tasks::spawn_boxed;
+use crate::runtime::tasks::{panic_message, spawn_boxed};
 use crate::telemetry::observer;
 use crate::telemetry::statistics::Begun;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// A message to a ractor actor that is hosted as a grain. If it is dropped without being opened, the caller learns that
 /// it was not handled.
@@ -144,6 +145,9 @@ impl Answer {
         self.mailbox.context.count_call(&self.method, self.begun, answer.as_ref().err());
         if let Err(error) = &answer {
             self.mailbox.context.record_error(&self.method, self.span.as_deref(), Outcome::of(error), error);
+            if self.reply.is_none() {
+                self.mailbox.context.report_unhandled(ErrorSource::OneWay, &self.method, error);
+            }
         }
         self.reply.take().answer(answer);
     }
@@ -210,16 +214,6 @@ impl StopState {
     fn override_reason(&self, reason: DeactivationReason) {
         let _admission = lock(&self.admission);
         *lock(&self.reason) = Some(reason);
-    }
-
-    /// Records the failure of a handler, and resumes its panic.
-    fn record(&self, done: std::thread::Result<Result<(), ActorProcessingErr>>) -> Result<(), ActorProcessingErr> {
-        match &done {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) if error.is::<HandlerTimeout>() => self.override_reason(DeactivationReason::Unresponsive),
-            Ok(Err(_)) | Err(_) => self.override_reason(DeactivationReason::Panicked),
-        }
-        done.unwrap_or_else(|panic| resume_unwind(panic))
     }
 }
 
@@ -370,7 +364,7 @@ async fn report_lifecycle(
         Ok(running) => {
             context.activated();
             // Ractor catches panics, so an actor that panics exits like any other.
-            let _ = running.await;
+            context.report_task_end(running.await);
             Ended::Deactivated(context.activation, ending.begin(DeactivationReason::Stopped))
         }
         Err(refusal) => {
@@ -436,9 +430,28 @@ impl Drop for EndOnDrop<'_> {
 #[error("it took longer than {0:?}")]
 struct HandlerTimeout(Duration);
 
+/// Reports the failure of a handler, and resumes its panic.
+fn end_handler(
+    context: &GrainContext,
+    ending: &StopState,
+    handler: &str,
+    done: std::thread::Result<Result<(), ActorProcessingErr>>,
+) -> Result<(), ActorProcessingErr> {
+    let (reason, error) = match &done {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) if error.is::<HandlerTimeout>() => (DeactivationReason::Unresponsive, error.to_string()),
+        Ok(Err(error)) => (DeactivationReason::Panicked, error.to_string()),
+        Err(panic) => (DeactivationReason::Panicked, format!("it panicked: {}", panic_message(&**panic))),
+    };
+    ending.override_reason(reason);
+    context.report_unhandled(ErrorSource::Actor, handler, &error);
+    done.unwrap_or_else(|panic| resume_unwind(panic))
+}
+
 impl<A: Actor> GuardedActor<A> {
     async fn watch(
         &self,
+        handler: &str,
         turn: impl Future<Output = Result<(), ActorProcessingErr>> + Send,
     ) -> Result<(), ActorProcessingErr> {
         self.context.cluster.lease().held().await;
@@ -446,7 +459,7 @@ impl<A: Actor> GuardedActor<A> {
             // Dropping the handler drops its message, which returns a call to its sender.
             return Ok(());
         }
-        self.ending.record(AssertUnwindSafe(turn).catch_unwind().await)
+        end_handler(&self.context, &self.ending, handler, AssertUnwindSafe(turn).catch_unwind().await)
     }
 }
 
@@ -467,14 +480,14 @@ impl<A: Actor> Actor for GuardedActor<A> {
 
     async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
         let mut killed = EndOnDrop(Some(&self.ending));
-        let done = self.watch(async { self.actor.post_start(myself, state).await }).await;
+        let done = self.watch("post_start", async { self.actor.post_start(myself, state).await }).await;
         killed.0 = None;
         done
     }
 
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
         self.ending.begin(DeactivationReason::Stopped);
-        self.watch(async { self.actor.post_stop(myself, state).await }).await
+        self.watch("post_stop", async { self.actor.post_stop(myself, state).await }).await
     }
 
     async fn handle(
@@ -484,7 +497,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
         state: &mut A::State,
     ) -> Result<(), ActorProcessingErr> {
         let turn = self.actor.handle(myself, message, state);
-        self.watch(with_timeout(self.settings.turn_timeout, turn)).await
+        self.watch("handle", with_timeout(self.settings.turn_timeout, turn)).await
     }
 
     async fn handle_supervisor_evt(
@@ -493,7 +506,12 @@ impl<A: Actor> Actor for GuardedActor<A> {
         event: SupervisionEvent,
         state: &mut A::State,
     ) -> Result<(), ActorProcessingErr> {
-        self.watch(async { self.actor.handle_supervisor_evt(myself, event, state).await }).await
+        // By default, ractor stops the parent and drops the error.
+        if let SupervisionEvent::ActorFailed(_, error) = &event {
+            self.context.report_unhandled(ErrorSource::Actor, "(child)", error);
+        }
+        self.watch("handle_supervisor_evt", async { self.actor.handle_supervisor_evt(myself, event, state).await })
+            .await
     }
 }
 

@@ -17,6 +17,8 @@ use crate::call::{
 };
 use crate::grain::message_types::MessageTypes;
 use crate::node::context::ClusterContext;
+use crate::runtime::tasks::panic_message;
+use crate::telemetry::unhandled::ErrorSource;
 use crate::telemetry::warn_throttled;
 
 pub(crate) type Interceptor = Arc<dyn Fn(&IncomingCall<'_>) -> Result<(), GrainError> + Send + Sync>;
@@ -77,16 +79,21 @@ impl Intercepted {
         let call = IncomingCall { identity, method, metadata: &envelope.origin.metadata };
         // This may be the reader task of a connection.
         let verdict = catch_unwind(AssertUnwindSafe(|| self.interceptors.iter().try_for_each(|check| check(&call))));
+        let node = self.cluster.instance();
+        // Operators can see the message of a panic, but callers cannot.
+        let panic = verdict.as_ref().err().map(|panic| format!("an interceptor panicked: {}", panic_message(&**panic)));
         let error = match verdict {
             Ok(Ok(())) => return Some(envelope),
             Ok(Err(error)) => error.into_denial(),
             Err(_) => GrainError::new(ErrorCode::Panicked, "an interceptor panicked"),
         };
 
-        let node = self.cluster.instance();
-        node.telemetry.failure(identity, method, Outcome::of(&error), &error);
+        let text: &dyn fmt::Display = if let Some(panic) = &panic { panic } else { &error };
+        node.telemetry.failure(identity, method, Outcome::of(&error), text);
         if envelope.is_one_way() {
-            warn_throttled!(node, %identity, method, %error, "an interceptor has denied a one-way message");
+            node.telemetry.unhandled(ErrorSource::Interceptor, identity, method, text);
+        } else if panic.is_some() {
+            warn_throttled!(node, %identity, method, "{text}");
         }
         // Placement may have left the start of the activation to this message.
         self.inner.begin();

@@ -20,7 +20,7 @@ use tokio::time::{Sleep, sleep_until};
 use crate::call::outcome::Outcome;
 use crate::call::reserved::{CLOSE, PULL, STREAM};
 use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Running};
-use crate::grain::{GrainContext, panic_message};
+use crate::grain::GrainContext;
 use crate::node::Node;
 use crate::runtime::blocking;
 use crate::runtime::boxed::BoxFuture;
@@ -28,7 +28,7 @@ use crate::runtime::counts::Counted;
 use crate::runtime::environment::random;
 use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// The number of streams that a member serves.
 pub(crate) const MAX_STREAMS: usize = 100_000;
@@ -230,9 +230,7 @@ fn fill(
         }
         Err(panic) => {
             // Operators can see its message, but callers cannot.
-            let error = format!("a stream panicked: {}", panic_message(&*panic));
-            warn_throttled!(node, %identity, "a stream panicked");
-            node.telemetry.failure(identity, "", Outcome::Failed, &error);
+            node.telemetry.unhandled_panic(ErrorSource::Stream, identity, &*panic);
             end_with(GrainError::new(ErrorCode::Panicked, "the stream panicked"))
         }
     };
@@ -284,8 +282,12 @@ impl Opening {
         let running = Running { origin, earlier, ..Running::new(Arc::clone(&context.identity), context.cluster.id()) };
         let running = Box::new(running);
         let method = blocking::current_method();
+        let cluster = context.cluster.clone();
+        let identity = Arc::clone(&context.identity);
         context.spawn_unboxed(async move {
-            drop(running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await)
+            if let Err(panic) = running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await {
+                cluster.instance().telemetry.unhandled_panic(ErrorSource::Stream, &identity, &*panic);
+            }
         });
         let wants_heartbeats = lock(&self.inbox).first_pull.is_some();
         let opened = Pull::new(self.id, 0, wants_heartbeats.then(|| context.cluster.instance().me.id));

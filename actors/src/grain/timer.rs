@@ -13,7 +13,7 @@ use super::GrainContext;
 use super::reminder::new_reminder;
 use crate::call::trace::{Relation, Side};
 use crate::call::{Envelope, Origin, ReplyTo, Unanswered};
-use crate::telemetry::warn_throttled;
+use crate::telemetry::unhandled::ErrorSource;
 
 impl GrainContext {
     /// Starts a timer that calls a method of this activation repeatedly, waiting `period` after each call returns. The
@@ -47,7 +47,7 @@ impl GrainContext {
                 if let Ok(Err(unanswered)) = answer.await
                     && let Unanswered::Rejected(error) = *unanswered
                 {
-                    warn_throttled!(cluster.instance(), %identity, method, %error, "a timer call failed");
+                    cluster.instance().telemetry.own_call_failed(ErrorSource::Timer, &identity, method, &error);
                 }
             }
         })

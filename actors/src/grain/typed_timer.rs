@@ -23,7 +23,7 @@ use crate::call::{Envelope, json};
 use crate::node::Clock;
 use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// The timers of an activation. Dropping it ends them.
 #[derive(Debug, Default)]
@@ -170,8 +170,7 @@ impl TimerTask {
                     let placeholder = Envelope::new(SmolStr::new_static(TICK), self.key.clone().into());
                     let Some(result) = self.mailbox.call(placeholder).await else { return };
                     if let Err(error) = result {
-                        let Self { identity, method, .. } = &self;
-                        warn_throttled!(node, %identity, method, %error, "a timer call failed");
+                        node.telemetry.own_call_failed(ErrorSource::Timer, &self.identity, self.method, &error);
                     }
                 }
             }

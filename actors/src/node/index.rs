@@ -22,13 +22,16 @@ use bytes::Bytes;
 use gristmill_core::topology::Topology;
 use gristmill_core::transaction::keys::behind;
 use gristmill_core::{KindName, Member};
-use gristmill_messages::{StableHasher, logging};
+use gristmill_messages::{ClusterIdentity, StableHasher};
 use gristmill_storage::internal::has_state;
 use gristmill_storage::{Record, RowChange};
 use prost::Message;
 
 use crate::call::reserved::INDEXES;
 use crate::node::index::key::{Key, bytes_of};
+use crate::runtime::tasks::panic_message;
+use crate::telemetry::Telemetry;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// The number of leading bytes of a value that determine its order. A hash replaces the rest, so that an entry fits
 /// into a PostgreSQL index.
@@ -196,6 +199,11 @@ impl AnyIndex {
     pub(crate) fn can_read(&self, record: &Record) -> bool {
         (self.decode)(record.data.clone()).is_some()
     }
+
+    fn report_omitted(&self, telemetry: &Telemetry, grain: &str, cause: &str) {
+        let grain = ClusterIdentity::new(&*self.id.kind, grain);
+        telemetry.unhandled(ErrorSource::Index, &grain, "", &format_args!("{cause} (index {})", self.id));
+    }
 }
 
 impl fmt::Debug for AnyIndex {
@@ -206,6 +214,7 @@ impl fmt::Debug for AnyIndex {
 
 /// Returns the keys of the entries that a grain with this record has in the given indexes of its kind.
 pub(crate) fn entries<'a>(
+    telemetry: &Telemetry,
     indexes: impl IntoIterator<Item = &'a AnyIndex>,
     grain: &str,
     record: Option<&Record>,
@@ -214,14 +223,15 @@ pub(crate) fn entries<'a>(
     let Some(record) = record.filter(|record| has_state(record)) else { return BTreeSet::new() };
     let Some(first) = indexes.peek() else { return BTreeSet::new() };
     let Some(state) = (first.decode)(record.data.clone()) else {
-        logging::error!(index = %first.id, grain, "grain not indexed: its state cannot be decoded");
+        first.report_omitted(telemetry, grain, "its state cannot be decoded");
         return BTreeSet::new();
     };
-    entries_of_state(indexes, grain, &*state)
+    entries_of_state(telemetry, indexes, grain, &*state)
 }
 
 /// Returns the further entries that a grain may have because versions of the program disagree about its record.
 pub(crate) fn entries_of_versions<'a>(
+    telemetry: &Telemetry,
     indexes: impl IntoIterator<Item = &'a AnyIndex>,
     grain: &str,
     record: Option<&Record>,
@@ -229,11 +239,12 @@ pub(crate) fn entries_of_versions<'a>(
     let indexes = Vec::from_iter(indexes);
     let Some((record, first)) = record.zip(indexes.first()) else { return BTreeSet::new() };
     let states = (first.decode_versions)(record.data.clone());
-    states.iter().flat_map(|state| entries_of_state(indexes.iter().copied(), grain, &**state)).collect()
+    states.iter().flat_map(|state| entries_of_state(telemetry, indexes.iter().copied(), grain, &**state)).collect()
 }
 
 /// Like [`entries`], for a decoded state.
 pub(crate) fn entries_of_state<'a>(
+    telemetry: &Telemetry,
     indexes: impl IntoIterator<Item = &'a AnyIndex>,
     grain: &str,
     state: &dyn Any,
@@ -245,7 +256,10 @@ pub(crate) fn entries_of_state<'a>(
                 entries.extend(values.iter().map(|value| [&*index.prefix, value, grain.as_bytes()].concat().into()));
             }
             // One bad state must not block its grain or the index build.
-            Err(_) => logging::error!(index = %index.id, grain, "grain not indexed: the index function panicked"),
+            Err(panic) => {
+                let cause = format!("the index function panicked: {}", panic_message(&*panic));
+                index.report_omitted(telemetry, grain, &cause);
+            }
         }
     }
     entries
@@ -290,12 +304,16 @@ pub(crate) fn first_bytes(first: &impl Key) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn stored_entries_never_change() {
+    #[tokio::test]
+    async fn stored_entries_never_change() {
+        let node = crate::test_node::alone();
         let index = AnyIndex::new("lot", Index::<(), u32, u32>::new("ends", |ends| Some(*ends)));
         let record = Record { version: 1, schema: 1, data: 258_u32.encode_to_vec().into() };
         let entry = (Bytes::from("Ilot\0ends\0\0\0\x01\x02vase"), RowChange::Set("\0\x04".into()));
-        assert_eq!(changes("vase", &BTreeSet::new(), &entries([&index], "vase", Some(&record))), [entry]);
+        assert_eq!(
+            changes("vase", &BTreeSet::new(), &entries(&node.telemetry, [&index], "vase", Some(&record))),
+            [entry]
+        );
         assert_eq!(index.id.marker().as_str(), "gristmill/index/lot/ends");
     }
 }

@@ -53,6 +53,7 @@ use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
+use crate::telemetry::Telemetry;
 
 type Machine = transaction::Machine<CommitWaiter, Sql, StorageError>;
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
@@ -224,6 +225,10 @@ impl Driver {
 
     pub(crate) fn grain(&self) -> &ClusterIdentity {
         &self.grain
+    }
+
+    pub(crate) fn telemetry(&self) -> &Telemetry {
+        &self.cluster.instance().telemetry
     }
 
     /// Returns `true` if no further turn may start.

@@ -1,5 +1,6 @@
 //! Supervision of long-running tasks by the actor that owns them, and the spawning of other tasks.
 
+use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -52,11 +53,14 @@ pub(crate) async fn supervised<M: ractor::Message>(
     report: fn(TaskPanic) -> M,
 ) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-        let panic = TaskPanic { task: name, message: message.unwrap_or("see the log").into() };
+        let panic = TaskPanic { task: name, message: panic_message(&*panic).into() };
         // Fails if the owner is stopping anyway.
         drop(owner.cast(report(panic)));
     }
+}
+
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied()).unwrap_or("see the log")
 }
 
 /// Spawns a detached task. Tokio's code for a task is compiled for each type of future, and boxed ones share a type.

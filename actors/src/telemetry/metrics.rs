@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::incidents::IncidentCounter;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sharded::Sharded;
 use crate::runtime::sync::lock;
@@ -69,7 +70,7 @@ macro_rules! number {
 macro_rules! metrics {
     ($($(#[doc = $help:literal])* $metric:ident: $storage:ident as $value:ident $(in $unit:literal)?,)*) => {
         /// The metrics of a node since it started. A [rejoin](crate::OnEviction::Rejoin) resets them to zero, except
-        /// `lost_unsaved_states`, `lost_memory_states` and `failed_deactivations`.
+        /// those that begin with `lost_`, and `missed_topic_messages`, `failed_deactivations` and `unhandled_errors`.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct MetricsSnapshot { $($(#[doc = $help])* pub $metric: $value),* }
@@ -144,7 +145,9 @@ metrics! {
     /// One-way messages that this node forwarded to the next activation because the previous one had ended.
     passed_on: Counter as u64,
     /// One-way messages that this node dropped because the mailbox was full or the grain did not activate in time.
-    lost_messages: Counter as u64,
+    lost_messages: SharedCounter as u64,
+    /// Errors and panics that no caller received, such as those of timers, tasks, one-way messages and hosted actors.
+    unhandled_errors: SharedCounter as u64,
     /// Successful reminder calls. Any member can make them, regardless of which one owns the grain.
     reminders: Counter as u64,
     /// Failed reminder calls, which are retried.
@@ -167,7 +170,7 @@ metrics! {
     /// Cancellations by grains of this member that found no scheduled call.
     missed_cancellations: Counter as u64,
     /// Messages of topics that this node could not publish or deliver, or that its streams may have missed.
-    missed_topic_messages: Counter as u64,
+    missed_topic_messages: SharedCounter as u64,
     /// Jobs that ended on this member although their replay had diverged from their recorded steps.
     diverged_jobs: Counter as u64,
     /// Age of the oldest write-behind change on this member that is not stored yet.
@@ -261,7 +264,7 @@ impl Counter {
 }
 
 /// A counter that all instances of a node share.
-pub(crate) type SharedCounter = Arc<Counter>;
+pub(crate) type SharedCounter = Arc<IncidentCounter>;
 
 /// A gauge that a single actor writes.
 #[derive(Debug, Default)]

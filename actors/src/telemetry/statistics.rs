@@ -1,7 +1,7 @@
 //! The statistics that a node keeps for [reports](crate::system::admin::report), in bounded memory.
 
+mod by_method;
 mod calls;
-mod diverged_jobs;
 mod event_log;
 mod failures;
 mod histogram;
@@ -18,8 +18,8 @@ use std::time::Duration;
 use gristmill_core::placement::Rendezvous;
 use tokio::time::{Instant, sleep};
 
+use self::by_method::ByMethod;
 pub(crate) use self::calls::{Calls, KindCounters};
-use self::diverged_jobs::DivergedJobs;
 pub(crate) use self::event_log::EventLog;
 pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
@@ -54,6 +54,13 @@ pub(crate) const MAX_VIEWS: usize = 16;
 /// The number of characters kept of a text that comes from users or peers.
 const MAX_TEXT_CHARS: usize = 500;
 
+/// How long a job that has ended after diverging is reported, in milliseconds. Nothing else shows it.
+const DIVERGED_JOB_RETENTION: u64 = 60 * 60_000;
+
+/// The same for an unhandled error. It spans the backoff of a singleton, and the time until an invalid write-behind
+/// state is reported for its age.
+const UNHANDLED_ERROR_RETENTION: u64 = 60_000;
+
 /// Shared by all instances of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
@@ -65,12 +72,16 @@ pub(crate) struct Statistics {
     pub(crate) lost_unsaved_states: SharedCounter,
     pub(crate) lost_memory_states: SharedCounter,
     pub(crate) failed_deactivations: SharedCounter,
+    pub(crate) lost_messages: SharedCounter,
+    pub(crate) missed_topic_messages: SharedCounter,
+    pub(crate) unhandled_errors: SharedCounter,
     pub(crate) calls: Calls,
     pub(crate) served: Served,
     pub(crate) running: LongRunning,
     windows: Mutex<Option<Windows>>,
     pub(crate) failures: Failures,
-    pub(crate) diverged_jobs: DivergedJobs,
+    pub(crate) diverged_jobs: ByMethod<DIVERGED_JOB_RETENTION>,
+    pub(crate) unhandled: ByMethod<UNHANDLED_ERROR_RETENTION>,
     pub(crate) pauses: Mutex<Pauses>,
     /// The most recent topologies with their start times, oldest first.
     pub(crate) views: Mutex<VecDeque<(u64, Arc<Rendezvous>)>>,

@@ -4,6 +4,7 @@ mod calls;
 mod causes;
 mod grains;
 mod jobs;
+mod losses;
 mod members;
 mod obstacle;
 mod problem;
@@ -12,6 +13,7 @@ mod symptom;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod unhandled;
 mod unsaved;
 
 use std::cmp::Reverse;
@@ -42,7 +44,9 @@ impl Facts<'_> {
         all.extend(jobs::problems(self));
         all.extend(calls::problems(self));
         all.extend(topics::problems(self));
+        all.extend(unhandled::problems(self));
         all.extend(grains::failing_kinds(self));
+        all.extend(losses::problems(self));
         all.extend(grains::hot_grains(self));
         all.extend(members::warnings(self));
 

@@ -5,7 +5,7 @@ use gristmill_core::work::priority::TimeSlice;
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
-use crate::call::{Deadline, Envelope, ReplyTo};
+use crate::call::{Deadline, Envelope, KEYED, ReplyTo};
 use crate::telemetry::statistics::Registration;
 
 /// The number of messages that are searched for cancelled calls, on average, for each arrival at a full mailbox.
@@ -19,6 +19,8 @@ pub(super) struct WorkBatch {
     pub(super) caller: ReplyTo,
     /// The caller's deadline.
     deadline: Option<Deadline>,
+    /// The latest turn is that of a one-way message of the user.
+    pub(super) is_one_way: bool,
     /// The method of the latest turn.
     pub(super) method: SmolStr,
     /// The start of that turn, while it is running.
@@ -49,6 +51,7 @@ impl WorkBatch {
     pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder) -> bool {
         while let Some(envelope) = self.queue.front_mut() {
             if !envelope.reply.is_cancelled() && overload.is_in_time(envelope, now) {
+                self.is_one_way = envelope.is_one_way() && (!envelope.is_reserved() || envelope.message == KEYED);
                 self.caller = envelope.reply.take();
                 self.deadline = envelope.origin.deadline;
                 self.method = envelope.message.clone();

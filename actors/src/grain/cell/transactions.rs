@@ -20,6 +20,7 @@ use crate::grain::local;
 use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// The number of idempotency keys that are looked up together.
 const LOOKUP_BATCH: usize = 256;
@@ -131,8 +132,11 @@ impl Cell {
             return Continue(());
         }
         self.context.cancel_tasks().await;
-        *grain = None;
-        *grain = self.make_grain().await.ok().and_then(Result::ok);
+        self.drop_grain(grain);
+        match self.make_grain().await.unwrap_or_else(|interruption| Err(interruption.error())) {
+            Ok(reloaded) => *grain = Some(reloaded),
+            Err(error) => self.context.report_unhandled(ErrorSource::Reload, "", &error),
+        }
         if grain.is_none() {
             driver.close();
             driver.settled().await;

@@ -4,7 +4,6 @@
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::fmt;
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
@@ -20,16 +19,15 @@ use tokio::time::Instant;
 
 use super::mailbox::{Caller, LoadShedder};
 use super::transactions::InternalStep;
-use super::user_code::{Execution, Interruption};
+use super::user_code::{Execution, Handled, Interruption};
 use super::{AnyGrain, Cell, CellState, MAX_BURSTS, TaskExit, TaskStart};
-use crate::call::outcome::Outcome;
 use crate::call::{Call, Envelope, GrainError, Reply, ReplyTo, Running};
 use crate::grain::settings::OnPanic;
 use crate::persistence::TurnEnd;
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
+use crate::telemetry::observer;
 use crate::telemetry::statistics::Begun;
-use crate::telemetry::{observer, warn_throttled};
 
 /// The number of turns after which a busy grain yields to other tasks.
 const TURN_BUDGET: u32 = 128;
@@ -51,6 +49,7 @@ pub(super) struct Turns<'c> {
     counted: Option<Begun>,
     /// The number of turns until the task yields.
     budget: u32,
+    source: Source,
     is_first: bool,
 }
 
@@ -80,9 +79,6 @@ pub(super) enum NextStep {
     Yield,
 }
 
-/// The answer of a turn, unless it was interrupted.
-type Handled = Result<Result<Reply, GrainError>, Interruption>;
-
 impl<'c> Turns<'c> {
     pub(super) fn new(cell: &'c Cell, grain: Box<dyn AnyGrain>) -> Self {
         Self {
@@ -95,6 +91,7 @@ impl<'c> Turns<'c> {
             begun: cell.context.since,
             counted: None,
             budget: TURN_BUDGET,
+            source: Source::Direct,
             is_first: true,
         }
     }
@@ -129,7 +126,7 @@ impl<'c> Turns<'c> {
     /// Ends the turn. If a part of that has to wait, returns it as a future, which must complete before the next turn.
     pub(super) fn end(&mut self, handled: Handled) -> Option<BoxFuture<'_, ControlFlow<DeactivationReason>>> {
         let message = self.message.as_ref()?;
-        self.cell.observe_turn(message, self.counted?, &mut self.running, &handled);
+        self.cell.observe_turn(message, self.source, self.counted?, &mut self.running, &handled);
         if std::mem::take(&mut self.is_first) {
             self.cell.context.apply_deferred_stop();
         }
@@ -190,9 +187,16 @@ impl<'c> Turns<'c> {
     fn begin(&mut self, source: Source) {
         let Some(message) = &self.message else { return };
         self.budget -= 1;
+        self.source = source;
         self.cell.set_call_context(message, source, &mut self.running);
         observer::turn_began(&self.cell.context.identity, message, source);
         self.counted = Some(self.cell.context.begin_call(self.begun));
+    }
+}
+
+impl Drop for Turns<'_> {
+    fn drop(&mut self) {
+        self.cell.drop_grain(&mut self.grain);
     }
 }
 
@@ -239,7 +243,14 @@ impl Cell {
 
     /// Counts a turn, and records its span and its error.
     #[inline(always)]
-    fn observe_turn(&self, message: &Envelope, begun: Begun, running: &mut Option<Box<Running>>, handled: &Handled) {
+    fn observe_turn(
+        &self,
+        message: &Envelope,
+        source: Source,
+        begun: Begun,
+        running: &mut Option<Box<Running>>,
+        handled: &Handled,
+    ) {
         observer::turn_ended(&self.context.identity, message, || error_text(handled, running.as_deref()));
         match handled {
             Ok(answer) => self.context.count_call(&message.message, begun, answer.as_ref().err()),
@@ -248,7 +259,7 @@ impl Cell {
         if let Some(running) = running
             && (running.span.is_some() || !matches!(handled, Ok(Ok(_))))
         {
-            self.record(message, running, handled);
+            self.record(message, source, running, handled);
         }
     }
 
@@ -269,23 +280,16 @@ impl Cell {
                 self.end_exclusive_turn(driver, message, answer).await;
                 self.reload(grain).await
             })),
-            (Err(interruption), _) => Some(self.end_interrupted_turn(message, interruption, grain).boxed()),
+            (Err(interruption), _) => Some(self.end_interrupted_turn(interruption, grain).boxed()),
         }
     }
 
     /// Fails the call. The activation ends, unless the turn panicked and the kind has [`OnPanic::Keep`].
     async fn end_interrupted_turn(
         &self,
-        message: &Envelope,
         interruption: Interruption,
         grain: &mut Option<Box<dyn AnyGrain>>,
     ) -> ControlFlow<DeactivationReason> {
-        warn_throttled!(
-            self.context.cluster.instance(),
-            identity = %self.context.identity,
-            message = %message.message,
-            "a grain {interruption}"
-        );
         let error = Err(interruption.error());
         if interruption == Interruption::Panicked && self.settings.on_panic == OnPanic::Keep {
             let must_reload = self.end_turn(error);
@@ -316,23 +320,6 @@ impl Cell {
         self.context.count_call(&call.message, begun, Some(&interruption.error()));
     }
 
-    /// Ends the span of a turn, and records its error.
-    #[cold]
-    fn record(&self, call: &Envelope, running: &mut Running, handled: &Handled) {
-        let span = running.span.take();
-        let failed = |outcome, error: &dyn fmt::Display| {
-            self.context.record_error(&call.message, span.as_deref(), outcome, error)
-        };
-        match handled {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => failed(Outcome::of(error), error),
-            Err(Interruption::Panicked) => {
-                failed(Outcome::Failed, &format_args!("the grain panicked: {}", running.panic))
-            }
-            Err(interruption) => failed(Outcome::Failed, &format_args!("the grain {interruption}")),
-        }
-    }
-
     /// Takes the caller of the running turn.
     #[inline]
     pub(super) fn take_caller(&self) -> Caller {
@@ -354,7 +341,10 @@ impl Cell {
         }
         let deadline = deadline.map(|deadline| deadline.end);
         let local = deadline.filter(|_| caller.is_local());
-        let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, deadline, answer);
+        let TurnEnd { is_pending, must_reload, late_error } = driver.end_turn(caller, deadline, answer);
+        if let Some(error) = late_error {
+            self.record_late_error(&error);
+        }
         if is_pending {
             self.expire_at(&mut self.lock(), local);
         }

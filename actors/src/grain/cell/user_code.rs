@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 use super::Cell;
-use crate::call::{Envelope, ErrorCode, GrainError, Running};
+use crate::call::{Envelope, ErrorCode, GrainError, Reply, Running};
 use crate::grain::panic_message;
 use crate::runtime::sync::lock;
 
@@ -29,6 +29,9 @@ impl Interruption {
         GrainError::new(code, format!("the grain {self}"))
     }
 }
+
+/// The answer of a turn, unless it was interrupted.
+pub(super) type Handled = Result<Result<Reply, GrainError>, Interruption>;
 
 /// One execution of user code.
 pub(super) struct Execution<'a> {
@@ -69,6 +72,7 @@ impl<'a> Execution<'a> {
             Ok(Poll::Ready(output)) => Poll::Ready(Ok(output)),
             Ok(Poll::Pending) => self.poll_timeout(cx).map(Err),
             Err(panic) => {
+                self.cell.context.log_panic(self.method, panic_message(&*panic));
                 if let Some(running) = self.running {
                     running.panic = panic_message(&*panic).into();
                 }

@@ -181,7 +181,7 @@ impl StateBinding {
     }
 
     fn entries_of(&self, record: Option<&Record>) -> BTreeSet<Bytes> {
-        index::entries(self.indexes(), &self.driver.grain().identity, record)
+        index::entries(self.driver.telemetry(), self.indexes(), &self.driver.grain().identity, record)
     }
 
     /// Reads the record of a state whose type has the name `own`.

@@ -18,6 +18,7 @@ use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// Encodes the snapshots of an activation, whose type belongs to a higher layer.
 pub(crate) trait SnapshotEncoder: Send + Sync {
@@ -184,11 +185,7 @@ pub(super) fn report(driver: &Driver, event: Event<StorageError>) {
     let node = driver.cluster.instance();
     let identity = &driver.grain;
     match event {
-        Event::Invalid(error) => {
-            let problem = "write-behind changes cannot be stored, so only a change that repairs the state succeeds";
-            logging::error!(%identity, %error, "{problem}");
-            node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
-        }
+        Event::Invalid(error) => node.telemetry.unhandled(ErrorSource::Flush, identity, "", &error),
         Event::Lost(error) => {
             let problem = "acknowledged write-behind changes may be lost";
             let error = error.map(after_activation);

@@ -55,12 +55,14 @@ pub(crate) struct OpenTurn {
 }
 
 /// The information that the cell needs after a turn.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct TurnEnd {
     /// The caller may not have received its reply yet.
     pub(crate) is_pending: bool,
     /// See [`Driver::take_reload`].
     pub(crate) must_reload: bool,
+    /// The turn has failed with this error, although its method has succeeded.
+    pub(crate) late_error: Option<Box<GrainError>>,
 }
 
 /// The next step for a call with an idempotency key.
@@ -279,8 +281,8 @@ impl Driver {
         }
 
         let indexes = self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
-        let mut entries = index::entries(indexes.clone(), &self.grain.identity, record.as_ref());
-        entries.extend(index::entries_of_versions(indexes, &self.grain.identity, record.as_ref()));
+        let mut entries = index::entries(self.telemetry(), indexes.clone(), &self.grain.identity, record.as_ref());
+        entries.extend(index::entries_of_versions(self.telemetry(), indexes, &self.grain.identity, record.as_ref()));
         Ok(entries.into_iter().collect())
     }
 
@@ -366,6 +368,7 @@ impl Driver {
         let permit = turn.as_mut().and_then(|turn| turn.permit.take());
         let actions = turn.as_mut().and_then(|turn| turn.actions.take());
         let transaction = turn.map(|turn| turn.transaction);
+        let late_error = problem.clone().filter(|_| answer.is_ok()).map(Box::new);
         let answer = problem.map_or(answer, Err);
         let outcome = self.outcome_of(&answer, is_interrupted);
         let has_failed = answer.is_err();
@@ -383,7 +386,7 @@ impl Driver {
         let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer), actions, _permit: permit };
         self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
         self.turn_ended(keeps_state);
-        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
+        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload, late_error }
     }
 
     /// Deactivates the grain, unless the storage backend makes this turn fail.

@@ -33,9 +33,10 @@ use crate::node::{Activator, DeliveryMessage, MAX_PEER_MESSAGES, Node, PeerReque
 use crate::runtime::clock::since_1970;
 use crate::runtime::control::enter_unless_current;
 use crate::runtime::sync::lock;
-use crate::runtime::tasks::spawn_boxed_on;
+use crate::runtime::tasks::{panic_message, spawn_boxed_on};
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
+use crate::telemetry::unhandled::ErrorSource;
 use crate::telemetry::warn_throttled;
 
 /// How long to wait for a member's confirmation. A member with a million grains needs a while for it.
@@ -474,7 +475,7 @@ impl DirectoryState {
     fn spawn(&self, node: &Arc<Node>, location: Location, identity: Arc<ClusterIdentity>) -> DeferredAction {
         let Location { activation, epoch, .. } = location;
         let cluster = ClusterContext::new(Arc::clone(node));
-        match self.open(GrainContext::new(identity, activation, epoch, cluster)) {
+        match self.open(node, GrainContext::new(identity, activation, epoch, cluster)) {
             Ok(handle) => {
                 node.activations.insert(activation, Arc::clone(&handle));
                 DeferredAction::Begin(handle)
@@ -483,13 +484,16 @@ impl DirectoryState {
         }
     }
 
-    fn open(&self, context: GrainContext) -> Result<Arc<dyn ActivationHandle>, Unresolved> {
+    fn open(&self, node: &Node, context: GrainContext) -> Result<Arc<dyn ActivationHandle>, Unresolved> {
         let name = &context.identity.kind;
         let Some(kind) = self.kinds.get(name.as_str()) else {
             let problem = format!("the kind {name} is in the topology but not on this member");
             return Err(Unresolved::ActivationFailed(problem));
         };
         let opened = std::panic::catch_unwind(AssertUnwindSafe(|| kind.open(context)));
+        if let Err(panic) = &opened {
+            warn_throttled!(node, kind = %kind.name(), panic = panic_message(&**panic), "a factory panicked");
+        }
         opened.map_err(|_| Unresolved::ActivationFailed("the factory panicked".into()))?.ok_or(Unresolved::NotStarted)
     }
 
@@ -504,7 +508,11 @@ impl DirectoryState {
                 node.pids.remove(identity.stable_hash(), activation);
                 if matches!(reason, Unresolved::ActivationFailed(_) | Unresolved::Unavailable(_)) {
                     node.telemetry.failure(&identity, "", Outcome::NotDelivered, &reason);
-                    warn_throttled!(node, %identity, %reason, "a grain did not activate");
+                    if node.singletons.contains(&identity) {
+                        node.telemetry.unhandled(ErrorSource::SingletonActivation, &identity, "", &reason);
+                    } else {
+                        warn_throttled!(node, %identity, %reason, "a grain did not activate");
+                    }
                 } else {
                     logging::debug!(%identity, %reason, "a grain was handed over before it was active");
                     self.announce_handover(node, activation, identity);

@@ -1,7 +1,8 @@
 //! Keeps [singletons](crate::Kind::singleton) active.
 //!
 //! A member requests the activation as a caller's lookup would, so the handover applies, and owners of all versions
-//! answer. It does so again when the activation ends or the owner changes. The owner reports failed activations.
+//! answer. It does so again when the activation ends or the owner changes. The owner reports failed activations
+//! and restart loops.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
 use crate::runtime::environment::random;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// How often the request is repeated for an active grain, because the announcement of its end may be lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -70,7 +72,11 @@ impl Singleton<'_> {
             }
             backoff.found_active(clock.now());
             if timeout(CHECK_INTERVAL, self.ended.notified()).await.is_ok() {
-                sleep(backoff.after_end(clock.now(), random())).await;
+                let delay = backoff.after_end(clock.now(), random());
+                if let Some(restarts) = backoff.restart_loop().filter(|_| owner.id == self.node.me.id) {
+                    self.node.telemetry.unhandled(ErrorSource::SingletonRestarts, &self.grain, "(restart)", &restarts);
+                }
+                sleep(delay).await;
             }
         }
     }

@@ -22,6 +22,7 @@ use crate::request::{reject_or_flush, serve_backlog};
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::throttle::Throttle;
+use crate::telemetry::warn_throttled;
 
 /// Dispatches messages from peers to a grain or to the inbox of a system actor. It runs in the reader tasks of the
 /// connections.
@@ -168,6 +169,7 @@ fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) 
             if envelope.is_one_way() {
                 node.telemetry.metrics.lost_messages.add_one();
                 node.telemetry.failure(grain, &envelope.message, Outcome::Overloaded, &"a one-way message was lost");
+                warn_throttled!(node, %grain, messages = 1, why = ?reason, "one-way messages were lost");
             }
             envelope.refuse(reason);
         }

@@ -211,7 +211,8 @@ impl Indexer {
             let records = self.storage.load_many(&index.id.kind, names).await?;
             let mut entries = BTreeSet::new();
             for (name, record) in names.iter().zip(records) {
-                entries.extend(index::entries([index], name, record.as_ref()).into_iter().map(|entry| (entry, name)));
+                let own = index::entries(&self.node.telemetry, [index], name, record.as_ref());
+                entries.extend(own.into_iter().map(|entry| (entry, name)));
             }
             Ok::<_, StorageError>(entries)
         };

@@ -31,6 +31,7 @@ use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::{TaskPanic, supervised};
 use crate::telemetry::event::ClusterEvent;
+use crate::telemetry::unhandled::ErrorSource;
 use crate::telemetry::warn_throttled;
 
 /// How often a member polls for due reminders.
@@ -196,6 +197,8 @@ async fn deliver(
         if is_unknown(&reminder.method, &error) {
             lock(&unknown).add(&reminder, topology);
             node.telemetry.event(ClusterEvent::UnknownReminder { grain, method: reminder.method });
+        } else if matches!(error, RequestError::Rejected(_)) {
+            node.telemetry.unhandled(ErrorSource::Reminder, &grain, &reminder.method, &error);
         } else {
             warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder failed and will be retried");
         }

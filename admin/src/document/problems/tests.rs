@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill::report::internal::{
-    BETWEEN_STEPS, CountedCalls, Diagnostics, Group, HotGrain, MethodCalls, OperationsReport, RunningCall, Status,
-    TopicBacklog, Withdrawal, event_text,
+    BETWEEN_STEPS, CountedCalls, Diagnostics, Group, HotGrain, Increase, MethodCalls, OperationsReport, RunningCall,
+    Status, TopicBacklog, Withdrawal, event_text,
 };
 use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
 use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion, Unhealthy};
@@ -295,6 +295,20 @@ impl Cases {
         }
     }
 
+    fn errors_and_losses(&mut self) {
+        self.check(&[("unhandled_errors", "account has had 6 errors")], |it| {
+            let mut entry = Failure::default();
+            entry.grain = account("alice");
+            entry.times = 3;
+            it.diagnostics().unhandled_errors = vec![entry; 2];
+        });
+        let two = Some(Increase { count: 2, since: NOW });
+        self.check(&[("state_lost", "2 grains")], |it| it.diagnostics().lost_unsaved_states = two);
+        self.check(&[("deactivation_failed", "2 grains")], |it| it.diagnostics().failed_deactivations = two);
+        self.check(&[("messages_lost", "2 one-way messages")], |it| it.diagnostics().lost_messages = two);
+        self.check(&[("topic_messages_missed", "2 topic messages")], |it| it.diagnostics().missed_topic_messages = two);
+    }
+
     fn durable_calls(&mut self) {
         let refused = |it: &mut Cluster, grain| it.group(Status::Refused, grain, 140, 0).error = "closed".into();
         self.check(&[("dead_letters", "account has 140 dead letters")], |it| refused(it, account("alice")));
@@ -340,6 +354,7 @@ fn each_documented_condition_is_reported_at_its_threshold() {
     cases.storage();
     cases.members();
     cases.grains();
+    cases.errors_and_losses();
     cases.durable_calls();
 
     let read =

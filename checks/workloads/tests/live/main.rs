@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod deactivation_timeout;
+mod errors;
 mod following;
 mod handover;
 mod harness;

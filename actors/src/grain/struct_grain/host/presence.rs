@@ -19,7 +19,7 @@ use crate::grain::own_call::{OwnCall, OwnMailbox};
 use crate::grain::stream::Opening;
 use crate::grain::struct_grain::client::request::Request;
 use crate::grain::struct_grain::shared::definition::{GrainState, View};
-use crate::telemetry::warn_throttled;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// The backoff after a transient failure of `left`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -91,7 +91,12 @@ pub(super) async fn start_tracked(
         if opener.send(result).is_ok() && has_joined {
             tokio::select! {
                 biased;
-                _ = AssertUnwindSafe(serve).catch_unwind() => {}
+                served = AssertUnwindSafe(serve).catch_unwind() => {
+                    if let Err(panic) = served {
+                        let telemetry = &tracker.mailbox.node().telemetry;
+                        telemetry.unhandled_panic(ErrorSource::Stream, &tracker.identity, &*panic);
+                    }
+                }
                 () = departure => {}
             }
         }
@@ -115,8 +120,8 @@ impl Tracker {
     async fn leave(&self) {
         for left in self.owed.iter().rev() {
             while let Some(Err(error)) = self.mailbox.call(left.envelope()).await {
-                let identity = &self.identity;
-                warn_throttled!(self.mailbox.node(), %identity, method = left.method, %error, "a presence call failed");
+                let telemetry = &self.mailbox.node().telemetry;
+                telemetry.own_call_failed(ErrorSource::Presence, &self.identity, left.method, &error);
                 if !error.is_transient() {
                     break;
                 }

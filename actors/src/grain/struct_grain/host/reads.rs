@@ -34,7 +34,6 @@ use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
 use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::{Begun, LONG_RUNNING, RunningWork};
-use crate::telemetry::warn_throttled;
 
 /// Ends the count of a read that is in flight.
 struct InFlight(Arc<Activation>);
@@ -232,7 +231,6 @@ impl Activation {
         mut running: Option<Box<Running>>,
         ended: std::thread::Result<Answer>,
     ) -> Answer {
-        let GrainContext { cluster, identity, .. } = &self.context;
         let name = &*envelope.message;
         let span = running.as_mut().and_then(|running| running.span.take());
         Running::recycle(running);
@@ -244,7 +242,7 @@ impl Activation {
                 answer
             }
             Err(panic) => {
-                warn_throttled!(cluster.instance(), %identity, message = name, "a grain panicked");
+                self.context.log_panic(name, panic_message(&*panic));
                 let error = format!("the grain panicked: {}", panic_message(&*panic));
                 self.context.record_error(name, span.as_deref(), Outcome::Failed, &error);
                 Err(GrainError::new(ErrorCode::Panicked, "the grain panicked"))

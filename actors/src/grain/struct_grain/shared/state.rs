@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::Jobs;
@@ -25,6 +25,7 @@ use crate::node::index::{self, AnyIndex};
 use crate::persistence::index_status::outdate_unknown;
 use crate::persistence::{Driver, Watched};
 use crate::runtime::sync::lock;
+use crate::telemetry::unhandled::ErrorSource;
 
 /// The contents of a [`Snapshot`]. The machine drops snapshots while it handles an input, which a panic in the user's
 /// destructor must not interrupt.
@@ -32,13 +33,20 @@ struct Contained(Option<Current>);
 
 impl Drop for Contained {
     fn drop(&mut self) {
-        drop(catch_unwind(AssertUnwindSafe(|| self.0 = None)));
+        let Some(Current { state, driver, .. }) = self.0.take() else { return };
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(state)))
+            && let Some(driver) = driver.upgrade()
+        {
+            driver.telemetry().unhandled_panic(ErrorSource::Destructor, driver.grain(), &*panic);
+        }
     }
 }
 
 /// A state, and what is known about its record.
 pub(crate) struct Current {
     definition: &'static Definition,
+    /// Reports a panic of the state's destructor.
+    driver: Weak<Driver>,
     pub(crate) state: Arc<AnyState>,
     /// The number of changes in this activation.
     pub(crate) revision: u64,
@@ -88,7 +96,8 @@ impl Current {
 
     /// The successor after a turn that does not touch the state.
     pub(crate) fn unchanged(&self) -> Self {
-        Self { state: Arc::clone(&self.state), jobs: self.jobs.clone(), stored: self.stored.clone(), ..*self }
+        let driver = Weak::clone(&self.driver);
+        Self { driver, state: Arc::clone(&self.state), jobs: self.jobs.clone(), stored: self.stored.clone(), ..*self }
     }
 
     pub(crate) async fn load(definition: &'static Definition, scope: &Scope) -> Result<Self, GrainError> {
@@ -100,7 +109,7 @@ impl Current {
             let rows = scope.driver.storage().first_rows(range, limit).await.map_err(changed_nothing)?;
             jobs = Some(Arc::new(Jobs::load(grain, rows).map_err(GrainError::internal)?));
         }
-        Ok(Self { definition, state, revision: 0, jobs, stored })
+        Ok(Self { definition, driver: Arc::downgrade(&scope.driver), state, revision: 0, jobs, stored })
     }
 
     async fn load_state(
@@ -128,7 +137,8 @@ impl Current {
         let (state, repaired) =
             codec.decode(&record.data).map_err(|error| GrainError::internal(format!("stored state: {error}")))?;
         stored.compare_with(&record, codec, &*state, repaired.as_ref());
-        stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &*state);
+        stored.entries =
+            index::entries_of_state(scope.driver.telemetry(), indexes(scope), &driver.grain().identity, &*state);
         if let Some(repaired) = repaired {
             stored.mark_entries_uncertain(&record, scope);
             losses::report_conflicts(scope, format_args!("a state `{}`", codec.type_name()), repaired.conflicts);
@@ -206,7 +216,15 @@ impl Current {
 
     #[inline]
     fn successor(&self, state: Arc<AnyState>, stored: Option<Arc<Stored>>) -> Self {
-        Self { definition: self.definition, state, revision: self.revision + 1, jobs: self.jobs.clone(), stored }
+        let driver = Weak::clone(&self.driver);
+        Self {
+            definition: self.definition,
+            driver,
+            state,
+            revision: self.revision + 1,
+            jobs: self.jobs.clone(),
+            stored,
+        }
     }
 }
 
@@ -230,7 +248,7 @@ impl Stored {
         // The index builder sees only what is stored, so skipped fields must not count here either.
         let mut index = |data: &[u8], decoded: &AnyState| {
             if data.len() <= self.limit {
-                entries = index::entries_of_state(indexes(scope), grain, decoded);
+                entries = index::entries_of_state(scope.driver.telemetry(), indexes(scope), grain, decoded);
             }
         };
         let encoded = match &mut retained {
@@ -300,7 +318,12 @@ impl Stored {
     /// Two versions have written `record`, and the index may have the entries of either.
     fn mark_entries_uncertain(&mut self, record: &Record, scope: &Scope) {
         let mut entries = std::mem::take(&mut self.entries);
-        entries.extend(index::entries_of_versions(indexes(scope), &scope.driver.grain().identity, Some(record)));
+        entries.extend(index::entries_of_versions(
+            scope.driver.telemetry(),
+            indexes(scope),
+            &scope.driver.grain().identity,
+            Some(record),
+        ));
         self.uncertain_entries = entries.into_iter().collect();
     }
 }

@@ -15,6 +15,7 @@ pub use crate::system::admin::request::diagnostics::Diagnostics;
 pub use crate::telemetry::CountedCalls;
 pub use crate::telemetry::event::descriptions::event_text;
 use crate::telemetry::event::{ClusterEvent, Operation};
+pub use crate::telemetry::incidents::Increase;
 pub use crate::telemetry::statistics::{
     BETWEEN_STEPS, HotGrain, MethodCalls, OperationsReport, RunningCall, SlowCall, StorageReport, Withdrawal,
 };

@@ -8,6 +8,7 @@ use crate::node::Node;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
+use crate::telemetry::incidents::Increase;
 use crate::telemetry::statistics::{Failure, HotGrain, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal};
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
@@ -59,6 +60,21 @@ pub struct Diagnostics {
     /// The time of the oldest write-behind change that is not stored yet.
     #[prost(uint64, optional, tag = "15")]
     pub unsaved_since: Option<u64>,
+    /// By kind and method, the recent errors that no caller has received.
+    #[prost(message, repeated, tag = "16")]
+    pub unhandled_errors: Vec<Failure>,
+    /// The recent increase of this metric.
+    #[prost(message, optional, tag = "17")]
+    pub lost_unsaved_states: Option<Increase>,
+    /// The recent increase of this metric.
+    #[prost(message, optional, tag = "18")]
+    pub failed_deactivations: Option<Increase>,
+    /// The recent increase of this metric.
+    #[prost(message, optional, tag = "19")]
+    pub lost_messages: Option<Increase>,
+    /// The recent increase of this metric.
+    #[prost(message, optional, tag = "20")]
+    pub missed_topic_messages: Option<Increase>,
 }
 
 impl Diagnostics {
@@ -89,6 +105,11 @@ impl Diagnostics {
             lacks_witness: node.witness_outage.load().is_some() && !node.is_withdrawn(),
             diverged_jobs: statistics.diverged_jobs.recent(),
             unsaved_since: telemetry.metrics.unsaved_state_age.oldest(),
+            unhandled_errors: statistics.unhandled.recent(),
+            lost_unsaved_states: statistics.lost_unsaved_states.recent(),
+            failed_deactivations: statistics.failed_deactivations.recent(),
+            lost_messages: statistics.lost_messages.recent(),
+            missed_topic_messages: statistics.missed_topic_messages.recent(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The defects that the tests of live grains must find. The rule of each is the name of its test.
 
+mod errors;
 mod handover;
 mod hooks;
 mod hosting;
@@ -13,6 +14,7 @@ use crate::table::Defect;
 
 pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
     [
+        errors::DEFECTS,
         handover::DEFECTS,
         hooks::DEFECTS,
         hosting::DEFECTS,

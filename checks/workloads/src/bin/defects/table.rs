@@ -231,7 +231,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "LeftIndexEntry",
         rule: "index_changes_with_the_state",
         file: "actors/src/persistence/driver/turns.rs",
-        text: "entries_of_versions(indexes, &self.grain.identity, record.as_ref()));",
+        text: "entries_of_versions(self.telemetry(), indexes, &self.grain.identity, record.as_ref()));",
         replacement: "$0 if $ON { entries.clear(); }",
     },
     // No sweeper recovers the lost wake of an inbox.

@@ -118,6 +118,9 @@ impl Changes {
         observer::turn_began(&context.identity, &call, Source::Hook);
         let ended = AssertUnwindSafe(self.run_change(hook, Call::new(&call), view)).catch_unwind().await;
 
+        if let Err(panic) = &ended {
+            context.log_panic(hook.name, panic_message(&**panic));
+        }
         // Operators can see the message of a panic, but callers cannot.
         let panic = ended.as_ref().err().map(|panic| format!("the grain panicked: {}", panic_message(&**panic)));
         let describe = |error: &GrainError| panic.clone().unwrap_or_else(|| error.to_string());
