@@ -135,6 +135,8 @@ impl Shutdown {
     /// in flight. Together these steps take at most `grace`. The node stops about a second later
     /// ([`leave_linger`](gristmill_core::membership::Config::leave_linger)), once the other members know that it has
     /// left.
+    ///
+    /// The last host of a kind drains its grains before the announcement, so that they can still call each other.
     #[must_use]
     pub const fn graceful(grace: Duration) -> Self {
         Self { grace: Some(grace) }

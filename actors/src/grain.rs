@@ -16,6 +16,7 @@
 //! [`Kind::actor`] hosts a ractor actor behind the same trait.
 
 mod cell;
+mod deactivation;
 pub(crate) mod durable;
 #[doc(hidden)]
 pub mod generated;

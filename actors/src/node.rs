@@ -54,6 +54,8 @@ use self::tables::singletons::Singletons;
 use self::tables::stream_peers::StreamPeers;
 pub(crate) use self::tables::stream_peers::{ReaderNode, SourceNode};
 pub(crate) use self::tables::topics;
+pub(crate) use self::tables::wind_down::InternalCaller;
+use self::tables::wind_down::WindDown;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::DRAINED;
 use crate::call::{ActivationHandle, Ended};
@@ -166,6 +168,7 @@ pub(crate) struct Node {
     stopping: AtomicBool,
     /// Set if the node hands over its grains before stopping, as in a graceful shutdown.
     pub(crate) is_draining: AtomicBool,
+    pub(crate) wind_down: WindDown,
     /// Set if a new instance will follow this one, because the member is draining, resuming hosting or withdrawing.
     pub(crate) is_restarting: AtomicBool,
     /// The next instance of this node, with another id.
@@ -297,6 +300,7 @@ impl Node {
             isolated: ArcSwapOption::empty(),
             stopping: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
+            wind_down: WindDown::default(),
             successor: OnceLock::new(),
         }
     }

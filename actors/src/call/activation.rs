@@ -52,6 +52,9 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// kind has passed. If so, the grain may already refuse messages and must be drained.
     fn sweep(&self, interval: Duration) -> bool;
 
+    /// Makes an idle grain refuse messages if its [`sweep`](Self::sweep) has not, because its drain may be queued.
+    fn retire(&self) {}
+
     /// Shortly before a shutdown stops all grains, stops this one if it needs the remaining time to store its state.
     /// Returns whether it has done so.
     fn preempt(&self) -> bool {

@@ -1,4 +1,5 @@
 mod drain;
+mod wind_down;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -44,6 +44,7 @@ use tokio::time::Instant;
 use self::mailbox::{CancellationScan, WorkBatch, expire};
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, Refused};
 use crate::grain::GrainContext;
+use crate::grain::deactivation::HookProgress;
 use crate::grain::settings::KindSettings;
 use crate::runtime::sync::lock;
 use crate::telemetry::observer;
@@ -93,6 +94,7 @@ struct CellState {
     /// The task is waiting for work.
     parked: bool,
     activated: bool,
+    on_deactivate: HookProgress,
     /// If set, the grain is deactivated for this reason as soon as its queue is empty, or, if it is discarded, as
     /// soon as its turn ends.
     drain: Option<DeactivationReason>,
@@ -139,6 +141,7 @@ impl Cell {
                 waker: None,
                 parked: false,
                 activated: false,
+                on_deactivate: HookProgress::NotDue,
                 drain: None,
                 expires: None,
                 bursts: 0,
@@ -444,10 +447,9 @@ impl ActivationHandle for Cell {
 
         let is_idle = self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
         if is_idle {
-            // Drain now, so that the next message does not start work that is cancelled immediately.
+            // Refuse messages now, so that none starts work that is cancelled. The task is woken by the paced drain.
             inner.drain.get_or_insert(DeactivationReason::Idle);
-        }
-        if inner.idle_sweeps > 1 {
+        } else if inner.idle_sweeps > 1 {
             inner.bursts = 0;
             unpark(inner);
             self.context.apply_deferred_stop();

@@ -26,7 +26,9 @@ use crate::call::{
     ActivationHandle, ActivationStatus, Call, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo,
 };
 use crate::grain::GrainContext;
+use crate::grain::deactivation::HookProgress;
 use crate::grain::settings::KindSettings;
+use crate::node::InternalCaller;
 use crate::request::serve_backlog;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
@@ -191,6 +193,7 @@ struct StopState {
     admission: Mutex<()>,
     /// No further handler may start.
     is_discarded: AtomicBool,
+    post_stop: Mutex<HookProgress>,
 }
 
 impl StopState {
@@ -333,6 +336,10 @@ impl ActivationHandle for HostedHandle {
         self.actor.kill();
     }
 
+    fn retire(&self) {
+        self.mailbox.ending.begin(DeactivationReason::Idle);
+    }
+
     fn discard(&self) {
         self.mailbox.ending.override_reason(DeactivationReason::Discarded);
         self.mailbox.ending.is_discarded.store(true, Ordering::Release);
@@ -373,6 +380,10 @@ async fn report_lifecycle(
         }
     };
     context.shut_down_tasks().await;
+    if let Ended::Deactivated(_, reason) = ended {
+        let progress = *lock(&ending.post_stop);
+        context.report_unfinished_hook(progress, reason);
+    }
 
     // Hand them over in one batch, before the next activation can receive later messages.
     let messages = lock(&left).take().map(|left| left.messages).unwrap_or_default();
@@ -459,7 +470,8 @@ impl<A: Actor> GuardedActor<A> {
             // Dropping the handler drops its message, which returns a call to its sender.
             return Ok(());
         }
-        end_handler(&self.context, &self.ending, handler, AssertUnwindSafe(turn).catch_unwind().await)
+        let done = AssertUnwindSafe(InternalCaller::HostedActor.scope(turn)).catch_unwind().await;
+        end_handler(&self.context, &self.ending, handler, done)
     }
 }
 
@@ -475,7 +487,11 @@ impl<A: Actor> Actor for GuardedActor<A> {
         arguments: A::Arguments,
     ) -> Result<A::State, ActorProcessingErr> {
         self.context.cluster.lease().held().await;
-        with_timeout(self.settings.activation_timeout, self.actor.pre_start(myself, arguments)).await
+        if self.settings.has_on_deactivate {
+            *lock(&self.ending.post_stop) = HookProgress::Due;
+        }
+        let start = InternalCaller::HostedActor.scope(self.actor.pre_start(myself, arguments));
+        with_timeout(self.settings.activation_timeout, start).await
     }
 
     async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
@@ -487,7 +503,20 @@ impl<A: Actor> Actor for GuardedActor<A> {
 
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
         self.ending.begin(DeactivationReason::Stopped);
-        self.watch("post_stop", async { self.actor.post_stop(myself, state).await }).await
+        self.watch("post_stop", async {
+            if let progress @ HookProgress::Due = &mut *lock(&self.ending.post_stop) {
+                *progress = HookProgress::Running;
+            }
+            let done = AssertUnwindSafe(self.actor.post_stop(myself, state)).catch_unwind().await;
+            *lock(&self.ending.post_stop) = HookProgress::NotDue;
+            match &done {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => self.context.report_failed_deactivation(error),
+                Err(panic) => self.context.report_failed_deactivation(&panic_message(&**panic)),
+            }
+            done.unwrap_or_else(|panic| resume_unwind(panic))
+        })
+        .await
     }
 
     async fn handle(

@@ -8,6 +8,7 @@ use std::time::Duration;
 use gristmill_core::KindName;
 use gristmill_messages::ClusterIdentity;
 
+use crate::call::reserved::is_reserved;
 use crate::call::{ActivationHandle, GrainError};
 use crate::grain::cell::{Cell, GrainFactory};
 use crate::grain::hosted::{HostedCall, HostedHandle};
@@ -27,7 +28,7 @@ const DEFAULT_MAILBOX: usize = 1_000;
 #[derive(Clone)]
 pub struct Kind {
     name: KindName,
-    settings: Arc<KindSettings>,
+    pub(super) settings: Arc<KindSettings>,
     factory: Factory,
     /// The names of the grains that are kept active.
     singletons: BTreeSet<String>,
@@ -111,6 +112,7 @@ impl Kind {
             turn_timeout: None,
             write_behind_delay: Duration::from_secs(5),
             deactivation_timeout: None,
+            has_on_deactivate: !is_reserved(name.as_str()),
             step_timeout: None,
             max_concurrent_jobs: None,
             max_concurrent_durable_calls: None,

@@ -28,6 +28,8 @@ pub(crate) struct KindSettings {
     pub(crate) turn_timeout: Option<Duration>,
     pub(crate) write_behind_delay: Duration,
     pub(crate) deactivation_timeout: Option<Duration>,
+    /// False for the library's kinds, and for a struct kind without the hook. Any other kind may have one.
+    pub(crate) has_on_deactivate: bool,
     pub(crate) step_timeout: Option<Duration>,
     pub(crate) max_concurrent_jobs: Option<NonZeroUsize>,
     pub(crate) max_concurrent_durable_calls: Option<NonZeroUsize>,

@@ -171,6 +171,11 @@ pub(crate) enum PlacementMessage {
     SetTimer(SetTimer),
     Timer(TimerEpoch),
     Sweep,
+    /// Deactivate these grains within the grace period of a shutdown, but keep activating grains on request.
+    WindDown {
+        grace: Duration,
+        activations: Vec<ActivationId>,
+    },
     /// Deactivate all grains, and reply with the number that had to be stopped forcibly.
     ShutDown {
         grace: Duration,

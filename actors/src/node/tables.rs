@@ -12,3 +12,4 @@ pub(super) mod send_queue;
 pub(super) mod singletons;
 pub(super) mod stream_peers;
 pub(crate) mod topics;
+pub(super) mod wind_down;

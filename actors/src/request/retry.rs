@@ -34,11 +34,22 @@ impl Attempts<'_> {
             NotDispatched::Failed(AttemptError::Retryable(failure)) if is_call && is_full_mailbox(&failure) => {
                 return Attempt::Failed(failure.into());
             }
+            _ if self.is_kind_closed(node) => return Attempt::Failed(no_host()),
             // The queue repeats a failed attempt, and keeps later messages behind it.
             NotDispatched::Failed(AttemptError::Retryable(_)) | NotDispatched::Blocked => QueueReason::Blocked,
             NotDispatched::NotCached => return self.begin_with_lookup(node, now),
         };
         Attempt::Queued(self.enqueue(reason, now))
+    }
+
+    /// Whether the last hosts of the kind shut down, and activate no grain for this caller.
+    fn is_kind_closed(&self, node: &Node) -> bool {
+        let grain = &self.grain.identity;
+        let wind_down = &node.wind_down;
+        wind_down.is_closed(&grain.kind)
+            && !wind_down.admits_caller()
+            // A new host may have joined.
+            && node.owner(grain).is_some_and(|owner| owner.id == node.me.id || wind_down.is_stopping_peer(owner.id))
     }
 
     /// The directory of this node usually answers immediately, so a first call needs no queue.
@@ -80,7 +91,11 @@ impl Attempts<'_> {
                         // The next attempt may find another owner as soon as the topology changes.
                         drop(timeout(after, view.changed()).await);
                     }
-                    Attempt::Queued(self.enqueue(QueueReason::Retry(retries.clone()), begun))
+                    if self.is_kind_closed(self.grain.cluster.node()) {
+                        Attempt::Failed(no_host())
+                    } else {
+                        Attempt::Queued(self.enqueue(QueueReason::Retry(retries.clone()), begun))
+                    }
                 }
             };
         }
@@ -187,6 +202,10 @@ impl Attempts<'_> {
     pub(super) fn error(&self, failure: Failure, attempts: u32) -> RequestError {
         self.grain.error(failure, self.timeout, attempts)
     }
+}
+
+fn no_host() -> AttemptError {
+    Failure::Unresolved(Unresolved::UnknownKind).into()
 }
 
 impl GrainRef {

@@ -59,12 +59,14 @@ mod drain;
 #[doc(hidden)]
 pub mod internal;
 mod local;
+mod pacing;
 mod table;
 #[cfg(test)]
 mod tests;
 
 use internal::{ActivationsOut, InternalEvent, InternalInput};
 use local::LocalKinds;
+use pacing::Pacing;
 use table::{Slot, SlotState, SlotTable};
 
 /// Timeouts and limits of one node's activations.
@@ -205,6 +207,9 @@ pub struct Activations {
     drain_timeouts: BTreeMap<KindName, Duration>,
     /// See [`InternalInput::DrainFirst`].
     drained_first: Vec<KindName>,
+    pacing: Pacing,
+    /// A grace period has replaced the drain timeouts.
+    has_grace_period: bool,
     alarm: Alarm,
 }
 
@@ -228,6 +233,8 @@ impl Activations {
             to_expedite: Vec::new(),
             drain_timeouts: BTreeMap::new(),
             drained_first: Vec::new(),
+            pacing: Pacing::default(),
+            has_grace_period: false,
             alarm: Alarm::new(),
         }
     }
@@ -261,10 +268,14 @@ impl Activations {
             }
             InternalInput::AddLocalKind(kind) => self.local.insert(kind),
             InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
+            InternalInput::PaceDrains(kind) => self.pacing.insert(kind),
+            InternalInput::WindDown { grace, activations } => self.wind_down(now, grace, activations, out),
             InternalInput::DeactivateOnRequest(activation) => {
                 self.limit_to_default_timeout(now, activation);
                 self.expedite(now, activation, out);
                 self.input(now, Input::Deactivate(activation, DeactivationReason::Stopped), out);
+                self.exempt_from_pacing(activation);
+                self.settle(now, out);
             }
             InternalInput::Expedite(activation) => {
                 self.expedite(now, activation, out);
@@ -311,10 +322,10 @@ impl Activations {
             Input::Activated(activation) => self.activated(activation, out),
             Input::ActivationFailed(activation, failure) => {
                 if self.table.of_activation_mut(activation).is_some_and(|slot| !slot.has_started()) {
-                    self.remove(activation, Err(failure), out);
+                    self.remove(now, activation, Err(failure), out);
                 }
             }
-            Input::Ended(activation, reason) => self.remove(activation, Ok(reason), out),
+            Input::Ended(activation, reason) => self.remove(now, activation, Ok(reason), out),
             Input::Deactivate(activation, reason) => self.drain(now, activation, reason, out),
             Input::ShutDown(grace) => self.shut_down(now, grace, out),
             Input::Halt => self.halt(out),
@@ -333,11 +344,11 @@ impl Activations {
         }
     }
 
-    /// Completes a shutdown, requests the confirmations that are due, and sets the timer.
+    /// Completes a shutdown, begins the confirmations and drains that are due, and sets the timer.
     fn settle(&mut self, now: Timestamp, out: &mut ActivationsOut) {
         if self.local.is_drain_due(now, self.table.len()) {
             self.local.end_postponement();
-            self.drain_for_shutdown(out);
+            self.drain_for_shutdown(now, out);
         }
         if let DirectoryPhase::ShuttingDown { abandoned, .. } = self.phase
             && self.is_empty()
@@ -361,6 +372,9 @@ impl Activations {
 
         for activation in core::mem::take(&mut self.to_expedite) {
             self.expedite(now, activation, out);
+        }
+        for activation in self.pacing.poll(now) {
+            self.begin_drain(now, activation, out);
         }
 
         let deadline = self.next_deadline();
@@ -602,6 +616,7 @@ impl Activations {
     /// Removes a stopped grain, and starts a new activation if requests are waiting.
     fn remove(
         &mut self,
+        now: Timestamp,
         activation: ActivationId,
         end: Result<DeactivationReason, Unresolved>,
         out: &mut ActivationsOut,
@@ -611,6 +626,10 @@ impl Activations {
         let has_started = slot.has_started();
         let Slot { identity, state, .. } = slot;
         self.local.slot_removed(&identity.kind);
+        let timeout = self.drain_timeout_of(&identity.kind);
+        if let Some(queue) = self.pacing.of_kind(&identity.kind) {
+            queue.ended(now, activation, timeout);
+        }
 
         match end {
             Ok(reason) if has_started => {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use gristmill_core::placement::DeactivationReason;
+use gristmill_messages::logging;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::wind_down::{LastHost, find_orphaned_kinds};
 use super::{DRAIN_POLL_INTERVAL, Instance, STOP_TIMEOUT, check_forced_stops};
-use crate::call::reserved::{TOPIC_KIND, is_reserved};
+use crate::call::reserved::TOPIC_KIND;
 use crate::cluster::ShutdownError;
 use crate::node::{self, DeliveryMessage, GossipMessage, JobPhase, MemberListMessage, Node, PlacementMessage};
 use crate::request::flush_connections;
@@ -40,15 +41,22 @@ impl Instance {
         node.set_stopping();
         let Some(parts) = node.parts() else { return Ok(()) };
 
+        let begun = Instant::now();
+        let failed_before = node.telemetry.metrics.failed_deactivations.get();
         node.jobs.advance(JobPhase::Finishing);
         // The rest of the grace period is for draining the grains.
         let end_of_steps = deadline_in(grace - (grace / 4).min(MAX_DRAIN_RESERVE));
+        let orphaned = find_orphaned_kinds(&node, grace / 8).await;
         // Once this member has left, no activation could record the steps of these kinds.
-        let waited = await_jobs(&node, |kind| is_last_host(&node, kind), end_of_steps).await;
-        let grace = grace.saturating_sub(waited);
+        let is_orphaned = |kind: &String| orphaned.iter().any(|it| it.as_str() == kind) || is_last_host(&node, kind);
+        await_jobs(&node, is_orphaned, end_of_steps).await;
+        let grace = grace.saturating_sub(begun.elapsed());
         let waited = await_subscribers(&node, grace / 4).await;
         let grace = grace.saturating_sub(waited);
-        let waited = deactivate_local_grains_early(&node, parts, grace / 4).await;
+        let flush_reserve = (grace / 8).min(MAX_FLUSH_RESERVE);
+        let last_host = LastHost { node: &node, parts, kinds: &self.config.kinds, grace };
+        // The remaining grains get as long again as the reserve, before they are preempted.
+        let waited = last_host.wind_down(orphaned, grace - 2 * flush_reserve).await;
         let grace = grace.saturating_sub(waited);
 
         parts.member_list.send(MemberListMessage::Leave);
@@ -56,7 +64,7 @@ impl Instance {
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
         let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
 
-        let drained = drain_grains(&node, parts, grace).await;
+        let drained = drain_grains(&node, parts, grace, flush_reserve).await;
         drop(timeout(STOP_TIMEOUT.min(grace), forward_backlog(&node)).await);
 
         let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
@@ -64,6 +72,7 @@ impl Instance {
         await_jobs(&node, |kind| !is_last_host(&node, kind), deadline).await;
         node.jobs.advance(JobPhase::Stopped);
         flush_topics(&node, STOP_TIMEOUT.min(grace), deadline).await;
+        node.wind_down.is_settled.store(true, Ordering::SeqCst);
         node.end_of_streams.cancel();
         // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
         // the application's.
@@ -76,6 +85,10 @@ impl Instance {
         drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);
         // Not earlier: a new member that did not find this one in the registry might form a second cluster.
         let provider = self.stop_part("provider", ProviderMessage::Shutdown).await;
+        let grains = node.telemetry.metrics.failed_deactivations.get() - failed_before;
+        if grains > 0 {
+            logging::warn!(grains, "this member has stopped grains whose on_deactivate did not succeed");
+        }
         provider.and(gossip).and(drained).and(reminders)
     }
 
@@ -94,35 +107,16 @@ fn is_last_host(node: &Node, kind: &str) -> bool {
     !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(kind))
 }
 
-/// On the last host of a kind, lets the local grains flush to that kind's grains, which cannot be called once this
-/// member is leaving. Later calls activate the local grains again. Returns the time that it has waited.
-async fn deactivate_local_grains_early(node: &Node, parts: &node::Parts, limit: Duration) -> Duration {
-    let hosting = &node.config.hosting;
-    let is_lost = |kind: &str| !is_reserved(kind) && !hosting.is_local(kind) && is_last_host(node, kind);
-    if hosting.local_kinds.is_empty() || !node.me.kinds.iter().any(|kind| is_lost(kind.as_str())) {
-        return Duration::ZERO;
-    }
-
-    let local = node.activations.iter().filter(|handle| hosting.is_local(&handle.identity().kind));
-    let mut remaining: Vec<_> = local.map(|handle| *handle.key()).collect();
-    remaining.sort_unstable();
-    for activation in &remaining {
-        parts.placement.send(PlacementMessage::Deactivate(*activation, DeactivationReason::ShuttingDown));
-    }
-
-    let begun = Instant::now();
-    while !remaining.is_empty() && begun.elapsed() < limit {
-        sleep(DRAIN_POLL_INTERVAL).await;
-        remaining.retain(|activation| node.activations.contains_key(activation));
-    }
-    begun.elapsed()
-}
-
-async fn drain_grains(node: &Node, parts: &node::Parts, grace: Duration) -> Result<(), ShutdownError> {
+async fn drain_grains(
+    node: &Node,
+    parts: &node::Parts,
+    grace: Duration,
+    flush_reserve: Duration,
+) -> Result<(), ShutdownError> {
     let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
     let mut drained = pin!(timeout(grace.saturating_add(STOP_TIMEOUT), drained));
     let mut preempted = 0;
-    let outcome = match timeout(grace - (grace / 8).min(MAX_FLUSH_RESERVE), &mut drained).await {
+    let outcome = match timeout(grace.saturating_sub(flush_reserve), &mut drained).await {
         Ok(outcome) => outcome,
         Err(_) => {
             preempted = preempt_grains(node);
@@ -185,15 +179,13 @@ async fn await_subscribers(node: &Node, limit: Duration) -> Duration {
 }
 
 /// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the
-/// deadline, it aborts the steps. Returns the time that it has waited.
-async fn await_jobs(node: &Node, of_kind: impl Fn(&String) -> bool, deadline: Instant) -> Duration {
-    let begun = Instant::now();
-    let margin = JOB_HANDOVER_TIMEOUT.min(deadline.saturating_duration_since(begun) / 2);
+/// deadline, it aborts the steps.
+async fn await_jobs(node: &Node, of_kind: impl Fn(&String) -> bool, deadline: Instant) {
+    let margin = JOB_HANDOVER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 2);
     while node.jobs.running.any(&of_kind) && Instant::now() < deadline {
         if Instant::now() + margin >= deadline {
             node.jobs.advance(JobPhase::Aborting);
         }
         sleep(DRAIN_POLL_INTERVAL).await;
     }
-    begun.elapsed()
 }

@@ -13,9 +13,11 @@ use tokio::time::Instant;
 
 use super::user_code::Interruption;
 use super::{AnyGrain, Cell, TaskExit, TaskStart};
+use crate::call::outcome::Outcome;
 use crate::call::{ActivationHandle as _, Ended, Envelope, GrainError, Running};
+use crate::grain::deactivation::HookProgress;
 use crate::request::serve_backlog;
-use crate::telemetry::{observer, warn_throttled};
+use crate::telemetry::observer;
 
 impl Cell {
     /// Spawns the task on the node's runtime, regardless of the caller's. Must not be called under the lock, because a
@@ -44,8 +46,13 @@ impl Cell {
                 task.cell.context.shut_down_tasks().await;
                 if task.cell.stopped.load(Ordering::Acquire)
                     && let Some(driver) = task.cell.context.known_driver()
+                    && Box::pin(driver.recovery().finish_after_stop()).await
                 {
-                    Box::pin(driver.recovery().finish_after_stop()).await;
+                    task.cell.lock().on_deactivate = HookProgress::NotDue;
+                }
+                if let TaskExit::Deactivated(reason) = task.end {
+                    let progress = task.cell.lock().on_deactivate;
+                    task.cell.context.report_unfinished_hook(progress, reason);
                 }
                 Box::pin(task.cell.await_publications()).await;
             }
@@ -77,6 +84,10 @@ impl Cell {
         }
         let made = self.run("on_activate", self.settings.activation_timeout, &mut running, || activation).await;
         Running::recycle(running);
+        let is_postponed = || self.context.known_driver().is_some_and(|driver| driver.is_start_postponed());
+        if self.settings.has_on_deactivate && matches!(made, Ok(Ok(_))) && !is_postponed() {
+            self.lock().on_deactivate = HookProgress::Due;
+        }
         made
     }
 
@@ -114,20 +125,30 @@ impl Cell {
 
             self.await_lease().await;
             let reason = self.lock().drain.unwrap_or(DeactivationReason::Stopped);
-            let mut running = self.running();
-            let ended = self.run("on_deactivate", None, &mut running, || grain.deactivate(reason, &self.context));
-            if reason != DeactivationReason::Discarded && ended.await.is_err() {
-                warn_throttled!(
-                    self.context.cluster.instance(),
-                    identity = %self.context.identity,
-                    "a grain panicked in on_deactivate"
-                );
+            if reason != DeactivationReason::Discarded {
+                self.run_on_deactivate(grain, reason).await;
             }
             if let Some(driver) = self.context.known_driver() {
                 driver.finish().await;
             }
             TaskExit::Deactivated(reason)
         })
+    }
+
+    async fn run_on_deactivate(&self, grain: &mut dyn AnyGrain, reason: DeactivationReason) {
+        if let progress @ HookProgress::Due = &mut self.lock().on_deactivate {
+            *progress = HookProgress::Running;
+        }
+        let mut running = self.running();
+        let ended = self.run("on_deactivate", None, &mut running, || grain.deactivate(reason, &self.context)).await;
+        self.lock().on_deactivate = HookProgress::NotDue;
+        if ended.is_err()
+            && let Some(running) = running
+        {
+            let error = format!("the grain panicked: {}", running.panic);
+            self.context.record_error("on_deactivate", None, Outcome::Failed, &error);
+            self.context.report_failed_deactivation(&error);
+        }
     }
 
     /// Waits until this node holds its lease, which shows that it has not been evicted. Callers time out if their

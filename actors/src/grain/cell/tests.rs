@@ -256,6 +256,7 @@ fn settings() -> KindSettings {
         turn_timeout: None,
         write_behind_delay: Duration::ZERO,
         deactivation_timeout: None,
+        has_on_deactivate: true,
         message_types: Default::default(),
         step_timeout: None,
         max_concurrent_jobs: None,

@@ -34,6 +34,11 @@ impl Driver {
         self.struct_grain.as_ref()?.deletion_hooks.get()?.upgrade()
     }
 
+    /// Whether the commit of a deletion is known to be stored.
+    pub(crate) fn has_deleted(&self) -> bool {
+        self.lock().machine.has_deleted()
+    }
+
     /// Whether the running turn deletes the grain.
     pub(crate) fn is_deleting(&self) -> bool {
         self.turn(|turn| turn.transaction.is_deletion()).unwrap_or(false)
@@ -46,11 +51,6 @@ impl Driver {
         if let Some(struct_grain) = &self.struct_grain {
             struct_grain.deletion_hooks.get_or_init(|| Arc::downgrade(hooks) as _);
         }
-    }
-
-    /// Whether the commit of a deletion is known to be stored.
-    pub(crate) fn has_deleted(&self) -> bool {
-        self.lock().machine.has_deleted()
     }
 
     pub(crate) fn has_record(&self) -> bool {

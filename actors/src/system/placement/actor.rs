@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::activations::Input;
+use gristmill_core::placement::activations::internal::InternalInput;
 use gristmill_messages::ActivationId;
 use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, TopologyConfirmationRequest};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -16,6 +17,7 @@ use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
 use crate::system::placement::Directory;
 use crate::system::placement::protocol::DrainRequest;
+use crate::system::placement::shutdown_status::{STATUS_QUERY, answer_shutdown_status};
 
 /// The longest time for which an expiry entry may outlive its activation.
 const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(60);
@@ -79,6 +81,9 @@ impl Actor for PlacementActor {
             }
             PlacementMessage::Timer(epoch) => directory.step(node, Input::TimerFired(epoch)),
             PlacementMessage::Sweep => sweep(node, directory),
+            PlacementMessage::WindDown { grace, activations } => {
+                directory.step(node, InternalInput::WindDown { grace, activations });
+            }
             PlacementMessage::ShutDown { grace, reply } => directory.shut_down(node, grace, reply),
             PlacementMessage::Find(grain, reply) => _ = reply.send(directory.find(&grain)),
             PlacementMessage::Count(reply) => drop(reply.send(directory.counts())),
@@ -144,6 +149,7 @@ fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
         }
     } else if request.is::<DrainRequest>() {
         match request.decode::<DrainRequest>().map(|request| ActivationId::try_from(request.activation)) {
+            Ok(Ok(query)) if !request.is_client && query.get() == STATUS_QUERY => answer_shutdown_status(node, request),
             Ok(Ok(activation)) if !request.is_client => directory.expedite_for(node, request, activation),
             Ok(_) | Err(_) => refuse_unknown(node, request),
         }
@@ -162,7 +168,10 @@ fn sweep(node: &Arc<Node>, directory: &Arc<Directory>) {
         // Copy the keys first: iterating locks shards of the table, which would block deactivations.
         let activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
         for activation in activations {
-            if node.activation_handle(activation).is_some_and(|handle| handle.sweep(node.config.timing.sweep)) {
+            if let Some(handle) = node.activation_handle(activation)
+                && handle.sweep(node.config.timing.sweep)
+            {
+                handle.retire();
                 directory.step(&node, Input::Deactivate(activation, DeactivationReason::Idle));
             }
         }

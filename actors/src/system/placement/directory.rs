@@ -143,6 +143,11 @@ impl Directory {
             peer.refuse(NotDeliveredReason::NotStarted, "it has not yet acquired ownership of its storage backend");
             return;
         }
+        if node.wind_down.is_closed(&identity.kind) && !node.wind_down.is_stopping_peer(peer.from) {
+            let topology = node.view.load().topology().hash();
+            peer.answer(&wire::to_response(&Err(Unresolved::ShuttingDown), &node.me.address, topology));
+            return;
+        }
         let request = node.request_id();
         self.with(node, |inner| {
             // Leaves room for confirmations, which these requests may be waiting for.
@@ -159,7 +164,11 @@ impl Directory {
     pub(super) fn expedite_for(&self, node: &Arc<Node>, peer: PeerRequest, activation: ActivationId) {
         self.with(node, |inner| {
             let has_stopped = !inner.activations.contains(activation);
-            peer.answer(&DrainResponse { has_stopped, clock: inner.activations.clock().get() });
+            peer.answer(&DrainResponse {
+                has_stopped,
+                clock: inner.activations.clock().get(),
+                ..DrainResponse::default()
+            });
             inner.step(node, InternalInput::Expedite(activation))
         });
     }
@@ -178,7 +187,7 @@ impl Directory {
         });
     }
 
-    pub(super) fn step(&self, node: &Arc<Node>, input: Input) {
+    pub(super) fn step(&self, node: &Arc<Node>, input: impl Into<InternalInput>) {
         self.with(node, |inner| inner.step(node, input));
     }
 
@@ -310,7 +319,22 @@ impl Activator for Directory {
             Ended::Deactivated(activation, reason) => (activation, Input::Ended(activation, reason)),
         };
         node.activations.remove(&activation);
-        self.step(node, input);
+        let mut drains = Vec::new();
+        self.with(node, |inner| {
+            let mut actions = inner.step(node, input);
+            actions.retain(|action| {
+                let DeferredAction::Drain(activation, reason) = action else { return true };
+                drains.push((*activation, *reason));
+                false
+            });
+            actions
+        });
+        // On a runtime that has shut down, a drained grain ends at once. Without a task, a long queue of drains would
+        // then overflow the stack.
+        if !drains.is_empty() {
+            let owner = Arc::clone(node);
+            spawn_boxed_on(&node.runtime, async move { drain_in_batches(&owner, drains) });
+        }
     }
 
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
@@ -465,7 +489,7 @@ impl DirectoryState {
             let request = DrainRequest { activation: activation.get() };
             let deadline = deadline_in(node.config.timing.gossip.request_timeout);
             let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &request, deadline).await;
-            if let Ok(DrainResponse { has_stopped: true, clock }) = asked {
+            if let Ok(DrainResponse { has_stopped: true, clock, .. }) = asked {
                 let clock = ActivationEpoch::new(clock);
                 send_to_actor(&node, PlacementMessage::EndedElsewhere(member.id, vec![(hash, activation)], clock));
             }
@@ -546,6 +570,9 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
         let is_topic = [TOPIC_KIND, STORED_TOPIC_KIND].contains(&kind.name().as_str());
         if is_topic || kind.singletons().next().is_some() {
             configure(InternalInput::DrainFirst(kind.name().clone()));
+        }
+        if kind.settings().has_on_deactivate {
+            configure(InternalInput::PaceDrains(kind.name().clone()));
         }
         if let Some(timeout) = kind.settings().deactivation_timeout {
             configure(InternalInput::SetDrainTimeout(kind.name().clone(), timeout));

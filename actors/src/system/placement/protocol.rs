@@ -88,6 +88,10 @@ pub(super) struct DrainResponse {
     pub(super) has_stopped: bool,
     #[prost(uint64, tag = "2")]
     pub(super) clock: u64,
+    #[prost(bool, tag = "3")]
+    pub(super) is_shutting_down: bool,
+    #[prost(bool, tag = "4")]
+    pub(super) is_settled: bool,
 }
 
 impl Name for Deactivations {

@@ -1,6 +1,7 @@
 //! How long the callers of a moving grain wait.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +65,11 @@ async fn shutdown_drains_topics_and_singletons_first() {
 
     let others = Kind::with::<SlowStarter>(Gate(Arc::new(Semaphore::new(1))));
     let builder = TestCluster::builder().members(1).timing(Timing::lan());
+    let builder = builder.configure(|config| config.weight(NonZeroU32::MAX));
     let mut cluster = builder.kind(others).kind(Kind::of::<Ingress>().singleton("main")).start().await;
+    // It owns no grain until the first member leaves.
+    cluster.add_member_with(|config| config.weight(NonZeroU32::MIN)).await;
+    cluster.settled().await;
     let context = cluster.member(0).context().clone();
     try_join_all((0..GRAINS).map(|name| SlowStarterClient::new(&context, name).ping())).await.unwrap();
 

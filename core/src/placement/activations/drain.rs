@@ -2,6 +2,7 @@
 //!
 //! The driver needs seconds to drain hundreds of thousands of grains. It does so in the order of the effects, except
 //! for a grain that a caller waits for, which is [expedited](InternalEvent::Expedited).
+//! The drains of a kind with an `on_deactivate` are also [paced](super::pacing).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -9,6 +10,7 @@ use core::time::Duration;
 use gristmill_messages::ActivationId;
 
 use super::internal::{ActivationsOut, InternalEvent};
+use super::pacing::DrainQueue;
 use super::table::{Slot, SlotState};
 use super::{Activations, DirectoryPhase, Effect, answer, not_owned};
 use crate::member::KindName;
@@ -42,7 +44,8 @@ impl Activations {
         if self.phase == DirectoryPhase::Halted {
             return;
         }
-        if self.phase == DirectoryPhase::Serving && now < self.last_drain_start {
+        self.bypass_queue(now, activation, out);
+        if !self.has_grace_period && now < self.last_drain_start {
             self.start_drain_timeout(now, activation);
         }
         out.event(InternalEvent::Expedited(activation, reason));
@@ -53,7 +56,9 @@ impl Activations {
         let activations = self.table.activations_where(is_selected);
 
         for activation in &activations {
-            if self.retire(*activation, DeactivationReason::Discarded, out) {
+            let was_queued = self.queue_of(*activation).is_some_and(|queue| queue.expedite(*activation));
+            self.exempt_from_pacing(*activation);
+            if self.retire(*activation, DeactivationReason::Discarded, out) || was_queued {
                 self.start_drain_timeout(now, *activation);
             }
             self.limit_to_default_timeout(now, *activation);
@@ -63,7 +68,7 @@ impl Activations {
         self.settle(now, out);
     }
 
-    /// Starts draining, unless the grain is already draining.
+    /// Begins or queues a drain, unless the grain is already draining.
     pub(super) fn drain(
         &mut self,
         now: Timestamp,
@@ -71,9 +76,39 @@ impl Activations {
         reason: DeactivationReason,
         out: &mut ActivationsOut,
     ) {
-        if self.retire(activation, reason, out) {
+        if self.retire(activation, reason, out) && self.queue_of(activation).is_none_or(|queue| queue.add(activation)) {
+            self.begin_drain(now, activation, out);
+        }
+        // A queued grain may still accept messages, and one that is activating has callers.
+        let is_activating = self.table.of_activation(activation).is_some_and(|slot| !slot.has_started());
+        if reason == DeactivationReason::Stopped || is_activating {
+            self.bypass_queue(now, activation, out);
+        }
+    }
+
+    pub(super) fn begin_drain(&mut self, now: Timestamp, activation: ActivationId, out: &mut ActivationsOut) {
+        let Some(reason) = self.table.of_activation(activation).and_then(|slot| slot.state.drain_reason()) else {
+            return;
+        };
+        if !self.has_grace_period {
             self.start_drain_timeout(now, activation);
-            out.effect(Effect::Drain(activation, reason));
+        }
+        out.effect(Effect::Drain(activation, reason));
+    }
+
+    fn queue_of(&mut self, activation: ActivationId) -> Option<&mut DrainQueue> {
+        self.pacing.of_kind(self.table.kind_of(activation))
+    }
+
+    fn bypass_queue(&mut self, now: Timestamp, activation: ActivationId, out: &mut ActivationsOut) {
+        if self.queue_of(activation).is_some_and(|queue| queue.expedite(activation)) {
+            self.begin_drain(now, activation, out);
+        }
+    }
+
+    pub(super) fn exempt_from_pacing(&mut self, activation: ActivationId) {
+        if let Some(queue) = self.queue_of(activation) {
+            queue.exempt(activation);
         }
     }
 
@@ -87,7 +122,7 @@ impl Activations {
         ordered
     }
 
-    fn drain_timeout_of(&self, kind: &str) -> Duration {
+    pub(super) fn drain_timeout_of(&self, kind: &str) -> Duration {
         self.drain_timeouts.get(kind).copied().unwrap_or(self.config.drain_timeout)
     }
 
@@ -100,6 +135,7 @@ impl Activations {
     /// Adds an earlier deadline for a grain whose kind has a long drain timeout. A grace period is not shortened.
     pub(super) fn limit_to_default_timeout(&mut self, now: Timestamp, activation: ActivationId) {
         if self.phase == DirectoryPhase::Serving
+            && !self.has_grace_period
             && let Some(slot) = self.table.of_activation(activation)
             && self.drain_timeout_of(&slot.identity.kind) > self.config.drain_timeout
         {
@@ -131,6 +167,7 @@ impl Activations {
         if matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving) {
             self.phase = DirectoryPhase::Halted;
         }
+        self.pacing.halt();
         self.local.end_postponement();
         let held = self.handover.take_held();
         self.release(held, out);
@@ -138,6 +175,23 @@ impl Activations {
             self.retire(activation, DeactivationReason::ShuttingDown, out);
             out.effect(Effect::Stop(activation));
         }
+    }
+
+    pub(super) fn wind_down(
+        &mut self,
+        now: Timestamp,
+        grace: Duration,
+        activations: Vec<ActivationId>,
+        out: &mut ActivationsOut,
+    ) {
+        self.begin_grace_period(now, grace);
+        for activation in self.in_drain_order(activations) {
+            // Hooks get the same reason as on a member that leaves first.
+            let is_local = self.local.contains(self.table.kind_of(activation));
+            let reason = if is_local { DeactivationReason::ShuttingDown } else { DeactivationReason::OwnershipMoved };
+            self.drain(now, activation, reason, out);
+        }
+        self.settle(now, out);
     }
 
     pub(super) fn shut_down(&mut self, now: Timestamp, grace: Duration, out: &mut ActivationsOut) {
@@ -150,20 +204,26 @@ impl Activations {
         self.phase = DirectoryPhase::ShuttingDown { deadline: now + grace, abandoned: 0 };
         let held = self.handover.take_held();
         self.release(held, out);
-        // The grace period replaces the drain timeout, also for grains that are already draining: they lost their owner
-        // when the node announced that it is leaving.
-        self.draining.clear();
-        self.drain_for_shutdown(out);
+        self.begin_grace_period(now, grace);
+        self.drain_for_shutdown(now, out);
     }
 
-    pub(super) fn drain_for_shutdown(&mut self, out: &mut ActivationsOut) {
+    /// The grace period replaces the drain timeout, also for grains that are already draining: they lost their owner
+    /// when the node announced that it is leaving.
+    fn begin_grace_period(&mut self, now: Timestamp, grace: Duration) {
+        if !core::mem::replace(&mut self.has_grace_period, true) {
+            self.draining.clear();
+            self.pacing.begin_shutdown(now, grace);
+        }
+    }
+
+    pub(super) fn drain_for_shutdown(&mut self, now: Timestamp, out: &mut ActivationsOut) {
         // Usually the change of the topology has already begun the drain of nearly all grains.
         let is_affected =
             |slot: &Slot| slot.state.drain_reason().is_none() || self.waiters.contains_key(&slot.activation);
         for activation in self.in_drain_order(self.table.activations_where(is_affected)) {
-            let is_postponed = self.local.is_drain_postponed(self.table.kind_of(activation));
-            if !is_postponed && self.retire(activation, DeactivationReason::ShuttingDown, out) {
-                out.effect(Effect::Drain(activation, DeactivationReason::ShuttingDown));
+            if !self.local.is_drain_postponed(self.table.kind_of(activation)) {
+                self.drain(now, activation, DeactivationReason::ShuttingDown, out);
             }
         }
     }
@@ -178,14 +238,18 @@ impl Activations {
             *abandoned = left.len();
             for activation in left {
                 out.effect(Effect::Stop(activation));
-                self.remove(activation, Ok(DeactivationReason::Unresponsive), out);
+                self.remove(now, activation, Ok(DeactivationReason::Unresponsive), out);
             }
         }
         while let Some(&(deadline, activation)) = self.draining.first()
             && deadline <= now
         {
             self.draining.pop_first();
-            if self.table.of_activation_mut(activation).is_some() {
+            let extended = self.queue_of(activation).and_then(|queue| queue.extended_deadline(activation));
+            if let Some(extended) = extended.filter(|extended| now < *extended) {
+                self.draining.insert((extended, activation));
+            } else if self.table.of_activation(activation).is_some() {
+                self.exempt_from_pacing(activation);
                 out.effect(Effect::Stop(activation));
             }
         }
@@ -202,6 +266,7 @@ impl Activations {
             DirectoryPhase::ShuttingDown { deadline, .. } => Some(self.local.drain_at().unwrap_or(deadline)),
             DirectoryPhase::Idle | DirectoryPhase::Serving | DirectoryPhase::Halted | DirectoryPhase::Stopped => None,
         };
-        self.draining.first().map(|(at, _)| *at).into_iter().chain(shutdown).chain(self.handover.ask_at()).min()
+        let drain = self.draining.first().map(|(at, _)| *at);
+        [drain, shutdown, self.pacing.poll_at(), self.handover.ask_at()].into_iter().flatten().min()
     }
 }

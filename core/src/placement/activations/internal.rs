@@ -28,6 +28,15 @@ pub enum InternalInput {
     /// Begins to drain the grains of a kind before the others, so that their handover does not queue behind the commits
     /// of those. The others do not wait for it.
     DrainFirst(KindName),
+    /// Limits how many grains of a kind drain at a time, because their `on_deactivate` may use a slow store.
+    PaceDrains(KindName),
+    /// Drains activations ahead of an [`Input::ShutDown`], while the node still serves requests.
+    WindDown {
+        /// The grace period, which replaces the drain timeouts. Only that of the first such input counts.
+        grace: Duration,
+        /// The activations to drain.
+        activations: Vec<ActivationId>,
+    },
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),

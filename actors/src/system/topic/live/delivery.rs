@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::compat;
 use super::protocol::{self, REPORT};
-use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::work::TopicWork;
+use crate::node::{InternalCaller, Node};
 use crate::system::topic::handlers::{DELIVERY_TIMEOUT, call_handlers};
 use crate::system::topic::protocol::typed;
 use crate::telemetry::warn_throttled;
@@ -33,7 +33,8 @@ pub(super) fn log_losses(node: &Node, topic: &str, losses: Vec<Loss>) {
 
 async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
     let began = Instant::now();
-    let outcomes = cluster.instance().topics.aborting.run_until_cancelled(send(cluster, topic, delivery)).await;
+    let sent = InternalCaller::Topic.scope(send(cluster, topic, delivery));
+    let outcomes = cluster.instance().topics.aborting.run_until_cancelled(sent).await;
     let aborted = || vec![Outcome::Unanswered("the member of the topic has shut down".into()); delivery.messages.len()];
     let outcomes = outcomes.unwrap_or_else(aborted);
 

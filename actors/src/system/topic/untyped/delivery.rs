@@ -22,7 +22,7 @@ use super::{RENEWAL_INTERVAL, log_missed};
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::node::topics::misses::Misses;
-use crate::node::{DeliveryMessage, Node, Published, Role, TopicStream, refuse_unknown};
+use crate::node::{DeliveryMessage, InternalCaller, Node, Published, Role, TopicStream, refuse_unknown};
 use crate::runtime::timer::Timer;
 use crate::system::topic::handover;
 use crate::system::topic::protocol::stream_subscriber;
@@ -343,7 +343,7 @@ async fn deliver_to_grain(
         }
         Ok(())
     };
-    let status = match timeout(CAPACITY_TIMEOUT, all).await {
+    let status = match timeout(CAPACITY_TIMEOUT, InternalCaller::Topic.scope(all)).await {
         Ok(Ok(())) => DeliveryStatus::Delivered,
         Err(_) | Ok(Err(RequestError::Overloaded)) => DeliveryStatus::Overloaded,
         Ok(Err(_)) => DeliveryStatus::OtherError,

@@ -5,6 +5,7 @@ mod handover;
 mod hooks;
 mod hosting;
 mod limits;
+mod planned_ends;
 mod recovery;
 mod startup;
 mod topics;
@@ -21,6 +22,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         limits::DEFECTS,
         recovery::DEFECTS,
         startup::DEFECTS,
+        planned_ends::DEFECTS,
         topics::DEFECTS,
         write_behind::DEFECTS,
     ]

@@ -66,6 +66,13 @@ fn only_member_lets_its_subscribers_catch_up() {
         listener.pause().one_way().await.unwrap();
         publish_and_move(world, &context, 0..100).await;
         heard.expect(world, 0..100).await;
+
+        let is_start = |event: &Event| match event {
+            Event::Cluster(ClusterEvent::ActivationStarted { identity, .. }) => identity.kind == "listener",
+            _ => false,
+        };
+        let activations = world.history_from(0).iter().filter(|entry| is_start(&entry.event)).count();
+        assert_eq!(activations, 1, "the listener has kept its memory until the last message");
     });
 }
 
@@ -92,7 +99,8 @@ async fn backlog_that_no_member_takes_over_is_counted() {
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     let listener = ListenerClient::new(&context, "listener");
     listener.listen().await.unwrap();
-    listener.pause_for(4 * SECOND).one_way().await.unwrap();
+    // The member has to leave during this turn.
+    listener.pause_for(7 * SECOND).one_way().await.unwrap();
     publish_all(&context, 0..100).await;
 
     cluster.shutdown(Shutdown::graceful(8 * SECOND)).await.unwrap();

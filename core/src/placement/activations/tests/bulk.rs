@@ -7,14 +7,14 @@ const OTHER: MemberId = MemberId::new(2);
 
 /// What an input has caused, without timers.
 #[derive(Debug, Default, PartialEq)]
-struct Output {
-    effects: Vec<Effect>,
+pub(super) struct Output {
+    pub(super) effects: Vec<Effect>,
     events: Vec<InternalEvent>,
 }
 
 impl DirectoryNode {
     /// Does not check the invariants, which takes time in proportion to the grains.
-    fn output(&mut self, input: impl Into<InternalInput>) -> Output {
+    pub(super) fn output(&mut self, input: impl Into<InternalInput>) -> Output {
         let mut out = Outbox::new();
         self.activations.handle_internal(self.now, input.into(), &mut out);
         let effects = out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect();
@@ -22,7 +22,7 @@ impl DirectoryNode {
     }
 
     /// Lets time pass, and returns the effects of the timers.
-    fn elapse(&mut self, milliseconds: u64) -> Vec<Effect> {
+    pub(super) fn elapse(&mut self, milliseconds: u64) -> Vec<Effect> {
         self.later(milliseconds);
         let mut out = Outbox::new();
         self.activations.wake(self.now, &mut out);

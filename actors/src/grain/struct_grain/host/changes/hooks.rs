@@ -28,7 +28,7 @@ use crate::grain::{GrainContext, panic_message};
 use crate::persistence::DeletingTurn;
 use crate::runtime::clock::wall_clock;
 use crate::telemetry::activity::Source;
-use crate::telemetry::{observer, warn_throttled};
+use crate::telemetry::observer;
 
 impl Changes {
     /// Returns `None` if the hooks are postponed. The cell then repeats the activation before the first method.
@@ -102,8 +102,7 @@ impl Changes {
         self.activation.driver.recovery().begin_last_turn();
         let reason = Bytes::from_static(reason.as_str().as_bytes());
         if let Err(error) = self.run_hook(hook, reason.into(), &**view).await {
-            let GrainContext { cluster, identity, .. } = &self.activation.context;
-            warn_throttled!(cluster.instance(), %identity, method = hook.name, %error, "on_deactivate failed");
+            self.activation.context.report_failed_deactivation(&error);
         } else {
             self.activation.driver.recovery().release_memory();
         }

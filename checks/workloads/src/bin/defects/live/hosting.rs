@@ -119,8 +119,8 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "LastMemberLosesBatch",
         rule: "local_kinds::last_member_flushes_to_its_own_grains",
-        file: "actors/src/cluster/instance/drain.rs",
-        text: "if hosting.local_kinds.is_empty()",
+        file: "actors/src/cluster/instance/wind_down.rs",
+        text: "orphaned.iter().all(|kind| node.config.hosting.is_local(kind.as_str()))",
         replacement: "$0 || $ON",
     },
     // A drained member keeps its local kinds.
