@@ -34,7 +34,7 @@ pub(crate) use self::activation::{
 pub use self::error::{ErrorCode, GrainError};
 use self::metadata::{MetadataKey, MetadataValue};
 pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
-pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, Running};
+pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, RefusedKey, Running};
 use self::trace::w3c;
 
 /// A protobuf message that is sent with its name, for example to a topic. Implemented for every type that implements

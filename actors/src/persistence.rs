@@ -1,5 +1,6 @@
 //! Layer 6: performs the effects of the state machines in [`gristmill_core::transaction`], and queries stored data.
 
+pub(crate) mod answers;
 mod calls;
 mod change;
 mod delete;

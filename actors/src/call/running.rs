@@ -5,6 +5,8 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use gristmill_core::transaction::RefusalLog;
 use gristmill_core::transaction::job::CallingJob;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ClusterIdentity, MemberId};
@@ -81,6 +83,18 @@ pub(crate) struct Running {
     pub(crate) job: Option<Box<CallingJob>>,
     /// During a job, the depth of the jobs that it starts.
     pub(crate) job_depth: u32,
+    /// The calls with an idempotency key that the turn or the job has made.
+    pub(crate) keyed_calls: RefusalLog<RefusedKey>,
+}
+
+/// A call with an idempotency key that was refused.
+#[derive(Debug)]
+pub(crate) struct RefusedKey {
+    /// As the caller has given it.
+    pub(crate) key: String,
+    /// The row of the stored answer.
+    pub(crate) row: Bytes,
+    pub(crate) message: String,
 }
 
 /// The status of the commits of a grain's earlier turns.
@@ -132,6 +146,7 @@ impl Running {
             background: None,
             job: None,
             job_depth: 0,
+            keyed_calls: RefusalLog::default(),
         }
     }
 
@@ -220,6 +235,11 @@ impl Running {
     pub(crate) fn adds_metadata() -> bool {
         RUNNING
             .with_borrow(|running| running.as_ref().is_some_and(|it| !it.origin.metadata.is_none() || it.job.is_some()))
+    }
+
+    /// `None` if no grain is running.
+    pub(crate) fn with_keyed_calls<T>(access: impl FnOnce(&mut RefusalLog<RefusedKey>) -> T) -> Option<T> {
+        RUNNING.with_borrow_mut(|running| running.as_mut().map(|running| access(&mut running.keyed_calls)))
     }
 
     pub(crate) fn job_depth() -> u32 {

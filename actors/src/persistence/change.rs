@@ -1,11 +1,12 @@
 //! Carries out an operator's [`Command`].
 
 use gristmill_core::transaction::inspection::Command;
-use gristmill_core::transaction::{MAX_ROWS, Write};
+use gristmill_core::transaction::{MAX_ROWS, RowChange, Write};
 use gristmill_storage::{Commit, StorageError};
 use prost::Message as _;
 
 use super::Driver;
+use super::answers::stored_refusals;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::CHANGE;
 use crate::call::{ErrorCode, GrainError, Reply};
@@ -59,7 +60,10 @@ async fn commit(storage: &Store, command: &Command, count: &mut u64) -> Result<(
         let guarded = part.guarded();
         let record = if let Some(grain) = &guarded { storage.load(grain).await? } else { None };
         let rows = storage.first_rows_of_each(part.ranges(), 2).await?;
-        let (Write::<()> { state, rows, .. }, calls) = part.write(record.map(|it| it.version), rows, wall_clock());
+        let now = wall_clock();
+        let refusals = stored_refusals(storage, part.refusals(rows.clone(), now)).await?;
+        let (Write::<()> { state, mut rows, .. }, calls) = part.write(record.map(|it| it.version), rows, now);
+        rows.extend(refusals.into_iter().map(|row| (row, RowChange::Clear)));
 
         let is_too_large = rows.len() > MAX_ROWS && part.calls.len() > 1;
         if !is_too_large {

@@ -9,6 +9,7 @@ mod permit;
 mod published;
 mod read;
 mod recovery;
+mod refusals;
 mod series;
 #[cfg(feature = "serde")]
 mod snapshots;

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt as _;
+use gristmill_core::transaction::{IdempotencyKey, RefusalLog, scoped_key};
 use gristmill_transport::{Outcome, PendingCall};
 use tokio::sync::oneshot;
 use tokio::task::unconstrained;
@@ -21,7 +22,7 @@ use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
 use crate::call::reserved::JOB;
-use crate::call::{Answered, CallMode, EarlierCommits, Reply, Running};
+use crate::call::{Answered, CallMode, EarlierCommits, RefusedKey, Reply, Running};
 use crate::node::{Dispatched, Entered, Node};
 use crate::runtime::timer::deadline_after;
 
@@ -30,6 +31,8 @@ pub(crate) struct Delivery<'a> {
     state: CallProgress<'a>,
     attempts: Attempts<'a>,
     observed: Observed<'a>,
+    /// Its number among the calls with an idempotency key of the running grain.
+    keyed: Option<u32>,
     _in_flight: Option<Entered<'a>>,
 }
 
@@ -97,7 +100,8 @@ impl GrainRef {
         } else {
             attempts.dispatch(node, now)
         };
-        Delivery { state, attempts, observed, _in_flight: in_flight }
+        let keyed = self.key.as_ref().and_then(|_| Running::with_keyed_calls(RefusalLog::begin));
+        Delivery { state, attempts, observed, keyed, _in_flight: in_flight }
     }
 }
 
@@ -105,7 +109,7 @@ impl Future for Delivery<'_> {
     type Output = Result<Reply, RequestError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { state, attempts, observed, .. } = self.get_mut();
+        let Self { state, attempts, observed, keyed, .. } = self.get_mut();
         // A task may make many concurrent calls. Once it exhausts its cooperative budget, Tokio wakes its futures in
         // reverse order, and rejected calls would be retried in that order. `unconstrained` prevents this.
         let reply = loop {
@@ -118,6 +122,9 @@ impl Future for Delivery<'_> {
                 },
                 CallProgress::Boxed(rest) => {
                     let ended = ready!(unconstrained(rest).poll_unpin(context));
+                    if let (Some(number), Err(error)) = (*keyed, &ended) {
+                        attempts.note_refusal(number, error);
+                    }
                     break ended.map_err(|error| observed.failed(attempts.grain, attempts.message.name(), error))?;
                 }
             };
@@ -160,6 +167,18 @@ impl<'a> Attempts<'a> {
             Attempt::Dispatched(Dispatched::Local { answer, needs_timer: false }) => CallProgress::Local(answer),
             attempt => CallProgress::boxed(self.clone().complete(attempt, now)),
         }
+    }
+
+    /// Tells the calling grain if the target has stored this error as the answer to the call's key.
+    #[cold]
+    fn note_refusal(&self, number: u32, error: &RequestError) {
+        let (Some(key), RequestError::Rejected(error)) = (&self.grain.key, error) else { return };
+        let scoped = scoped_key(&self.grain.metadata.idempotency_scope(), key);
+        let stored = IdempotencyKey::new(&self.grain.identity, self.message.name(), &scoped, &[]);
+        let Some(stored) = stored.filter(|_| error.is_final()) else { return };
+        let row = stored.answer_row().start;
+        let refused = RefusedKey { key: String::from(&**key), row, message: error.message.clone() };
+        Running::with_keyed_calls(|calls| calls.refuse(number, refused));
     }
 
     /// Inherits the context of the calling grain, if there is one.

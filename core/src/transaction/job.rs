@@ -24,6 +24,7 @@
 //!
 //! Source: the journal of Restate and the steps of DBOS. Steps are matched by name instead of by position.
 
+mod calls;
 mod deletion;
 mod divergence;
 mod failures;
@@ -33,20 +34,25 @@ mod message;
 mod order;
 mod pending;
 mod plan;
+mod refused;
 mod suspicion;
 mod table;
 #[cfg(test)]
 mod tests;
 
+pub use self::calls::OpenCall;
 #[doc(hidden)]
 pub use self::deletion::CallingJob;
 pub use self::divergence::ExpectedSteps;
 pub use self::failures::Failures;
 pub use self::journal::{DroppedResult, Journal, MAX_JOURNAL_BYTES, Replay};
-pub use self::message::{Divergence, Heartbeat, JobId, Message, Position, Reply, Request, Runner, Step, StepKind};
+pub use self::message::{
+    Divergence, Heartbeat, JobId, Message, Position, Refusals, Reply, Request, Runner, Step, StepKind,
+};
 pub use self::order::StepOrder;
 pub use self::pending::PendingJob;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Planner, Runners};
+pub use self::refused::RefusedSteps;
 pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;
 pub use self::table::{Admission, JobError, JobTurn, Jobs, WAKE_INTERVAL, wake_up_id};

@@ -94,6 +94,10 @@ pub(super) fn replace(mut call: StoredCall, error: String, now: u64) -> (Replace
     call.refusal = error.clone();
     call.refused = now;
     call.running_on = Bytes::new();
-    let row = Replacement::DeadLetter(Table::DeadLetters.key(&target, &[&call.id]), RowChange::Set(encoded(&call)));
+    // A late commit of an earlier retry must fail, or it would remove an answer that is a success by now.
+    let time = now.to_be_bytes();
+    let revision: &[u8] = if call.refusals.is_empty() { &[] } else { &time };
+    let key = Table::DeadLetters.key(&target, &[&call.id, revision]);
+    let row = Replacement::DeadLetter(key, RowChange::Set(encoded(&call)));
     (row, CallEvent::DeadLettered { target, sender: call.sender, method, error })
 }

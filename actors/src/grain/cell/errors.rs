@@ -17,6 +17,10 @@ impl Cell {
     /// Ends the span of a turn, and records its error.
     #[cold]
     pub(super) fn record(&self, call: &Envelope, source: Source, running: &mut Running, handled: &Handled) {
+        if let (Ok(Err(error)), Some(driver)) = (handled, self.context.known_driver()) {
+            // Any other failure may be that of an effect with which the method has handled a refusal.
+            driver.note_refusals(&running.keyed_calls, |it| error.is_final() || error.message.contains(&it.message));
+        }
         let span = running.span.take();
         let failed = |outcome, error: &dyn Display| {
             self.context.record_error(&call.message, span.as_deref(), outcome, error);

@@ -15,6 +15,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::request::Failure;
+use gristmill_core::transaction::RefusalLog;
 use tokio::time::Instant;
 
 use super::mailbox::{Caller, LoadShedder};
@@ -236,6 +237,7 @@ impl Cell {
         }
         running.origin.clone_from(&message.origin);
         running.earlier = earlier;
+        running.keyed_calls = RefusalLog::default();
         if let Some(span) = self.context.span(message) {
             running.span = Some(span);
         }

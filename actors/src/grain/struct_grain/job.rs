@@ -5,9 +5,11 @@
 //! [`turns`] handles those calls.
 
 mod attempt;
+mod calls;
 mod deletion;
 mod divergence;
 mod dry_run;
+mod ending;
 mod permit;
 mod polling;
 mod recovery;

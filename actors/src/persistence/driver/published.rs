@@ -121,6 +121,9 @@ impl Driver {
         let trace = published.entry.trace.as_str().into();
         let is_postponed = inner.startup == Startup::Postponed;
         let turn = inner.turn.get_or_insert_default();
+        if let Some(refused) = published.refused_turn(&self.grain) {
+            turn.transaction.refusals = cache.take_refusals(refused);
+        }
         let admission = match published.live {
             // The read of the subscription may end at any moment, and no handler can run before the hook.
             Some(_) if is_postponed && !cache.is_unsubscribed(&published.topic.identity) => Ok(Admission::Early),

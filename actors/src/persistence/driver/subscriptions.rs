@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use bytes::Bytes;
 use gristmill_core::topic::log::{Admission, LiveNumber, Published};
 use gristmill_messages::ClusterIdentity;
 
@@ -18,6 +19,8 @@ struct CacheState {
     /// The highest number that was seen of each stored topic: see [`Published::is_new_after`].
     highest: BTreeMap<String, u64>,
     last_update: u64,
+    /// The last turn that has stopped at refusals, with their rows. A later turn writes the dead letter of its message.
+    refusals: Option<(u128, Vec<Bytes>)>,
 }
 
 /// Identifies a read or a commit. Its result is ignored if the subscription has changed again.
@@ -36,6 +39,14 @@ enum Status {
 }
 
 impl SubscriptionCache {
+    pub(super) fn keep_refusals(&self, turn: u128, rows: Vec<Bytes>) {
+        lock(&self.0).refusals = Some((turn, rows));
+    }
+
+    pub(super) fn take_refusals(&self, turn: u128) -> Vec<Bytes> {
+        lock(&self.0).refusals.take_if(|(id, _)| *id == turn).map(|(_, rows)| rows).unwrap_or_default()
+    }
+
     /// Returns `None` if the grain is known to be subscribed already.
     #[cfg(feature = "serde")]
     pub(crate) fn begin_commit(&self, topic: &str) -> Option<UpdateId> {

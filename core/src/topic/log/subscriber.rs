@@ -49,6 +49,13 @@ impl SubscriberKeys {
 }
 
 impl Published {
+    /// The id of the turn in which `grain` has refused the message, if that is to become a dead letter.
+    #[must_use]
+    pub fn refused_turn(&self, grain: &ClusterIdentity) -> Option<u128> {
+        self.rejection.as_ref()?;
+        self.clone().into_handler_call(grain).id.first_chunk().copied().map(u128::from_be_bytes)
+    }
+
     /// Decides whether `grain` handles the message. If so, the turn moves its position.
     ///
     /// # Errors
@@ -82,7 +89,7 @@ impl Published {
         let call = self.into_handler_call(grain);
         let Some(error) = rejection else { return Ok(Admission::Run(call)) };
 
-        let call = StoredCall { refusal: error.clone(), refused: now, ..call };
+        let call = StoredCall { refusal: error.clone(), refused: now, refusals: turn.refusals.clone(), ..call };
         turn.change_row(Table::DeadLetters.key(grain, &[&call.id]), RowChange::Set(call.encode_to_vec().into()))?;
         let StoredCall { sender, method, .. } = call;
         turn.events.push(CallEvent::DeadLettered { target: grain.clone(), sender, method, error });

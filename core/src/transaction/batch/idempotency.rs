@@ -18,7 +18,7 @@ use prost::Message as _;
 use super::key_filter::KeyFilter;
 use crate::transaction::outcome::{Outcome, Rejection, Verdict};
 use crate::transaction::stored::commit::Rows;
-use crate::transaction::stored::format::{OriginalHashes, StoredAnswer, encoded, hash_128};
+use crate::transaction::stored::format::{OriginalHashes, REVOKED, StoredAnswer, encoded, hash_128};
 use crate::transaction::stored::keys::{self, Table};
 
 /// The maximum length of a key plus its method. A much longer row key would not fit into a PostgreSQL index.
@@ -31,6 +31,8 @@ pub struct IdempotencyKey {
     pub(crate) row: Bytes,
     hash: u64,
     original: Option<OriginalHashes>,
+    /// For [`StoredAnswer::refusals`], once its turn has ended.
+    pub(crate) refusals: Vec<Bytes>,
 }
 
 /// What an activation knows about the stored answers of its grain.
@@ -58,6 +60,7 @@ impl IdempotencyKey {
             row: Table::Answers.key(grain, &[method.as_bytes(), &[0], key.as_bytes()]),
             hash: StableHasher::mix(StableHasher::new().field(message).finish()),
             original: None,
+            refusals: Vec::new(),
         })
     }
 
@@ -89,7 +92,7 @@ impl IdempotencyKey {
             Outcome::Rejected(Rejection { code, message, details }) => {
                 // An empty code stands for success.
                 let error = if code.is_empty() { "FAILED_PRECONDITION".into() } else { code };
-                StoredAnswer { error, problem: message, details, ..answer }
+                StoredAnswer { error, problem: message, details, refusals: self.refusals.clone(), ..answer }
             }
             Outcome::Failed(_) | Outcome::Interrupted => return None,
         };
@@ -99,7 +102,9 @@ impl IdempotencyKey {
     /// The reply to a duplicate.
     pub(crate) fn verdict<E>(&self, answer: Bytes) -> Verdict<E> {
         match StoredAnswer::decode(answer) {
-            Ok(answer) if self.is_same_call(&answer) => Verdict::Duplicate(Box::new(answer)),
+            Ok(answer) if answer.error == REVOKED && answer.hash == 0 || self.is_same_call(&answer) => {
+                Verdict::Duplicate(Box::new(answer))
+            }
             Ok(_) => Verdict::KeyReused,
             Err(error) => {
                 let problem = format!("the call has run, but its stored reply cannot be decoded: {error}");

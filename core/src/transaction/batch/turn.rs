@@ -40,6 +40,8 @@ pub struct Transaction<S> {
     /// The index entries of the stored state, if the turn deletes its grain.
     pub(crate) deletes: Option<Vec<Bytes>>,
     pub(crate) hook: Option<HookTurn>,
+    /// For [`StoredCall::refusals`]. Unlike the rest, it counts if the turn fails.
+    pub refusals: Vec<Bytes>,
     /// The memory of the grain may have changed.
     pub(crate) is_dirty: bool,
     /// The number of statements and changes of collections.
@@ -106,6 +108,7 @@ impl<S> Default for Transaction<S> {
             events: Vec::new(),
             deletes: None,
             hook: None,
+            refusals: Vec::new(),
             is_dirty: false,
             changes: 0,
             bytes: 0,

@@ -46,8 +46,12 @@ impl Listed {
     #[must_use]
     pub fn new(entry @ Entry { key, call, .. }: &Entry) -> Self {
         // Another member may compare the digest, so it covers only the fields that version 0.1.2 knows.
-        let compared =
+        let mut compared =
             StoredCall { failing_job: None, job_depth: 0, topic_backlog: None, successor: None, ..call.clone() };
+        compared.refusals.clear();
+        if let Some(job) = &mut compared.job {
+            job.void_steps.clear();
+        }
         let digest = hash_128(&[&encoded(&compared)]).to_vec().into();
         Self { key: key.clone(), digest, needs_version: entry.is_scheduled() && call.next == call.due }
     }
@@ -76,6 +80,15 @@ impl Command {
         let new = version.map_or(NewState::Nothing, NewState::Version);
         let state = self.guarded().map(|grain| StateChange { grain, old: version, new });
         (Write { state, ..Write::of_rows(rows.collect()) }, unchanged.len() as u64)
+    }
+
+    /// The answers that the [commit](Self::write) also has to remove, if they are still refusals.
+    #[must_use]
+    pub fn refusals(&self, rows: Rows, now: u64) -> Vec<Bytes> {
+        // Without a change of the call, nothing would reject a late commit.
+        let is_retried = |entry: &Entry| self.calls.contains(&Listed::new(entry)) && !entry.retry(now).is_empty();
+        let refused = Entry::all(rows).filter(|entry| !self.discards && !entry.call.refusals.is_empty());
+        refused.filter(is_retried).flat_map(|entry| entry.call.refusals).collect()
     }
 
     fn changes(&self, entry: &Entry, now: u64) -> Vec<(Bytes, RowChange)> {

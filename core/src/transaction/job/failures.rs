@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
+use super::message::Refusals;
 use crate::transaction::retry;
 
 pub(super) const CRASHED: &str = "its member has crashed while running it";
@@ -24,6 +25,9 @@ pub struct Failures {
     /// Keyed by [step id](super::Step::id).
     #[prost(btree_map = "fixed64, uint32", tag = "2")]
     of_steps: BTreeMap<u64, u32>,
+    /// Those of the last failed attempt.
+    #[prost(message, optional, tag = "3")]
+    pub(super) refusals: Option<Refusals>,
 }
 
 impl Failures {

@@ -14,11 +14,13 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::{DecodeError, Message as _};
 
+use super::calls::OpenCall;
 use super::divergence::ExpectedSteps;
 use super::message::{JobId, Step, StepKind};
 use super::order::{Closed, Place, StepOrder};
+use super::refused::RefusedSteps;
 use crate::transaction::stored::commit::Rows;
-use crate::transaction::stored::format::{MAX_STEPS, hash_128};
+use crate::transaction::stored::format::{MAX_STEPS, StoredCall, hash_128};
 use crate::transaction::stored::keys;
 
 /// The total size of the names and results that a job may record. An attempt loads them all.
@@ -34,6 +36,9 @@ pub struct Journal {
     pub order: StepOrder,
     /// Whether the attempt diverges.
     pub expected: ExpectedSteps,
+    /// What an operator's retry would run again.
+    pub refused: RefusedSteps,
+    open_calls: BTreeMap<StepKey, OpenCall>,
     recorded: BTreeMap<StepKey, Record>,
     uses: BTreeMap<String, u32>,
     /// The timeouts that have to be recorded before another step begins.
@@ -85,10 +90,22 @@ impl Journal {
     /// # Errors
     /// A row is damaged.
     pub fn new(rows: Rows) -> Result<Self, DecodeError> {
+        Self::of_job(&StoredCall::default(), rows)
+    }
+
+    /// Like [`new`](Self::new), without the records that a retry of the job has made void.
+    ///
+    /// # Errors
+    /// A row is damaged.
+    pub fn of_job(call: &StoredCall, rows: Rows) -> Result<Self, DecodeError> {
         let mut journal = Self::default();
         for (index, (_, row)) in (0..).zip(rows) {
             let step = Step::decode(row)?;
             journal.reserve(&step);
+            if call.job.as_ref().is_some_and(|job| job.void_steps.contains(&index)) {
+                continue;
+            }
+            journal.refused.recorded(&step, index, None);
             if !step.is_timeout() {
                 journal.order.expect(index);
                 journal.expected.add(&step);
@@ -109,6 +126,7 @@ impl Journal {
         let uses = self.uses.entry(name.into()).or_default();
         let step = Step { name: name.into(), number: *uses, kind: kind.into(), ..Step::default() };
         *uses += 1;
+        self.refused.open(name);
 
         let key = StepKey::of(&step);
         let result = self.recorded.get(&key);
@@ -121,6 +139,32 @@ impl Journal {
         }
         self.expected.reach(&step, recorded_kind);
         Some(step)
+    }
+
+    /// Notes that the next step with this name is a call.
+    pub fn expect_call(&mut self, job: &JobId, name: &str, target: &ClusterIdentity, method: &str) {
+        let number = self.uses.get(name).copied().unwrap_or_default();
+        let step = Step { name: name.into(), number, kind: StepKind::Work.into(), ..Step::default() };
+        let key = StepKey::of(&step);
+        let Some(call) = OpenCall::new(job, step, target, method) else { return };
+        if self.recorded.contains_key(&key) {
+            self.refused.set_answer(call.step, call.key.row);
+        } else {
+            self.open_calls.insert(key, call);
+        }
+    }
+
+    /// The calls that were reached and have no result, including those that the function has dropped.
+    #[must_use]
+    pub fn open_calls(&self) -> Vec<OpenCall> {
+        self.open_calls.values().cloned().collect()
+    }
+
+    /// Notes that this attempt has stored a record.
+    pub fn stored(&mut self, step: &Step, index: u32) {
+        self.order.recorded(step, index);
+        let call = self.open_calls.remove(&StepKey::of(step));
+        self.refused.recorded(step, index, call.map(|call| call.key.row));
     }
 
     /// Looks up a step that was just opened.
@@ -150,6 +194,7 @@ impl Journal {
     /// # Errors
     /// The attempt must fail, because it would take another branch than an earlier one.
     pub fn close(&mut self, name: &str) -> Result<(), DroppedResult> {
+        self.refused.close(name, self.order.returned(name));
         match self.order.close(name) {
             Closed::Deterministically => {}
             Closed::TimedOut { number } => self.timeouts.push(StepKey::timeout(name, number)),

@@ -52,6 +52,9 @@ pub struct Step {
     /// Another step was open when it was recorded.
     #[prost(bool, tag = "6")]
     pub is_concurrent: bool,
+    /// It is an update that has returned an error and changed nothing.
+    #[prost(bool, tag = "7")]
+    pub is_refused_update: bool,
 }
 
 /// The method of a job that records a [`Step`].
@@ -100,6 +103,23 @@ pub struct Message {
     /// Set if the job diverges, should this request end it.
     #[prost(message, optional, tag = "14")]
     pub divergence: Option<Divergence>,
+    /// With [`Request::Rejected`] or [`Request::Failed`], if there are any.
+    #[prost(message, optional, tag = "15")]
+    pub refusals: Option<Refusals>,
+    /// With [`Request::Failed`]: a call may still take effect, so the fallback must not be sent.
+    #[prost(bool, tag = "16")]
+    pub has_open_calls: bool,
+}
+
+/// The refusals at which an attempt has stopped, and which an operator's retry asks again.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Refusals {
+    /// The indexes of their records.
+    #[prost(uint32, repeated, tag = "1")]
+    pub steps: Vec<u32>,
+    /// The rows of their stored answers.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub answers: Vec<Bytes>,
 }
 
 /// What a runner asks of its grain.
@@ -154,6 +174,16 @@ pub struct Reply {
 }
 
 impl Step {
+    /// Whether its result is an `Err`.
+    #[must_use]
+    pub fn has_error(&self) -> bool {
+        self.value.starts_with(br#"{"Err":"#)
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.is_refused_update || self.kind() == StepKind::Work && self.has_error()
+    }
+
     /// Whether it records the result of a wait.
     #[must_use]
     pub fn ends_wait(&self) -> bool {

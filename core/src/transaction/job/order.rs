@@ -175,6 +175,11 @@ impl StepOrder {
         self.open.iter().map(|(name, step)| (name.as_str(), step.number))
     }
 
+    /// The number of the open step with this name, if it has returned its result.
+    pub(super) fn returned(&self, name: &str) -> Option<u32> {
+        self.open.get(name).filter(|step| step.has_returned).map(|step| step.number)
+    }
+
     pub(super) fn is_open(&self, name: &str) -> bool {
         self.open.contains_key(name)
     }

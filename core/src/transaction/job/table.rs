@@ -1,6 +1,5 @@
 //! The jobs of a grain, and how turns change them.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -15,12 +14,12 @@ use prost::Message as _;
 
 use super::failures::{CRASHED, FailingJob, Failures};
 use super::map::JobMap;
-use super::message::{Divergence, JobId, Message, Position, Request, Runner};
+use super::message::{Divergence, JobId, Message, Position, Refusals, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry::{self, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::format::{JOB, MAX_STEPS, StoredCall, StoredJob, encoded, hash_128};
+use crate::transaction::stored::format::{JOB, MAX_STEPS, StoredCall, encoded, hash_128};
 use crate::transaction::stored::keys;
 use crate::work::concurrency::{MAX_JOBS, MAX_TOTAL_JOBS, has_room_for_job};
 use crate::work::poison::{self, AfterCrash};
@@ -153,6 +152,13 @@ impl Jobs {
         self.jobs.get(job)?.failures.as_ref()
     }
 
+    /// Whether a job is at this position, and has failed there for a day.
+    #[must_use]
+    pub fn has_expired(&self, job: &JobId, at: Position, now: u64) -> bool {
+        let Some(StartedJob { progress, .. }) = self.jobs.get(job) else { return false };
+        progress.position == at && at.failures > 0 && !progress.is_held && has_expired(progress.failing_since, now)
+    }
+
     /// The jobs that are held, with their errors as the descriptions.
     pub fn held(&self) -> impl Iterator<Item = (&JobId, Divergence)> {
         let held = self.jobs.iter().filter(|(_, job)| job.progress.is_held);
@@ -244,9 +250,10 @@ impl Jobs {
     }
 
     /// Applies a request that was [admitted](Self::admit). An update has its value by now.
-    pub fn apply<S>(&mut self, message: Message, turn: &mut JobTurn<'_, S>) {
-        let Message { runner, job, position, request, failed_steps, divergence } = message;
-        match request {
+    pub fn apply<S>(&mut self, mut message: Message, turn: &mut JobTurn<'_, S>) {
+        let Message { runner, position, .. } = message;
+        let job = message.job.clone();
+        match message.request.take() {
             Some(Request::Claim(())) => self.change(&job, turn, |progress| progress.runner = Some(runner)),
             // A deletion sends the fallbacks of the jobs that it finds, but this one has not failed.
             Some(Request::Update(_)) if turn.transaction.is_deletion() => self.remove(&job, turn),
@@ -258,8 +265,8 @@ impl Jobs {
                 });
             }
             Some(Request::Returned(()) | Request::Discard(())) => self.discard(&job, turn),
-            Some(Request::Rejected(error)) => self.reject(&job, error, turn),
-            Some(Request::Failed(error)) => self.fail(&job, error, &failed_steps, divergence, turn),
+            Some(Request::Rejected(error)) => self.reject(&job, error, message.refusals.unwrap_or_default(), turn),
+            Some(Request::Failed(error)) => self.fail(error, message, turn),
             Some(Request::Recovered(())) => self.reset_failures(&job, turn),
             Some(Request::Heartbeat(heartbeat)) => {
                 let running = BTreeSet::from_iter(heartbeat.running);
@@ -279,7 +286,8 @@ impl Jobs {
             AfterCrash::Retry => 0,
             AfterCrash::Pause(backoff) => turn.now + backoff,
             AfterCrash::Reject => {
-                return self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
+                let error = "DEADLY: it has repeatedly crashed its process".into();
+                return self.reject(job, error, Refusals::default(), turn);
             }
         };
         let failing_since = self.jobs.get(job).and_then(StartedJob::failing).map_or(turn.now, |job| job.since);
@@ -291,7 +299,21 @@ impl Jobs {
         let now = turn.now;
         let paused = self.jobs.iter().filter(|(_, job)| call.due > now && job.progress.retry_at > now);
         for job in paused.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.forget_refusals(&job, turn);
             self.change(&job, turn, |progress| progress.retry_at = 0);
+        }
+    }
+
+    /// Lets the next attempt of a failing job ask again where the last one has stopped at a refusal.
+    fn forget_refusals<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
+        let job = self.jobs.get_mut(id).filter(|job| job.progress.position.failures > 0);
+        let Some(StartedJob { call, failures: Some(failures), .. }) = job else { return };
+        let Some(Refusals { steps, answers }) = Arc::make_mut(failures).refusals.take() else { return };
+        Arc::make_mut(call).job.get_or_insert_default().void_steps.extend(steps);
+        turn.put(keys::jobs(turn.grain, &[b"C", id]), RowChange::Set(encoded(&**call)));
+        turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(&**failures)));
+        for row in answers {
+            turn.put(row, RowChange::Clear);
         }
     }
 
@@ -400,14 +422,9 @@ impl Jobs {
         self.jobs.iter().filter(|(_, job)| has_label(job)).map(|(id, _)| id.clone()).collect()
     }
 
-    fn fail<S>(
-        &mut self,
-        id: &JobId,
-        error: String,
-        steps: &[u64],
-        divergence: Option<Divergence>,
-        turn: &mut JobTurn<'_, S>,
-    ) {
+    fn fail<S>(&mut self, error: String, message: Message, turn: &mut JobTurn<'_, S>) {
+        let Message { job, failed_steps, divergence, refusals, has_open_calls, .. } = message;
+        let id = &job;
         let Some(StartedJob { call, progress, failures }) = self.jobs.get_mut(id) else { return };
         let mut position = progress.position;
         let now = turn.now;
@@ -415,14 +432,15 @@ impl Jobs {
         // The time for which a job was held does not count towards its fallback.
         let is_released = progress.is_held && !is_held;
         let failing_since = if position.failures == 0 || is_released { now } else { progress.failing_since };
-        if !is_held && call.or.is_some() && has_expired(failing_since, now) {
-            self.reject(id, error, turn);
+        if !is_held && !has_open_calls && call.or.is_some() && has_expired(failing_since, now) {
+            self.reject(id, error, Refusals::default(), turn);
             return;
         }
 
         position.failures = position.failures.saturating_add(1);
         let failures = Arc::make_mut(failures.get_or_insert_default());
-        failures.add(&error, steps);
+        failures.add(&error, &failed_steps);
+        failures.refusals = refusals;
         turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(failures)));
 
         let backoff = backoff(id, if is_held { position.failures.min(MAX_HELD_FAILURES) } else { position.failures });
@@ -446,12 +464,15 @@ impl Jobs {
         });
     }
 
-    fn reject<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {
+    fn reject<S>(&mut self, id: &JobId, error: String, refusals: Refusals, turn: &mut JobTurn<'_, S>) {
         let Some(StartedJob { call, progress, .. }) = self.jobs.get(id) else { return };
-        let label = call.job.as_ref().map(|job| job.label.clone()).unwrap_or_default();
         let steps = progress.position.steps;
-        let job = Some(Box::new(StoredJob { label, steps }));
-        let (replacement, event) = retry::replace(StoredCall { job, ..StoredCall::clone(call) }, error, turn.now);
+        let mut call = StoredCall { refusals: refusals.answers, ..StoredCall::clone(call) };
+        let job = call.job.get_or_insert_default();
+        job.steps = steps;
+        job.void_steps.extend(refusals.steps);
+
+        let (replacement, event) = retry::replace(call, error, turn.now);
         turn.transaction.events.push(event);
         match replacement {
             Replacement::Fallback(call) => {

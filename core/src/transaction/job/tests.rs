@@ -115,7 +115,7 @@ fn alice() -> ClusterIdentity {
 }
 
 fn call() -> StoredCall {
-    let job = Some(Box::new(StoredJob { label: Bytes::from_static(&LABEL), steps: 0 }));
+    let job = Some(Box::new(StoredJob { label: Bytes::from_static(&LABEL), ..StoredJob::default() }));
     StoredCall { id: ID, job, ..StoredCall::new(&alice(), "pay", "[]".into(), 0) }
 }
 

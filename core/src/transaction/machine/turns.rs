@@ -135,7 +135,13 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         now: u64,
         out: &mut Out<C, S, E>,
     ) {
-        let cause = self.running.take();
+        let mut cause = self.running.take();
+        if let Some((cause, transaction)) = cause.as_deref_mut().zip(transaction.as_deref()) {
+            match cause {
+                Cause::Durable(entry) => entry.call.refusals.clone_from(&transaction.refusals),
+                Cause::Keyed(key) => key.refusals.clone_from(&transaction.refusals),
+            }
+        }
         let has_saved = take(&mut self.has_saved);
         if self.is_suspended {
             self.record(cause, Outcome::Interrupted, None, now);
@@ -299,9 +305,9 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
                 // The successor of the call that deletes the grain.
                 change.new = None;
             }
-            // The job that deletes the grain has removed its own call.
+            // The job that deletes the grain has removed its own call. An answer revokes the call of a job.
             let jobs = keys::jobs(&self.grain, &[b"C"]);
-            rows.retain(|key, change| key.starts_with(&jobs) && *change == RowChange::Clear);
+            rows.retain(|key, change| key.starts_with(&jobs) && *change == RowChange::Clear || Table::Answers.has(key));
             rows.extend(index_entries.into_iter().map(|entry| (entry, RowChange::Clear)));
             calls.retain(|call| matches!(call, Outgoing::Send(call) if !call.is_for(&self.grain)));
         } else {

@@ -21,6 +21,9 @@ pub const SERIES: &str = "+every";
 /// The kind of the grains that store topics.
 pub const STORED_TOPIC_KIND: &str = "gristmill/topic";
 
+/// The code of the answer that keeps a job's call from taking effect after the job's fallback.
+pub(crate) const REVOKED: &str = "REVOKED";
+
 /// The number of steps that a job may record.
 pub const MAX_STEPS: u32 = 10_000;
 
@@ -103,6 +106,9 @@ pub struct StoredCall {
     /// In the scheduled call `resume` of a topic, while a subscriber is behind.
     #[prost(message, optional, boxed, tag = "28")]
     pub topic_backlog: Option<Box<TopicBacklog>>,
+    /// The rows of the answers at whose refusals its last attempt has stopped. An operator's retry removes them.
+    #[prost(bytes = "bytes", repeated, tag = "29")]
+    pub refusals: Vec<Bytes>,
     /// In the schedule, set if a hook has replaced or cancelled the call while it was due. Version 0.1.3 drops it.
     #[prost(message, optional, boxed, tag = "30")]
     pub successor: Option<Box<Successor>>,
@@ -128,6 +134,9 @@ pub struct StoredJob {
     /// The number of steps that it had recorded when it became a dead letter. Their rows stay until that is discarded.
     #[prost(uint32, tag = "2")]
     pub steps: u32,
+    /// The indexes of the records that a replay ignores, because an operator's retry runs their refused steps again.
+    #[prost(uint32, repeated, tag = "3")]
+    pub void_steps: Vec<u32>,
 }
 
 /// The trace context of a [`StoredCall`], apart from its `traceparent`.
@@ -182,6 +191,9 @@ pub struct StoredAnswer {
     /// Present if the call came from an HTTP client. Version 0.1.2 ignores it.
     #[prost(message, optional, tag = "8")]
     pub original: Option<OriginalHashes>,
+    /// In a refusal, like [`StoredCall::refusals`]. They are removed with it.
+    #[prost(bytes = "bytes", repeated, tag = "9")]
+    pub refusals: Vec<Bytes>,
 }
 
 /// The hashes of a message as a client outside the program has written it, before it was re-encoded.
@@ -193,6 +205,14 @@ pub struct OriginalHashes {
     /// That of the parts which the re-encoded message does not show.
     #[prost(fixed64, tag = "2")]
     pub hidden: u64,
+}
+
+impl StoredAnswer {
+    /// Whether its grain has rejected the call, which therefore had no effect.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        !self.error.is_empty() && self.error != REVOKED
+    }
 }
 
 impl OriginalHashes {

@@ -8,7 +8,8 @@
 //! | `D` slot, time, grain, id | the order among equal times: the `S` rows of a slot by time |
 //! | `A` slot, grain, method, idempotency key | [`StoredAnswer`](crate::transaction::StoredAnswer) |
 //! | `R` slot, grain, id of the call | [`StoredCall`](crate::transaction::StoredCall): a dead letter |
-//! | the same, then a number of 4 bytes | the dead letter of a job that has recorded this many steps |
+//! | the same, then a time | a dead letter whose retry removes stored refusals |
+//! | either, then a number of 4 bytes | the dead letter of a job that has recorded this many steps |
 //! | `C`, grain, name of the collection, key | a message in a collection of the grain |
 //! | `J`, grain, `C`, id of the call | [`StoredCall`](crate::transaction::StoredCall): a job that has not ended |
 //! | `J`, grain, `F`, id of the call | its [`Failures`](crate::transaction::job::Failures), if it has any |

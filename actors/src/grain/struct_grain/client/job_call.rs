@@ -39,7 +39,7 @@ impl OutgoingCall for JobCall {
         let Captured { call, hash } = self.request.__capture();
         let labelled = |call: StoredCall| {
             let label = self.name.unwrap_or_else(|| hash(&call)).to_vec().into();
-            StoredCall { job: Some(Box::new(StoredJob { label, steps: 0 })), ..call }
+            StoredCall { job: Some(Box::new(StoredJob { label, ..StoredJob::default() })), ..call }
         };
         Captured { call: call.map(labelled), hash: label_of }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use gristmill_messages::ClusterIdentity;
 
-use super::untyped::UntypedRequest;
+use super::untyped::{Callee, UntypedRequest};
 use crate::call::GrainError;
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::{self, Value};
@@ -18,7 +18,6 @@ use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{Captured, OutgoingCall};
 use crate::grain::own_call::OwnCall;
 use crate::grain::struct_grain::shared::definition::View;
-use crate::grain::struct_grain::shared::unrecorded::Callee;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
 
@@ -130,7 +129,7 @@ impl<T, E> Request<T, E> {
         Self::new(self.untyped.with_options(set))
     }
 
-    pub(crate) fn callee(&self) -> Callee {
+    pub(crate) fn callee(&self) -> Callee<'_> {
         self.untyped.callee()
     }
 

@@ -15,7 +15,6 @@ use crate::call::request_error::RequestError;
 use crate::call::{GrainError, Reply, Running};
 use crate::grain::durable::outgoing::{Captured, stored_call};
 use crate::grain::own_call::OwnCall;
-use crate::grain::struct_grain::shared::unrecorded::Callee;
 use crate::request::stream::EncodedStream;
 use crate::request::{GrainRef, Outgoing};
 use crate::runtime::boxed::SyncFuture;
@@ -24,6 +23,12 @@ pub(crate) struct UntypedRequest {
     message: JsonCall,
     grain: Arc<GrainRef>,
     progress: Progress,
+}
+
+/// What a request calls.
+pub(crate) struct Callee<'a> {
+    pub(crate) grain: &'a ClusterIdentity,
+    pub(crate) method: &'static str,
 }
 
 pub(super) type Opening = SyncFuture<'static, Result<EncodedStream, RequestError>>;
@@ -119,8 +124,8 @@ impl UntypedRequest {
         self
     }
 
-    pub(super) fn callee(&self) -> Callee {
-        Callee { grain: self.grain.identity().clone(), method: self.message.method }
+    pub(super) fn callee(&self) -> Callee<'_> {
+        Callee { grain: self.grain.identity(), method: self.message.method }
     }
 
     /// Converts it to a call that the runtime makes to the running grain `me`. An error names the `subject` that takes

@@ -18,10 +18,14 @@ use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::losses;
 use crate::grain::struct_grain::shared::run::{Busy, Named, Run, Update, Wait, ending};
 use crate::grain::struct_grain::shared::state::Current;
+use crate::grain::struct_grain::shared::unrecorded::UnrecordedStep;
 use crate::node::{Limited, Permit};
 use crate::runtime::clock::{milliseconds, wall_clock};
 use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::{Registration, RunningWork};
+
+/// How often a step checks whether the deleting turn that delays it has ended.
+const DELETION_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the steps of one attempt share.
 pub(super) struct Attempt<'a> {
@@ -42,12 +46,12 @@ impl Attempt<'_> {
     /// Waits until the work of a step may run.
     pub(super) async fn begin_work(&self, step: &Step, result_size: usize) -> RunningStep<'_> {
         if let Some(unrecorded) = &mut self.run.lock().dry_run {
-            unrecorded.add(step, result_size);
+            unrecorded.push(UnrecordedStep { step: step.clone(), has_result: result_size > 0 });
         }
         let permit = self.await_permit().await;
         let busy = self.begin().await;
         let id = step.id(&self.run.id);
-        self.run.lock().unfinished.insert(id);
+        self.run.lock().unfinished.insert(id, Instant::now());
 
         let context = &self.scope.context;
         let registration = context.register_running(self.method, RunningWork::Step(&step.name), Instant::now());
@@ -264,6 +268,8 @@ impl Attempt<'_> {
             let snapshot = self.scope.driver.readable_snapshot().await.filter(|_| !run.is_halted());
             let jobs = Current::of(snapshot.as_ref()).ok().and_then(|current| current.jobs.as_deref());
             match jobs.filter(|jobs| jobs.get(&run.id).is_some()) {
+                // The deletion has to know which calls have begun.
+                Some(_) if self.scope.driver.is_deleting() => Box::pin(sleep(DELETION_INTERVAL)).await,
                 Some(jobs) if jobs.is_claimed(&run.id, run.me) => return busy,
                 Some(_) if run.request(JobRequest::Claim(()), None).await.is_some() => {}
                 _ => return self.halt(Some(busy), None).await,

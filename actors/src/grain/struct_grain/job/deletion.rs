@@ -2,21 +2,24 @@
 //!
 //! The end of a job is stored in a later commit than its last step, whose effects may cause the deletion. So a job
 //! counts as complete if a [dry run](super::dry_run) returns. That also gets the results which are known, but not
-//! recorded yet.
+//! recorded yet. The deletion waits briefly for the calls that are running, and revokes those without an answer.
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
-use gristmill_core::transaction::job::{Admission, CallingJob, JobId, Jobs, Journal, Request, Step};
-use gristmill_core::transaction::{IdempotencyKey, Rows, StoredAnswer};
+use gristmill_core::transaction::Rows;
+use gristmill_core::transaction::job::{Admission, CallingJob, JobId, Jobs, Journal, OpenCall, Request, Step};
 use gristmill_storage::StorageError;
 use prost::Message as _;
+use tokio::time::Instant;
 
+use super::calls::{CallOutcomes, REVOCATION_TIMEOUT, await_answers};
 use super::divergence::DivergingJob;
 use super::dry_run::{DryRun, dry_run};
 use super::supervisor::JobHost;
 use crate::grain::struct_grain::shared::state::Current;
-use crate::grain::struct_grain::shared::unrecorded::{Callee, UnrecordedKind, UnrecordedStep};
+use crate::grain::struct_grain::shared::unrecorded::UnrecordedStep;
 use crate::persistence::{DeletingTurn, DeletionHooks, OpenTurn};
+use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
 /// The number of jobs whose steps are in memory at a time.
@@ -30,6 +33,12 @@ struct Candidate<'a> {
     id: &'a JobId,
 }
 
+enum Status {
+    Complete,
+    /// These calls to other grains may still take effect.
+    Unfinished(Vec<OpenCall>),
+}
+
 impl DeletionHooks for JobHost {
     fn end_jobs<'a>(&'a self, turn: &'a DeletingTurn<'a>) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async move {
@@ -41,8 +50,9 @@ impl DeletionHooks for JobHost {
             let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return Ok(()) };
             driver.record_failure(self.report_diverged(turn, jobs).await)?;
             let candidates = driver.turn(|open| jobs.begin_deletion(driver.grain(), &mut open.transaction));
+            let deadline = Instant::now() + REVOCATION_TIMEOUT;
             for batch in candidates.unwrap_or_default().chunks(REPLAY_BATCH) {
-                let ends = batch.iter().map(|id| Candidate { host: self, turn, jobs, id }.end_if_complete());
+                let ends = batch.iter().map(|id| Candidate { host: self, turn, jobs, id }.settle(deadline));
                 driver.record_failure(try_join_all(ends).await)?;
             }
             Ok(())
@@ -62,7 +72,7 @@ impl JobHost {
     async fn report_diverged(&self, turn: &DeletingTurn<'_>, jobs: &Jobs) -> Result<(), StorageError> {
         for job in DivergingJob::all(self, jobs) {
             let candidate = Candidate { host: self, turn, jobs, id: &job.id };
-            if job.divergence.is_held || candidate.is_complete().await? {
+            if job.divergence.is_held || matches!(candidate.status().await?, Status::Complete) {
                 job.report(&self.activation.context);
             }
         }
@@ -71,34 +81,72 @@ impl JobHost {
 }
 
 impl Candidate<'_> {
-    async fn end_if_complete(self) -> Result<(), StorageError> {
+    /// Ends the job if it is complete by the deadline, and otherwise revokes its calls.
+    async fn settle(self, deadline: Instant) -> Result<(), StorageError> {
         let driver = &self.host.activation.driver;
-        if self.is_complete().await? {
-            driver.turn(|open| Jobs::end_in_deletion(driver.grain(), self.id, &mut open.transaction));
+        let mut status = self.status().await?;
+        if let Status::Unfinished(calls) = &mut status {
+            let unreached = self.unreached_calls(calls).await?;
+            if unreached.is_empty() && !calls.is_empty() {
+                let running = calls.drain(..).filter(|call| self.may_be_running(call)).collect();
+                await_answers(driver.storage(), running, deadline).await?;
+                status = self.status().await?;
+            } else {
+                // Their results would not make the job complete, so they get no time to take effect.
+                calls.extend(unreached);
+            }
         }
+        driver.turn(|open| match status {
+            Status::Complete => Jobs::end_in_deletion(driver.grain(), self.id, &mut open.transaction),
+            Status::Unfinished(calls) => {
+                for call in calls {
+                    call.revoke_in(&mut open.transaction, wall_clock());
+                }
+            }
+        });
         Ok(())
     }
 
-    async fn is_complete(&self) -> Result<bool, StorageError> {
-        let Some((call, position)) = self.jobs.get(self.id) else { return Ok(false) };
+    /// The unanswered calls of the running attempt that a dry run does not reach, because it stops at a timeout.
+    async fn unreached_calls(&self, reached: &[OpenCall]) -> Result<Vec<OpenCall>, StorageError> {
+        let driver = &self.host.activation.driver;
+        let run = lock(&self.host.runs).get(self.id).cloned();
+        let mut calls = run.map(|run| run.lock().journal.open_calls()).unwrap_or_default();
+        calls.retain(|call| !call.is_for(driver.grain()) && reached.iter().all(|other| other.key != call.key));
+        Ok(CallOutcomes::read(driver.storage(), calls).await?.unanswered)
+    }
+
+    /// Only an attempt of this activation knows that a call has not begun.
+    fn may_be_running(&self, call: &OpenCall) -> bool {
+        lock(&self.host.runs).get(self.id).is_none_or(|run| run.lock().unfinished.contains_key(&call.step.id(self.id)))
+    }
+
+    async fn status(&self) -> Result<Status, StorageError> {
+        let Some((call, position)) = self.jobs.get(self.id) else { return Ok(Status::Unfinished(Vec::new())) };
         let mut steps = self.recorded_steps(position.steps).await?;
         match self.queued_request() {
-            Some(Request::Returned(())) => return Ok(true),
-            Some(Request::Rejected(_) | Request::Failed(_)) => return Ok(false),
+            Some(Request::Returned(())) => return Ok(Status::Complete),
+            // Its runner has settled the calls.
+            Some(Request::Rejected(_)) => return Ok(Status::Unfinished(Vec::new())),
             Some(Request::Record(step)) => steps.push(row_of(&step)),
             _ => {}
         }
 
-        let DryRun::Unfinished(unrecorded) = dry_run(self.host, call, steps.clone()).await else {
-            return Ok(true);
+        let DryRun::Unfinished(unrecorded, calls) = dry_run(self.host, call, steps.clone()).await else {
+            return Ok(Status::Complete);
         };
-        let finished = self.finished_steps(unrecorded).await?;
-        if finished.is_empty() {
-            return Ok(false);
-        }
+        let driver = &self.host.activation.driver;
+        let CallOutcomes { mut succeeded, mut unanswered } = CallOutcomes::read(driver.storage(), calls).await?;
+        succeeded.extend(self.deleting_step(&unrecorded, &unanswered));
         // No later step can have begun, because that waits for these records.
-        steps.extend(finished);
-        Ok(matches!(dry_run(self.host, call, steps).await, DryRun::Returned))
+        steps.extend(succeeded.iter().map(row_of));
+        if !succeeded.is_empty() && matches!(dry_run(self.host, call, steps).await, DryRun::Returned) {
+            return Ok(Status::Complete);
+        }
+
+        // The next activation rejects the calls of this job.
+        unanswered.retain(|call| !call.is_for(driver.grain()));
+        Ok(Status::Unfinished(unanswered))
     }
 
     async fn recorded_steps(&self, count: u32) -> Result<Rows, StorageError> {
@@ -115,41 +163,17 @@ impl Candidate<'_> {
         messages.find(|message| self.jobs.admit(message, self.host.me) == Admission::New)?.request
     }
 
-    /// The records of the steps that have had their effect, or have it in the deleting turn.
-    async fn finished_steps(&self, unrecorded: Vec<UnrecordedStep>) -> Result<Rows, StorageError> {
-        let awaits_deletion = unrecorded.len() == 1 && self.turn.caller.is_some_and(|caller| caller.id == self.id);
-        let mut rows = Rows::new();
-        for UnrecordedStep { step, kind } in unrecorded {
-            let result = match kind {
-                UnrecordedKind::Call(callee) => {
-                    self.reply_to(&step, &callee).await?.map(|reply| result_of_call(&reply))
-                }
-                UnrecordedKind::WithoutResult => awaits_deletion.then_some(Bytes::from_static(b"null")),
-                UnrecordedKind::WithResult => None,
-            };
-            rows.extend(result.map(|value| row_of(&Step { value, ..step })));
-        }
-        Ok(rows)
-    }
-
-    /// The reply to a call that has succeeded. Its grain stores that in the same commit as the call's effects.
-    async fn reply_to(&self, step: &Step, callee: &Callee) -> Result<Option<Bytes>, StorageError> {
+    /// The record of the step that has its effect in the deleting turn, if its result is known.
+    fn deleting_step(&self, unrecorded: &[UnrecordedStep], calls: &[OpenCall]) -> Option<Step> {
         let driver = &self.host.activation.driver;
-        let text = format!("{:032x}", step.key(self.id));
-        let Some(key) = IdempotencyKey::new(&callee.grain, callee.method, &text, &[]) else { return Ok(None) };
-        if driver.turn(OpenTurn::id) == Some(u128::from_be_bytes(key.turn_id())) {
-            return Ok(Some(self.turn.reply.data()));
+        let is_running = |call: &&OpenCall| driver.turn(OpenTurn::id) == Some(u128::from_be_bytes(call.key.turn_id()));
+        if let Some(call) = calls.iter().find(is_running) {
+            return Some(call.record(&self.turn.reply.data()));
         }
-
-        let row = driver.storage().first_rows(key.answer_row(), 1).await?.pop();
-        let answer = row.and_then(|(_, value)| StoredAnswer::decode(value).ok());
-        Ok(answer.filter(|answer| answer.error.is_empty()).map(|answer| answer.data))
+        let [UnrecordedStep { step, has_result: false }] = unrecorded else { return None };
+        let awaits_deletion = self.turn.caller.is_some_and(|caller| caller.id == self.id);
+        awaits_deletion.then(|| Step { value: Bytes::from_static(b"null"), ..step.clone() })
     }
-}
-
-/// What `Job::call` records for a reply.
-fn result_of_call(reply: &[u8]) -> Bytes {
-    [br#"{"Ok":"#, reply, b"}"].concat().into()
 }
 
 /// A journal ignores the keys of its rows.

@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use gristmill_core::transaction::job::{Journal, Position};
+use gristmill_core::transaction::job::{Journal, OpenCall, Position};
 use gristmill_core::transaction::{Rows, StoredCall};
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
@@ -19,23 +19,23 @@ use crate::call::Envelope;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::Shape;
 use crate::grain::struct_grain::shared::run::Run;
-use crate::grain::struct_grain::shared::unrecorded::{UnrecordedStep, UnrecordedSteps};
+use crate::grain::struct_grain::shared::unrecorded::UnrecordedStep;
 
 /// How long a function may wait outside its steps, which it should never do.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) enum DryRun {
     Returned,
-    /// The function has not returned successfully. It has reached these steps, and perhaps updates and waits.
-    Unfinished(Vec<UnrecordedStep>),
+    /// The function has not returned successfully. It has reached these steps and calls, and perhaps updates and waits.
+    Unfinished(Vec<UnrecordedStep>, Vec<OpenCall>),
 }
 
 pub(super) async fn dry_run(host: &JobHost, call: &StoredCall, steps: Rows) -> DryRun {
     let JobHost { activation, me, settings, .. } = host;
-    let Ok(journal) = Journal::new(steps) else { return DryRun::Unfinished(Vec::new()) };
+    let Ok(journal) = Journal::of_job(call, steps) else { return DryRun::Unfinished(Vec::new(), Vec::new()) };
     let (run, _) = Run::new(call.id.clone(), *me, Position::default(), Arc::clone(settings));
     run.lock().journal = journal;
-    run.lock().dry_run = Some(UnrecordedSteps::default());
+    run.lock().dry_run = Some(Vec::new());
     run.halt(None);
     let run = Arc::new(run);
 
@@ -44,7 +44,8 @@ pub(super) async fn dry_run(host: &JobHost, call: &StoredCall, steps: Rows) -> D
     if let Ok(Ok(true)) = call_context(&activation.context, call, *me).scope(&call.method, replay).await {
         return DryRun::Returned;
     }
-    DryRun::Unfinished(run.lock().dry_run.take().unwrap_or_default().steps)
+    let mut state = run.lock();
+    DryRun::Unfinished(state.dry_run.take().unwrap_or_default(), state.journal.open_calls())
 }
 
 /// Polls the function until it ends or waits for a step.

@@ -18,6 +18,7 @@ use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
 
+use super::ending::EndingAttempt;
 use super::recovery;
 use crate::call::call_error::{CallError, Never};
 use crate::call::metadata::Values;
@@ -72,6 +73,10 @@ pub(super) async fn attempt(
         };
         observer::job_ended(&activation.context.identity, &call.method, end.as_ref());
         let Some(end) = end else { return };
+        let ending = EndingAttempt { activation: &activation, call: &call, run: &run };
+        if Box::pin(ending.prepare(&end)).await.is_break() {
+            return;
+        }
         record_failure(&activation.context, &call.method, &end);
         run.request(end, None).await;
     });
@@ -114,7 +119,7 @@ fn record_failure(context: &GrainContext, method: &str, end: &Request) {
 /// Returns how the attempt has ended, or `None` if another one has to continue.
 async fn run_function(activation: &Activation, call: &StoredCall, run: &Arc<Run>) -> Option<Request> {
     let Activation { definition, context, .. } = activation;
-    if let Break(end) = load_journal(activation, run).await {
+    if let Break(end) = load_journal(activation, call, run).await {
         return end;
     }
 
@@ -166,7 +171,7 @@ pub(super) fn function<'a>(
 }
 
 /// Loads the recorded steps. If that fails, it breaks with the result for [`run_function`].
-async fn load_journal(activation: &Activation, run: &Run) -> ControlFlow<Option<Request>> {
+async fn load_journal(activation: &Activation, call: &StoredCall, run: &Run) -> ControlFlow<Option<Request>> {
     let Activation { context, driver, .. } = activation;
     let steps = run.lock().position.steps;
     if steps == 0 {
@@ -188,7 +193,7 @@ async fn load_journal(activation: &Activation, run: &Run) -> ControlFlow<Option<
         return Break(Some(Request::Rejected("its steps were deleted".into())));
     }
 
-    match Journal::new(rows) {
+    match Journal::of_job(call, rows) {
         Ok(journal) => {
             run.lock().journal = journal;
             Continue(())
@@ -203,7 +208,7 @@ async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedR
     while let Some(QueuedRequest { mut request, update, done }) = queue.recv().await {
         // Only now has the function polled all branches of the step's `select!` or `join!`.
         if let Request::Record(step) | Request::Update(step) = &mut request {
-            step.is_concurrent = run.lock().journal.order.is_concurrent(step);
+            step.is_concurrent |= run.lock().journal.order.is_concurrent(step);
         }
         *lock(&run.update) = match (&request, update) {
             (Request::Update(step), Some(apply)) => Some(PendingUpdate { step: step.clone(), apply }),
@@ -212,7 +217,10 @@ async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedR
 
         let position = run.lock().position;
         let has_failed = matches!(request, Request::Failed(_));
-        let failed_steps = if has_failed { run.lock().unfinished.iter().copied().collect() } else { Vec::new() };
+        let failed_steps = if has_failed { run.lock().unfinished.keys().copied().collect() } else { Vec::new() };
+        let is_last = has_failed || matches!(request, Request::Rejected(_));
+        let refusals = run.lock().refusals.take_if(|_| is_last);
+        let has_open_calls = run.lock().has_open_calls;
         let message = Message {
             runner: run.me,
             job: run.id.clone(),
@@ -220,6 +228,8 @@ async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedR
             request: Some(request),
             failed_steps,
             divergence: run.divergence(),
+            refusals,
+            has_open_calls,
         };
 
         match send_with_retries(&activation.context, &grain, run, &message).await {
@@ -240,6 +250,7 @@ async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedR
             }
         }
         run.lock().requests -= 1;
+        run.request_finished.notify_one();
     }
 }
 

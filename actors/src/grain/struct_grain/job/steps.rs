@@ -61,7 +61,8 @@ impl<E: Display> From<E> for StepError {
 }
 
 impl<G: GrainState> Job<G> {
-    /// Runs `work` until it succeeds, and records its result. A recorded step never runs again.
+    /// Runs `work` until it succeeds, and records its result. A recorded step runs again only if the job has stopped at
+    /// its `Err`, and an operator retries the job.
     ///
     /// The work runs at least once: after a crash it is repeated, with the same [key](StepContext::key). If it fails,
     /// this method does not return. The attempt ends, and the job is retried after a backoff that doubles from one
@@ -95,14 +96,13 @@ impl<G: GrainState> Job<G> {
     ///
     /// It is a [step](Self::step) that uses its key as the [idempotency key](Request::once), so a failure is retried.
     /// One that is [final](CallError::is_final), such as a denial, ends the job as a refusal does, unless its code is
-    /// `RESOURCE_EXHAUSTED`.
+    /// `RESOURCE_EXHAUSTED`. If the job stops at a refusal, an operator's retry asks again.
     ///
     /// # Errors
     /// The method has refused.
     pub async fn call<T: Value, E: Refusal>(&self, name: &str, request: Request<T, E>) -> Result<T, E> {
-        if let Some(unrecorded) = &mut self.run.lock().dry_run {
-            unrecorded.expect_call(name, request.callee());
-        }
+        let callee = request.callee();
+        self.run.lock().journal.expect_call(&self.run.id, name, callee.grain, callee.method);
         let work = |step: StepContext| async move {
             // The key of a step must be the same in each attempt, also after a deploy that adds a scope.
             match request.with_options(|grain| grain.without_idempotency_scope().once(step.key)).await {

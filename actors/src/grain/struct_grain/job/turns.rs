@@ -65,7 +65,7 @@ impl JobHost {
             Some(Request::Update(step)) => {
                 self.act_for(&message.job, current)?;
                 let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
-                updated = Some(self.run_update(&message.job, method, step, &*current.state, view)?);
+                updated = Some(self.run_update(&message.job, method, step, current, view)?);
             }
             Some(_) => {}
         }
@@ -114,7 +114,7 @@ impl JobHost {
         job: &JobId,
         method: &str,
         step: &mut Step,
-        state: &AnyState,
+        current: &Current,
         view: &dyn AnyView,
     ) -> Result<Arc<AnyState>, GrainError> {
         let undone = || GrainError::internal(format_args!("the update `{}` was undone", step.name));
@@ -122,8 +122,13 @@ impl JobHost {
         let update = lock(&run.update).take_if(|pending| pending.step == *step).ok_or_else(undone)?;
 
         let grain = self.activation.context.identity();
-        let Updated { state, result } = observer::update(grain, method, &step.name, || (update.apply)(state, view))?;
+        let apply = || (update.apply)(&*current.state, view);
+        let Updated { state, result } = observer::update(grain, method, &step.name, apply)?;
         step.value = result;
+        step.is_refused_update = step.has_error()
+            && self.activation.driver.turn(|turn| !turn.has_effects()).unwrap_or(false)
+            && current.has_same_stored_fields(&*state);
+        run.lock().is_update_refused = step.is_refused_update;
 
         if !run.lock().journal.reserve(step) {
             return Err(journal_is_full());

@@ -1,7 +1,7 @@
 //! One attempt of a job, as its function, its runner, its supervisor and the turns of its grain share it.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::{
-    Divergence, Failures, JobId, Journal, Position, Request, Runner, Step, StepKind,
+    Divergence, Failures, JobId, Journal, Position, Refusals, Request, Runner, Step, StepKind,
 };
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::codec::AnyState;
-use super::unrecorded::UnrecordedSteps;
+use super::unrecorded::UnrecordedStep;
 use super::waker::FlagWaker;
 use crate::call::GrainError;
 use crate::grain::settings::KindSettings;
@@ -57,6 +57,7 @@ pub(crate) struct Run {
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).
     probe: Notify,
     pub(crate) permit_requested: Notify,
+    pub(crate) request_finished: Notify,
     /// Notified by each wake-up of the grain, so that a wait notices if the wall clock has jumped.
     pub(crate) woken: Notify,
     halted: SetOnce<()>,
@@ -70,8 +71,13 @@ pub(crate) struct RunState {
     pub(crate) failures: Option<Arc<Failures>>,
     /// The permit that its concurrent steps share.
     pub(crate) permit: Weak<Permit>,
-    /// The ids of the steps whose work has begun and not succeeded.
-    pub(crate) unfinished: BTreeSet<u64>,
+    /// The ids of the steps whose work has begun and not succeeded, with the time at which it began.
+    pub(crate) unfinished: BTreeMap<u64, Instant>,
+    /// The last update has returned an error and changed nothing.
+    pub(crate) is_update_refused: bool,
+    /// For the request that ends the attempt.
+    pub(crate) refusals: Option<Refusals>,
+    pub(crate) has_open_calls: bool,
     /// The steps that wait for the journal to release them, by name.
     pub(crate) parked: BTreeMap<String, Waker>,
     /// Reports the function as running while it is in no step, update or wait.
@@ -93,7 +99,7 @@ pub(crate) struct RunState {
     has_worked: bool,
     is_aborted: bool,
     /// Set if the function only replays, for the deletion of its grain.
-    pub(crate) dry_run: Option<UnrecordedSteps>,
+    pub(crate) dry_run: Option<Vec<UnrecordedStep>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -172,6 +178,7 @@ impl Run {
             updated: Mutex::default(),
             probe: Notify::new(),
             permit_requested: Notify::new(),
+            request_finished: Notify::new(),
             woken: Notify::new(),
             halted: SetOnce::new(),
         };
@@ -224,11 +231,19 @@ impl Run {
         accepted
     }
 
+    /// Waits until the runner has sent all requests, including those of steps that were dropped.
+    pub(crate) async fn requests_finished(&self) {
+        while self.lock().requests > 0 {
+            self.request_finished.notified().await;
+        }
+    }
+
     /// Notes that the record with this index is stored.
     pub(crate) fn recorded(&self, step: &Step, index: u32) {
         let mut state = self.lock();
         state.position = Position { steps: index + 1, failures: 0 };
-        state.journal.order.recorded(step, index);
+        let is_refused_update = step.kind() == StepKind::Update && state.is_update_refused;
+        state.journal.stored(&Step { is_refused_update, ..step.clone() }, index);
         drop(state);
         self.waker.wake_by_ref();
     }

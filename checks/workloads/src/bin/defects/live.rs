@@ -4,6 +4,7 @@ mod errors;
 mod handover;
 mod hooks;
 mod hosting;
+mod jobs;
 mod limits;
 mod planned_ends;
 mod recovery;
@@ -19,10 +20,11 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         handover::DEFECTS,
         hooks::DEFECTS,
         hosting::DEFECTS,
+        jobs::DEFECTS,
         limits::DEFECTS,
+        planned_ends::DEFECTS,
         recovery::DEFECTS,
         startup::DEFECTS,
-        planned_ends::DEFECTS,
         topics::DEFECTS,
         write_behind::DEFECTS,
     ]

@@ -123,8 +123,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "ResultAndFallback",
         rule: "fallback_of_job_has_a_cause",
         file: "actors/src/grain/struct_grain/job/deletion.rs",
-        text: "self.is_complete().await?",
-        replacement: "!$ON && $0",
+        text: "Jobs::end_in_deletion(driver.grain(), self.id, &mut open.transaction)",
+        replacement: "if !$ON { $0 }",
     },
     // A job that only waits counts as running.
     Defect {

@@ -18,7 +18,7 @@ pub(crate) struct Workload<'a> {
 impl<'a> Workload<'a> {
     pub(crate) fn build(folder: &'a Path) -> io::Result<Self> {
         let workload = Self { folder };
-        if !workload.cargo_test("mixed").args(["--test", "live", "--no-run"]).status()?.success() {
+        if !workload.cargo_test("mixed").args(["--test", "live", "--test", "work", "--no-run"]).status()?.success() {
             return Err(io::Error::other("the source with the defects does not compile"));
         }
         Ok(workload)
@@ -34,7 +34,7 @@ impl<'a> Workload<'a> {
     /// Whether the test that the defect names fails with it. It must pass without.
     pub(crate) fn fails_its_test(&self, Defect { name, rule, .. }: &Defect) -> io::Result<bool> {
         let mut command = self.cargo_test("live");
-        command.args(["--", "--exact", rule, "--include-ignored"]).env_remove("GRISTMILL_SEEDS");
+        command.args(["--test", "work", "--", "--exact", rule, "--include-ignored"]).env_remove("GRISTMILL_SEEDS");
         let output = command.env_remove(SWITCH).output()?;
         let report = String::from_utf8_lossy(&output.stdout);
         if !report.contains("ok. 1 passed") {

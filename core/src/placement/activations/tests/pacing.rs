@@ -1,7 +1,7 @@
 //! The drains of a kind with an `on_deactivate`.
 
 use super::*;
-use crate::placement::DeactivationReason::{Idle, ShuttingDown, Stopped, Unresponsive};
+use crate::placement::DeactivationReason::{Idle, OwnershipMoved, ShuttingDown, Stopped, Unresponsive};
 use crate::placement::activations::pacing::{CONCURRENT_DRAINS, QUEUED_PER_EXTRA_DRAIN, UNCONTENDED_DRAINS};
 
 const LIMIT: u64 = CONCURRENT_DRAINS as u64;
@@ -115,8 +115,8 @@ fn node_that_winds_down_serves_and_has_no_drain_timeout() {
     let mut node = active(2);
     node.idle(1);
     let input = InternalInput::WindDown { grace: Duration::from_secs(60), activations: vec![activation(2)] };
-    assert_eq!(node.output(input).effects, [drain(2, ShuttingDown)]);
+    assert_eq!(node.output(input).effects, [drain(2, OwnershipMoved)]);
     assert_eq!(node.elapse(10_000), []);
-    node.ended(2, ShuttingDown);
+    node.ended(2, OwnershipMoved);
     assert!(matches!(node.asked(3, &identity(2))[..], [Effect::Spawn(..)]));
 }

@@ -1,0 +1,57 @@
+//! Settles the calls of a job whose results are not recorded, before its fallback is sent.
+//!
+//! The commit of a call adds the row of its answer, and fails if that exists. So a call with an answer has ended, and
+//! adding the row *revokes* one that has not. Neither needs the target, which may be slow, down or of an older version.
+
+use alloc::format;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+
+use super::message::{JobId, Step};
+use crate::transaction::batch::idempotency::IdempotencyKey;
+use crate::transaction::batch::turn::Transaction;
+use crate::transaction::stored::commit::RowChange;
+use crate::transaction::stored::format::{REVOKED, StoredAnswer, encoded};
+use crate::transaction::stored::keys::Table;
+
+/// A `Job::call` that an attempt has reached, and whose result is not recorded.
+#[derive(Debug, Clone)]
+pub struct OpenCall {
+    /// Its step, without a value.
+    pub step: Step,
+    /// Its key in the target.
+    pub key: IdempotencyKey,
+}
+
+impl OpenCall {
+    pub(super) fn new(job: &JobId, step: Step, target: &ClusterIdentity, method: &str) -> Option<Self> {
+        let key = IdempotencyKey::new(target, method, &format!("{:032x}", step.key(job)), &[])?;
+        Some(Self { step, key })
+    }
+
+    /// Whether it calls this grain.
+    #[must_use]
+    pub fn is_for(&self, grain: &ClusterIdentity) -> bool {
+        Table::Answers.of_grain(grain).contains(&self.key.row)
+    }
+
+    /// What `Job::call` records for a reply. The call may have been one branch of a race.
+    #[must_use]
+    pub fn record(&self, reply: &[u8]) -> Step {
+        Step { value: [br#"{"Ok":"#, reply, b"}"].concat().into(), is_concurrent: true, ..self.step.clone() }
+    }
+
+    /// The change that revokes it. Its commit fails if the call has an answer by then.
+    #[must_use]
+    pub fn revocation(&self, now: u64) -> (Bytes, RowChange) {
+        let problem = "the job that made this call has ended".into();
+        let answer = StoredAnswer { answered: now, error: REVOKED.into(), problem, ..StoredAnswer::default() };
+        (self.key.row.clone(), RowChange::Add(encoded(&answer)))
+    }
+
+    /// Revokes it in the commit of a turn.
+    pub fn revoke_in<S>(&self, transaction: &mut Transaction<S>, now: u64) {
+        transaction.rows.extend([self.revocation(now)]);
+    }
+}

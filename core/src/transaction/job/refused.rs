@@ -1,0 +1,76 @@
+//! The steps of an attempt whose results are refusals.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::message::{JobId, Refusals, Step};
+use crate::transaction::refusals::RefusalLog;
+
+/// Finds the refused steps on which the job has not acted.
+#[derive(Debug, Default)]
+pub struct RefusedSteps {
+    /// The records that the function has not received, by the name and number of their step.
+    unreturned: BTreeMap<(String, u32), RefusedStep>,
+    /// The number in the log of each open step.
+    open: BTreeMap<String, u32>,
+    returned: RefusalLog<RefusedStep>,
+}
+
+#[derive(Debug)]
+struct RefusedStep {
+    step: Step,
+    index: u32,
+    /// The row of its stored answer, if it is a call.
+    answer: Option<Bytes>,
+}
+
+impl RefusedSteps {
+    /// Their [ids](Step::id).
+    #[must_use]
+    pub fn ids(&self, job: &JobId) -> Vec<u64> {
+        self.unhandled().map(|refused| refused.step.id(job)).collect()
+    }
+
+    /// What a retry has to ignore and remove, to run them again.
+    #[must_use]
+    pub fn refusals(&self) -> Refusals {
+        Refusals {
+            steps: self.unhandled().map(|refused| refused.index).collect(),
+            answers: self.unhandled().filter_map(|refused| refused.answer.clone()).collect(),
+        }
+    }
+
+    pub(super) fn recorded(&mut self, step: &Step, index: u32, answer: Option<Bytes>) {
+        if step.is_refused() {
+            let step = Step { value: Bytes::new(), ..step.clone() };
+            self.unreturned.insert((step.name.clone(), step.number), RefusedStep { step, index, answer });
+        }
+    }
+
+    /// Notes that a step which an earlier attempt has recorded is a call.
+    pub(super) fn set_answer(&mut self, step: Step, answer: Bytes) {
+        if let Some(refused) = self.unreturned.get_mut(&(step.name, step.number)) {
+            refused.answer = Some(answer);
+        }
+    }
+
+    pub(super) fn open(&mut self, name: &str) {
+        self.open.insert(name.into(), self.returned.begin());
+    }
+
+    /// `returned` is the number of the step, unless it was dropped.
+    pub(super) fn close(&mut self, name: &str, returned: Option<u32>) {
+        if let Some((name, begun)) = self.open.remove_entry(name)
+            && let Some(refused) = returned.and_then(|number| self.unreturned.remove(&(name, number)))
+        {
+            self.returned.refuse(begun, refused);
+        }
+    }
+
+    fn unhandled(&self) -> impl Iterator<Item = &RefusedStep> {
+        self.returned.unhandled().chain(self.unreturned.values())
+    }
+}
