@@ -20,4 +20,4 @@ pub(crate) use self::driver::deletion::DeletingTurn;
 pub(crate) use self::driver::deletion::DeletionHooks;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::flusher::{Flusher, SnapshotEncoder};
-pub(crate) use self::driver::{CommitStatus, Driver, KeyedStep, OpenTurn, TurnEnd};
+pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, OpenTurn, TurnEnd};

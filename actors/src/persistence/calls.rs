@@ -249,7 +249,7 @@ impl DurableCall {
     }
 
     /// Discards the call without sending its [fallback](crate::Sent::or). If its grain has already read the call, the
-    /// grain's commit fails: the activation ends, and the other callers in that commit receive `ABORTED`.
+    /// grain's commit fails: the other callers in that commit receive `ABORTED`.
     ///
     /// # Errors
     /// As for [`run_now`](Self::run_now). [`StorageError::Invalid`] for a call on which other work depends: `+job`,

@@ -9,7 +9,7 @@ use gristmill_core::transaction::job::Jobs;
 use gristmill_messages::{ActivationEpoch, ActivationId};
 use tokio::sync::oneshot;
 
-use super::Driver;
+use super::{Caller, Driver};
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Reply, ReplyTo, Unanswered};
@@ -71,7 +71,7 @@ impl GrainRef {
         let prepared = driver.prepare_exclusive().await.map_err(|error| read_error(error).into());
 
         let (caller, answer) = oneshot::channel();
-        driver.end_turn(ReplyTo::local(caller), None, prepared.and(Reply::empty()));
+        driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, prepared.and(Reply::empty()));
         match answer.await.map(|answer| answer.map_err(|unanswered| *unanswered)) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(Unanswered::Rejected(error))) => Err(RequestError::Rejected(error)),

@@ -44,7 +44,7 @@ use self::permit::{MessageQueue, TurnPermit};
 pub(crate) use self::snapshots::Watched;
 use self::startup::Startup;
 use self::subscriptions::SubscriptionCache;
-pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
+pub(crate) use self::turns::{Caller, KeyedStep, OpenTurn, TurnEnd};
 use super::effects::report;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
@@ -55,6 +55,7 @@ use crate::runtime::clock::wall_clock;
 use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 use crate::telemetry::Telemetry;
+use crate::telemetry::unhandled::ErrorSource;
 
 type Machine = transaction::Machine<CommitWaiter, Sql, StorageError>;
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
@@ -145,6 +146,8 @@ struct CommitWaiter {
 enum WaiterKind {
     /// A call, with the result of its turn.
     Call(ReplyTo, Result<Reply, GrainError>),
+    /// The same for a one-way message whose method has succeeded.
+    OneWay(Result<Reply, GrainError>),
     /// `State::save`.
     Save {
         done: oneshot::Sender<Result<(), StorageError>>,
@@ -435,7 +438,7 @@ impl Driver {
                     CommitWaiter { kind: WaiterKind::Call(reply, answer), actions: Some(actions), deadline, .. },
                     Verdict::Confirmed,
                 ) => self.answer_after_publications(*actions, reply, deadline, answer),
-                Effect::Reply(caller, verdict) => caller.answer(verdict),
+                Effect::Reply(caller, verdict) => caller.answer(verdict, self),
                 Effect::Deactivate => self.cluster.deactivate(self.activation),
                 Effect::WriteBehind(effect) => {
                     if let Some(flusher) = flusher {
@@ -539,9 +542,15 @@ impl CommitWaiter {
         if let WaiterKind::Call(reply, _) = &mut self.kind { reply.take() } else { ReplyTo::default() }
     }
 
-    fn answer(self, verdict: Verdict<StorageError>) {
+    fn answer(self, verdict: Verdict<StorageError>, driver: &Driver) {
         match self.kind {
-            WaiterKind::Call(reply, own) => answer_call(reply, own, verdict),
+            WaiterKind::Call(reply, own) => reply.answer(result_of_call(own, verdict)),
+            WaiterKind::OneWay(own) => {
+                if let Err(error) = result_of_call(own, verdict) {
+                    driver.telemetry().failure(&driver.grain, "", Outcome::of(&error), &error);
+                    driver.telemetry().unhandled(ErrorSource::OneWay, &driver.grain, "", &error);
+                }
+            }
             WaiterKind::Save { done, .. } => answer_save(done, verdict),
             WaiterKind::Read(shared) => {
                 let snapshot = if let Verdict::Read(snapshot) = verdict { Some(snapshot) } else { None };
@@ -553,22 +562,20 @@ impl CommitWaiter {
 }
 
 /// `own` is the result of the call's turn.
-fn answer_call(reply: ReplyTo, own: Result<Reply, GrainError>, verdict: Verdict<StorageError>) {
+fn result_of_call(own: Result<Reply, GrainError>, verdict: Verdict<StorageError>) -> Result<Reply, GrainError> {
     match verdict {
-        Verdict::Confirmed => reply.answer(own),
-        Verdict::Duplicate(answer) => reply.answer(stored_answer(*answer)),
+        Verdict::Confirmed | Verdict::Read(_) => own,
+        Verdict::Duplicate(answer) => stored_answer(*answer),
         Verdict::KeyReused => {
             let problem = "a call with this key has already run with a different message, so this one has not run. \
                            If both are meant to be the same call, do not resend it with a new key";
-            reply.answer(Err(GrainError::new(ErrorCode::InvalidArgument, problem)));
+            Err(GrainError::new(ErrorCode::InvalidArgument, problem))
         }
-        Verdict::Failed(error) => reply.answer(Err(after_activation(error).into())),
+        Verdict::Failed(error) => Err(after_activation(error).into()),
         Verdict::Aborted => {
             let problem = "nothing was saved, because this activation is stale or an earlier commit failed";
-            reply.answer(Err(GrainError::new(ErrorCode::Aborted, problem)));
+            Err(GrainError::new(ErrorCode::Aborted, problem))
         }
-        // Only a read gets this verdict.
-        Verdict::Read(_) => {}
     }
 }
 

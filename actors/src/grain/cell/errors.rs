@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::user_code::{Handled, Interruption};
 use super::{AnyGrain, Cell};
 use crate::call::outcome::Outcome;
-use crate::call::{Envelope, ErrorCode, GrainError, Running};
+use crate::call::{Envelope, ErrorCode, Running};
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::panic_message;
 use crate::telemetry::activity::Source;
@@ -40,16 +40,6 @@ impl Cell {
                 warn_throttled!(node, %identity, message = %call.message, "a grain {interruption}");
                 failed(Outcome::Failed, &format_args!("the grain {interruption}"));
             }
-        }
-    }
-
-    /// Reports a one-way message that has failed although its method has succeeded.
-    #[cold]
-    pub(super) fn record_late_error(&self, error: &GrainError) {
-        let method = lock(&self.work).as_ref().filter(|work| work.is_one_way).map(|work| work.method.clone());
-        if let Some(method) = method {
-            self.context.record_error(&method, None, Outcome::of(error), error);
-            self.context.report_unhandled(ErrorSource::OneWay, &method, error);
         }
     }
 

@@ -6,6 +6,7 @@ use smol_str::SmolStr;
 use tokio::time::Instant;
 
 use crate::call::{Deadline, Envelope, KEYED, ReplyTo};
+use crate::persistence::Caller;
 use crate::telemetry::statistics::Registration;
 
 /// The number of messages that are searched for cancelled calls, on average, for each arrival at a full mailbox.
@@ -35,13 +36,6 @@ pub(super) struct WorkBatch {
     /// The number of messages that are known to wait ahead of the first direct call. It is valid only while durable
     /// calls run in a row, since they dequeue nothing but their ticket.
     pub(super) ahead_of_callers: usize,
-}
-
-/// The caller of a turn.
-#[derive(Default)]
-pub(super) struct Caller {
-    pub(super) reply: ReplyTo,
-    pub(super) deadline: Option<Deadline>,
 }
 
 impl WorkBatch {
@@ -108,7 +102,7 @@ impl WorkBatch {
 
     #[inline]
     pub(super) fn take_caller(&mut self) -> Caller {
-        Caller { reply: self.caller.take(), deadline: self.deadline }
+        Caller { reply: self.caller.take(), deadline: self.deadline.map(|it| it.end), is_one_way: self.is_one_way }
     }
 
     /// Takes the caller, if its deadline has passed.

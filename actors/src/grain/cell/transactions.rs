@@ -98,10 +98,10 @@ impl Cell {
         };
         let ended = || async {
             let prepared = if let Ok(reply) = &answer { prepare(reply).await } else { Ok(Vec::new()) };
-            let (reminders, answer) = match prepared {
-                Ok(reminders) => (reminders, answer),
-                Err(error) => (Vec::new(), Err(read_error(error).into())),
-            };
+            let reminders = prepared.unwrap_or_else(|error| {
+                driver.turn(|turn| turn.fail(read_error(error).into()));
+                Vec::new()
+            });
             self.end_turn(answer);
             driver.settled().await;
             // After a failed commit, the grain may have been deleted anyway.

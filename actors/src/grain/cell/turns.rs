@@ -18,13 +18,13 @@ use gristmill_core::request::Failure;
 use gristmill_core::transaction::RefusalLog;
 use tokio::time::Instant;
 
-use super::mailbox::{Caller, LoadShedder};
+use super::mailbox::LoadShedder;
 use super::transactions::InternalStep;
 use super::user_code::{Execution, Handled, Interruption};
 use super::{AnyGrain, Cell, CellState, MAX_BURSTS, TaskExit, TaskStart};
-use crate::call::{Call, Envelope, GrainError, Reply, ReplyTo, Running};
+use crate::call::{Call, Envelope, GrainError, Reply, Running};
 use crate::grain::settings::OnPanic;
-use crate::persistence::TurnEnd;
+use crate::persistence::{Caller, TurnEnd};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
 use crate::telemetry::observer;
@@ -311,7 +311,7 @@ impl Cell {
         };
         if let Some(driver) = self.context.known_driver() {
             // Earlier turns still commit.
-            driver.end_turn(ReplyTo::default(), None, error);
+            driver.end_turn(Caller::default(), error);
             driver.finish().await;
         }
         Break(reason)
@@ -333,20 +333,16 @@ impl Cell {
     /// reloaded.
     #[inline(always)]
     pub(super) fn end_turn(&self, answer: Result<Reply, GrainError>) -> bool {
-        let Caller { reply: caller, deadline } = self.take_caller();
+        let caller = self.take_caller();
         let Some(driver) = self.context.known_driver() else {
-            caller.answer(answer);
+            caller.reply.answer(answer);
             return false;
         };
         if driver.memory_use().is_some() && self.lock().is_in_use {
             driver.record_use();
         }
-        let deadline = deadline.map(|deadline| deadline.end);
-        let local = deadline.filter(|_| caller.is_local());
-        let TurnEnd { is_pending, must_reload, late_error } = driver.end_turn(caller, deadline, answer);
-        if let Some(error) = late_error {
-            self.record_late_error(&error);
-        }
+        let local = caller.deadline.filter(|_| caller.reply.is_local());
+        let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, answer);
         if is_pending {
             self.expire_at(&mut self.lock(), local);
         }

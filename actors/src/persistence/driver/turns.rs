@@ -54,15 +54,22 @@ pub(crate) struct OpenTurn {
     pub(super) actions: Option<Box<Actions>>,
 }
 
+/// The caller of a turn.
+#[derive(Default)]
+pub(crate) struct Caller {
+    pub(crate) reply: ReplyTo,
+    pub(crate) deadline: Option<Instant>,
+    /// It has sent a one-way message, so it learns of no error.
+    pub(crate) is_one_way: bool,
+}
+
 /// The information that the cell needs after a turn.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TurnEnd {
     /// The caller may not have received its reply yet.
     pub(crate) is_pending: bool,
     /// See [`Driver::take_reload`].
     pub(crate) must_reload: bool,
-    /// The turn has failed with this error, although its method has succeeded.
-    pub(crate) late_error: Option<Box<GrainError>>,
 }
 
 /// The next step for a call with an idempotency key.
@@ -331,8 +338,7 @@ impl Driver {
     /// Ends the running turn. The reply is sent once this turn and all earlier ones have committed.
     pub(crate) fn end_turn(
         self: &Arc<Self>,
-        reply: ReplyTo,
-        deadline: Option<Instant>,
+        Caller { reply, deadline, is_one_way }: Caller,
         answer: Result<Reply, GrainError>,
     ) -> TurnEnd {
         let mut inner = self.lock();
@@ -368,7 +374,8 @@ impl Driver {
         let permit = turn.as_mut().and_then(|turn| turn.permit.take());
         let actions = turn.as_mut().and_then(|turn| turn.actions.take());
         let transaction = turn.map(|turn| turn.transaction);
-        let late_error = problem.clone().filter(|_| answer.is_ok()).map(Box::new);
+        // The cell has reported the error of a method.
+        let reports_error = is_one_way && answer.is_ok();
         let answer = problem.map_or(answer, Err);
         let outcome = self.outcome_of(&answer, is_interrupted);
         let has_failed = answer.is_err();
@@ -383,10 +390,11 @@ impl Driver {
             inner = self.lock();
         }
         inner.read = Weak::new();
-        let caller = CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer), actions, _permit: permit };
+        let kind = if reports_error { WaiterKind::OneWay(answer) } else { WaiterKind::Call(reply, answer) };
+        let caller = CommitWaiter { deadline, kind, actions, _permit: permit };
         self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
         self.turn_ended(keeps_state);
-        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload, late_error }
+        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
     }
 
     /// Deactivates the grain, unless the storage backend makes this turn fail.

@@ -107,6 +107,21 @@ fn grain_keeps_its_memory_until_it_knows_the_outcome() {
 }
 
 #[test]
+fn one_way_message_that_is_undone_is_reported() {
+    // Before and after the member has noticed the outage.
+    for wait in [Duration::ZERO, 8 * SECOND] {
+        run(async |world| {
+            let (_, game) = start(world, &Kind::of::<Game>()).await;
+            inject(world, Action::Outage, 0, wait + 2 * SECOND).await;
+            sleep(wait).await;
+            game.play_and_report().one_way().await.unwrap();
+            assert_eq!(game.play().await, Ok(6));
+            assert_eq!(metrics_of(world, 0).await.unhandled_errors, 1);
+        });
+    }
+}
+
+#[test]
 fn move_behind_a_failing_commit_succeeds() {
     run(async |world| {
         let (_, game) = start(world, &Kind::of::<Game>()).await;

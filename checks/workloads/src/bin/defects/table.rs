@@ -139,9 +139,9 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "EarlyReply",
         rule: "reply_follows_its_commit",
         file: "actors/src/grain/cell/turns.rs",
-        text: "let local = deadline.filter(|_| caller.is_local());",
+        text: "let local = caller.deadline.filter(|_| caller.reply.is_local());",
         replacement: "let mut caller = caller; \
-                      if $ON && deadline.is_some() { caller.take().answer(answer.clone()); } $0",
+                      if $ON && caller.deadline.is_some() { caller.reply.take().answer(answer.clone()); } $0",
     },
     // A cell starts turns after the lease of its member has expired.
     Defect {

@@ -25,7 +25,7 @@ use crate::grain::struct_grain::shared::definition::{Method, no_method};
 use crate::grain::struct_grain::shared::erased::{AnyView, Changed};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
-use crate::persistence::DeletingTurn;
+use crate::persistence::{Caller, DeletingTurn};
 use crate::runtime::clock::wall_clock;
 use crate::telemetry::activity::Source;
 use crate::telemetry::observer;
@@ -173,7 +173,7 @@ impl Changes {
         }
 
         let (caller, verdict) = oneshot::channel();
-        driver.end_turn(ReplyTo::local(caller), None, answer);
+        driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, answer);
         let result = result_of(verdict).await;
         if !reminders.is_empty() {
             driver.settled().await;

@@ -240,7 +240,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HookCommits",
         rule: "hooks::hooks_can_write_behind",
         file: "actors/src/grain/struct_grain/host/changes.rs",
-        text: "method.is_write_behind && !stores_nothing",
+        text: "&& !stores_nothing",
         replacement: "$0 && !($ON && is_implicit)",
     },
     // A tick schedules a wake-up for waiting jobs.

@@ -64,7 +64,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "NoFlushForBudget",
         rule: "memory_budget::unsaved_state_is_flushed_before_its_deactivation",
         file: "actors/src/grain/cell/reclaim.rs",
-        text: "driver.flush_soon();",
+        text: "flusher.expedite();",
         replacement: "if !$ON { $0 }",
     },
     // The budget deactivates a grain before its flush has succeeded.
@@ -72,7 +72,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "ReclaimedUnsavedState",
         rule: "memory_budget::unsaved_state_survives_an_unnoticed_outage",
         file: "actors/src/grain/cell/reclaim.rs",
-        text: "if driver.has_unsaved_state()",
+        text: "flusher.has_unsaved_state()",
         replacement: "$0 && !$ON",
     },
     // The budget deactivates grains that cannot be loaded again.

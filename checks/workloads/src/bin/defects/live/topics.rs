@@ -57,7 +57,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "WriteBehindAwaitsTopic",
         rule: "topics::publishing::write_behind_change_does_not_wait_for_the_topic",
-        file: "actors/src/persistence/driver/write_behind.rs",
+        file: "actors/src/persistence/driver/flusher.rs",
         text: "actions.publications.clear();",
         replacement: "if !$ON { $0 }",
     },
