@@ -35,10 +35,12 @@ impl GrainContext {
             self.report_failed_deactivation(&format_args!("it was cut off: {cause}"));
             return;
         }
-        // Throttled, because an eviction skips the hooks of all grains.
         let node = self.cluster.instance();
         node.telemetry.metrics.failed_deactivations.add_one();
-        warn_throttled!(node, identity = %self.identity, cause, "on_deactivate was skipped");
+        // A panic has its own warning. This one is throttled, because an eviction skips the hooks of all grains.
+        if reason != DeactivationReason::Panicked {
+            warn_throttled!(node, identity = %self.identity, cause, "on_deactivate was skipped");
+        }
     }
 
     /// `None` in an immediate shutdown, which is like a crash.
