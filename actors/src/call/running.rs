@@ -129,6 +129,12 @@ tokio::task_local! {
     static SENDER: Option<Arc<ClusterIdentity>>;
 }
 
+impl RefusedKey {
+    pub(crate) fn is_quoted_in(&self, error: &str) -> bool {
+        !self.message.is_empty() && error.contains(&self.message)
+    }
+}
+
 impl Running {
     /// Creates the context of an active grain that is not handling a message yet.
     pub(crate) fn new(grain: Arc<ClusterIdentity>, member: MemberId) -> Self {
@@ -300,7 +306,9 @@ impl Running {
     /// Whether the running code is a turn of this grain, rather than a read, a job or a task.
     pub(crate) fn is_turn_of(member: MemberId, grain: &ClusterIdentity) -> bool {
         RUNNING.with_borrow(|running| {
-            running.as_ref().is_some_and(|it| !it.is_read && it.member == member && *it.grain == *grain)
+            running
+                .as_ref()
+                .is_some_and(|it| !it.is_read && it.job.is_none() && it.member == member && *it.grain == *grain)
         })
     }
 

@@ -186,7 +186,7 @@ impl Kind {
     ///
     /// A grain with a [timer](GrainContext::timer) or a [spawned](GrainContext::spawn) task is not idle, nor is a
     /// hosted actor that holds a [`HostedCall`] or an [`Answer`](crate::Answer). The ticks of `Turn::start_timer` do
-    /// not count as messages.
+    /// not count as messages. A grain that may have data to save does not become idle in a database outage.
     #[doc(alias("idle timeout", "passivation"))]
     #[must_use]
     pub fn idle_after(mut self, idle: impl Into<Option<Duration>>) -> Self {
@@ -238,6 +238,8 @@ impl Kind {
     ///
     /// The same 10 s apply after an operator has ended the grain, and after a discard. One-way messages wait for the
     /// deactivation for the node's `request_timeout`. An expired timeout logs a warning.
+    ///
+    /// If many grains of the kind end together, the timeout excludes the wait for the others.
     #[doc(alias("handover", "drain timeout"))]
     #[must_use]
     pub fn deactivation_timeout(mut self, timeout: Duration) -> Self {

@@ -143,7 +143,7 @@ impl Store {
         Some(&self.monitor().writes)
     }
 
-    /// Like [`run`](Self::run), but gives up in an outage if the running turn [must not wait](Running::fails_in_outage).
+    /// Like [`run`](Self::run), but gives up in an outage if the turn [must not wait](Running::fails_in_outage).
     async fn read<'a, T: Send + 'a>(
         &'a self,
         counted_as: fn(&Self) -> Option<&Operations>,

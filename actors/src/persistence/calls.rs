@@ -229,6 +229,8 @@ impl DurableCall {
     ///
     /// If the grain that has scheduled the call is busy or has no state, this waits for a turn of that grain.
     ///
+    /// The stored refusals at which the call has stopped are removed, so that it asks again.
+    ///
     /// # Errors
     /// [`StorageError::StaleWriter`] if the call has been handled or has changed since it was listed: list it again.
     /// [`StorageError::Invalid`] for the dead letter of a topic's `unsubscribe`, which could end a later subscription.

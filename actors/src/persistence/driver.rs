@@ -74,6 +74,7 @@ pub(crate) struct Driver {
     may_delay_turn: AtomicBool,
     /// Mirrors the machine too.
     serves_from_memory: AtomicBool,
+    is_memory_grain: bool,
     /// The activation may be stale, so no read and no step of a job may begin.
     ///
     /// Only struct grains use this flag and the next two. They are stored here so that most calls avoid a cache miss on
@@ -214,6 +215,7 @@ impl Driver {
             is_closed: AtomicBool::new(false),
             may_delay_turn: AtomicBool::new(false),
             serves_from_memory: AtomicBool::new(false),
+            is_memory_grain: false,
             is_discarded: AtomicBool::new(false),
             has_ended_reads: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
@@ -245,6 +247,12 @@ impl Driver {
     #[inline]
     pub(crate) fn serves_from_memory(&self) -> bool {
         self.serves_from_memory.load(Ordering::Relaxed)
+    }
+
+    /// Whether it is a `memory` grain that is not local. Its one-way messages wait in an outage, or they would be lost.
+    #[inline]
+    pub(crate) const fn is_memory_grain(&self) -> bool {
+        self.is_memory_grain
     }
 
     /// Whether the deactivation may have to store something. Any trait grain may do so in `on_deactivate`.

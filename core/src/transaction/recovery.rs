@@ -3,8 +3,8 @@
 //! A commit that is not stored is *undone*, together with the turns that have run on top of it.
 //!
 //! A commit with an unknown outcome is *in doubt*, and no turn begins until it is resolved. For that, the activation
-//! sends a *fence*, which is a small commit that excludes the one in doubt. If the fence is stored, the turns are undone.
-//! If it fails, a read shows whether either has been applied.
+//! sends a *fence*, which is a small commit that excludes the one in doubt. If the fence is stored, the turns are
+//! undone. If it fails, a read shows whether either has been applied.
 //!
 //! A fence replaces the version of the grain's record. A memory grain has none, so each of its commits adds a
 //! *receipt*, and the fence adds the same row. A receipt is stored like the answer to an idempotency key. The next

@@ -19,7 +19,7 @@ impl Cell {
     pub(super) fn record(&self, call: &Envelope, source: Source, running: &mut Running, handled: &Handled) {
         if let (Ok(Err(error)), Some(driver)) = (handled, self.context.known_driver()) {
             // Any other failure may be that of an effect with which the method has handled a refusal.
-            driver.note_refusals(&running.keyed_calls, |it| error.is_final() || error.message.contains(&it.message));
+            driver.note_refusals(&running.keyed_calls, |it| error.is_final() || it.is_quoted_in(&error.message));
         }
         let span = running.span.take();
         let failed = |outcome, error: &dyn Display| {

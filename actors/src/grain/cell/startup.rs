@@ -1,4 +1,4 @@
-//! Completes the activation of a struct grain that has postponed its hooks until its first call.
+//! Prepares a turn: waits for commits, resumes after a recovery, and runs a postponed `on_activate`.
 
 use std::sync::Arc;
 

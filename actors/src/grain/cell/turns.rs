@@ -22,7 +22,7 @@ use super::mailbox::LoadShedder;
 use super::transactions::InternalStep;
 use super::user_code::{Execution, Handled, Interruption};
 use super::{AnyGrain, Cell, CellState, MAX_BURSTS, TaskExit, TaskStart};
-use crate::call::{Call, Envelope, GrainError, Reply, Running};
+use crate::call::{Call, Envelope, GrainError, Origin, Reply, Running};
 use crate::grain::settings::OnPanic;
 use crate::persistence::{Caller, TurnEnd};
 use crate::runtime::sync::lock;
@@ -153,6 +153,7 @@ impl<'c> Turns<'c> {
         Poll::Ready(step)
     }
 
+    /// [`poll_next_step`](Self::poll_next_step) skips this function if none of its checks applies.
     async fn proceed(&mut self) -> ControlFlow<TaskExit, bool> {
         let cell = self.cell;
         let Some(grain) = &mut self.grain else {
@@ -231,7 +232,9 @@ impl Cell {
         let earlier = driver.and_then(|driver| driver.earlier());
         let Some(running) = running else { return };
         if let Some(driver) = driver {
-            running.fails_in_outage = driver.serves_from_memory();
+            let Origin { deadline, metadata, .. } = &message.origin;
+            let is_one_way = deadline.is_none() && source == Source::Direct && !metadata.is_implicit();
+            running.fails_in_outage = driver.serves_from_memory() && !(is_one_way && driver.is_memory_grain());
             running.background = matches!(source, Source::Durable | Source::Topic | Source::LiveTopic)
                 .then(|| Arc::clone(driver.priority()));
         }

@@ -13,5 +13,4 @@ pub(super) mod erased;
 pub(super) mod losses;
 pub(super) mod run;
 pub(super) mod state;
-pub(super) mod unrecorded;
 mod waker;

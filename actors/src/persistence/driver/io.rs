@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use gristmill_core::transaction::recovery::{self, Durability};
+use gristmill_core::transaction::recovery;
 use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Scan, StateChange, Write};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller as StorageCaller;
@@ -210,8 +210,9 @@ impl Driver {
         let background = self.priority.get().filter(|_| !callers().any(is_live)).cloned();
 
         // Changes that need no backend are queued behind it. The caller of a memory grain decides for how long.
-        if inner.machine.serves_from_memory() {
-            let deadline = end.filter(|_| inner.machine.durability() == Some(Durability::Memory));
+        let has_one_way = || callers().any(|caller| matches!(caller.kind, WaiterKind::OneWay(_)));
+        if inner.machine.serves_from_memory() && !(self.is_memory_grain && has_one_way()) {
+            let deadline = end.filter(|_| self.is_memory_grain);
             return StorageCaller { deadline, background, ..StorageCaller::default() };
         }
 

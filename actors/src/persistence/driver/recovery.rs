@@ -58,7 +58,7 @@ impl Recovery<'_> {
     /// Like [`check_backend`](Self::check_backend), but the turn fails only if a short read at its end does too. A
     /// commit could not be given up as quickly.
     pub(crate) fn probe_backend(self) {
-        if self.known_outage().is_some() {
+        if Running::fails_in_outage() && self.known_outage().is_some() {
             self.0.turn(|turn| turn.probes_backend = true);
         }
     }

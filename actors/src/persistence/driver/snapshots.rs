@@ -48,7 +48,7 @@ impl Driver {
             deletion_hooks: OnceLock::new(),
         };
         self.lock().machine.enable_recovery(durability);
-        Self { struct_grain: Some(Box::new(struct_grain)), ..self }
+        Self { struct_grain: Some(Box::new(struct_grain)), is_memory_grain: durability == Durability::Memory, ..self }
     }
 
     /// Looks for a late commit if a stream or a job watches the state, since no call may come that would.

@@ -28,7 +28,7 @@ const LOSSES: [Loss; 4] = [
         increase: |it| it.failed_deactivations,
         predicate: "has not completed the on_deactivate of",
         unit: "grain",
-        effect: "What the hook was to save or send is lost. Its log has the cause.",
+        effect: "Whatever such a hook was to save or send is lost. Its log has the cause.",
     },
     Loss {
         condition: "messages_lost",

@@ -111,7 +111,7 @@ fn one_way_message_that_is_undone_is_reported() {
     // Before and after the member has noticed the outage.
     for wait in [Duration::ZERO, 8 * SECOND] {
         run(async |world| {
-            let (_, game) = start(world, &Kind::of::<Game>()).await;
+            let (_, game) = start(world, &Kind::of::<Game>().local()).await;
             inject(world, Action::Outage, 0, wait + 2 * SECOND).await;
             sleep(wait).await;
             game.play_and_report().one_way().await.unwrap();

@@ -87,6 +87,7 @@ impl Buffer {
     }
 
     pub(super) fn check_invariants(&self) {
+        assert!(self.messages.len() <= MAX_MESSAGES && self.bytes <= MAX_BYTES, "the buffer exceeds its limits");
         let newest = self.messages.back().map(Publication::size);
         assert!(newest.map_or(self.bytes == 0, |newest| newest <= self.bytes), "the size of the buffer is wrong");
     }

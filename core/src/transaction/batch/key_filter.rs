@@ -2,7 +2,8 @@
 //!
 //! Each lookup also reads one page of the grain's answers, so filling the filter costs at most a constant factor of the
 //! lookups that were needed anyway. Once the last page is read, a key whose fingerprint is missing has no answer. That
-//! holds only as long as no other activation commits, which the caller has to check.
+//! holds only as long as no other activation commits, which the caller has to check. The revocation of a job's
+//! call adds an answer too. That call's commit then fails, and leaves its key in the filter for the retry.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -18,8 +18,7 @@ use super::supervisor::JobHost;
 use crate::call::Envelope;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::Shape;
-use crate::grain::struct_grain::shared::run::Run;
-use crate::grain::struct_grain::shared::unrecorded::UnrecordedStep;
+use crate::grain::struct_grain::shared::run::{Run, UnrecordedStep};
 
 /// How long a function may wait outside its steps, which it should never do.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -110,8 +110,7 @@ impl EndingAttempt<'_> {
         let is_cause = |call: &RefusedKey| {
             // The id of a step is the first half of its key.
             let has_key_of = |step: &u64| call.key.contains(&format!("{step:016x}"));
-            refused_steps.iter().any(has_key_of)
-                || error.contains(&call.message) && state.unfinished.keys().any(has_key_of)
+            refused_steps.iter().any(has_key_of) || call.is_quoted_in(error) && state.unfinished.keys().any(has_key_of)
         };
         Running::with_keyed_calls(|log| log.unhandled().filter(|it| is_cause(it)).map(|it| it.row.clone()).collect())
             .unwrap_or_default()

@@ -17,7 +17,6 @@ use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::codec::AnyState;
-use super::unrecorded::UnrecordedStep;
 use super::waker::FlagWaker;
 use crate::call::GrainError;
 use crate::grain::settings::KindSettings;
@@ -155,6 +154,13 @@ impl Wait {
     fn earliest(self, other: Self) -> Self {
         Self { end: self.end.min(other.end), revision: self.revision.into_iter().chain(other.revision).min() }
     }
+}
+
+/// A step at which a dry run has stopped.
+pub(crate) struct UnrecordedStep {
+    pub(crate) step: Step,
+    /// Its work returns something other than `()`.
+    pub(crate) has_result: bool,
 }
 
 impl Run {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Check, Verdict};
 use crate::activations::{self, Activation, End};
-use crate::diary::{Line, Mode, Source};
+use crate::diary::{Line, Source};
 use crate::history::{Action, History, Names, Operation, Outcome};
 use crate::snapshot::{Snapshot, StoredDiary};
 use crate::trace::{Reason, Status};
@@ -120,8 +120,7 @@ impl<'a> Evidence<'a> {
         }
         let has_cause = activation.is_cut_off()
             || activation.end == End::Reported(Reason::Discarded)
-            || self.may_be_overtaken(activation)
-            || self.may_end_in_failed_commit(activation);
+            || self.may_be_overtaken(activation);
         if !has_cause {
             verdict.report(Check::Deactivation, self.name, format!("skipped without a cause: {activation}"));
         }
@@ -165,14 +164,6 @@ impl<'a> Evidence<'a> {
         let mut predecessors = self.activations.iter().rev().skip_while(|it| it.epoch != activation.epoch).skip(1);
         !has_written(activation)
             && predecessors.find(|it| it.is_cut_off() || has_written(it)).is_some_and(|it| it.is_cut_off())
-    }
-
-    /// Whether a turn that commits follows the last one that is known to have succeeded. The answer to a call with a
-    /// key proves nothing, because the next activation may have replayed it.
-    fn may_end_in_failed_commit(&self, activation: &Activation<'_>) -> bool {
-        let has_succeeded =
-            |line: &Line| self.acknowledged.contains(line) && !matches!(line.source, Source::Change(_, Mode::Keyed));
-        activation.lines().rev().take_while(|line| !has_succeeded(line)).any(|it| it.is_change() && !it.is_behind())
     }
 
     fn is_stored_before_successor(&self, activation: &Activation<'_>, hook: Line) -> bool {

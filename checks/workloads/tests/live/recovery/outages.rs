@@ -1,10 +1,11 @@
 //! An outage delays only what needs the database, and memory that cannot be stored yet is kept.
 
 use gristmill::Kind;
+use gristmill_testkit::TestCluster;
 use gristmill_testkit::internal::{Action, Internals as _};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::grains::{Counter, CounterClient, Game, Ledger, Lookup, Page, PageClient, Van, VanClient};
+use super::grains::{Counter, CounterClient, Game, GameClient, Ledger, Lookup, Page, PageClient, Van, VanClient};
 use super::{entries, start, with_fault};
 use crate::harness::{MINUTE, SECOND, eventually, inject, metrics_of, run};
 
@@ -39,6 +40,23 @@ fn commits_in_a_known_outage_delay_no_move_of_a_game() {
         assert!(keyed.is_err());
         assert_eq!(next, Ok(6));
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_way_message_of_a_memory_grain_outlasts_an_outage() {
+    let cluster = TestCluster::builder().members(1).kind(Kind::of::<Game>()).kind(Kind::of::<Ledger>()).start().await;
+    let game = GameClient::new(cluster.member(0).context(), "a");
+    game.play().await.unwrap();
+    let end = Instant::now() + 10 * SECOND;
+    cluster.storage().before(move |_| async move {
+        sleep_until(end).await;
+        Ok(())
+    });
+
+    sleep(6 * SECOND).await;
+    game.play_and_report().await.unwrap_err();
+    game.play_and_report().one_way().await.unwrap();
+    assert_eq!(game.play().deadline(MINUTE).await, Ok(3));
 }
 
 #[test]

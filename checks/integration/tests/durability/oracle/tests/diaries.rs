@@ -172,7 +172,13 @@ fn loss_needs_a_listed_cause() {
     Play::new(QUIET).count_loss().count_hook().end(Reason::Forced).passes();
     Play::new(QUIET).lose().fails(&[Loss]);
     Play::new(QUIET).count_loss().count_hook().end(Reason::Discarded).fails(&[Loss]);
-    Play::new(QUIET).write(Plain).fail(Outcome::Unknown).count_loss().count_hook().end(Reason::Other).fails(&[Loss]);
+    Play::new(QUIET)
+        .write(Plain)
+        .fail(Outcome::Unknown)
+        .count_loss()
+        .count_hook()
+        .end(Reason::Other)
+        .fails(&[Loss, Deactivation]);
 }
 
 #[test]
@@ -278,8 +284,14 @@ fn hooks_enclose_the_changes() {
 #[test]
 fn skipped_on_deactivate_needs_a_listed_cause() {
     Play::new(WRITING).flush().count_hook().end(Reason::Discarded).passes();
-    Play::new(WRITING).flush().write(Plain).fail(Outcome::Unknown).count_hook().end(Reason::Other).passes();
-    Play::new(WRITING).write(Keyed).flush().count_hook().end(Reason::Other).passes();
+    Play::new(WRITING)
+        .flush()
+        .write(Plain)
+        .fail(Outcome::Unknown)
+        .count_hook()
+        .end(Reason::Other)
+        .fails(&[Deactivation]);
+    Play::new(WRITING).write(Keyed).flush().count_hook().end(Reason::Other).fails(&[Deactivation]);
     Play::new(WRITING).flush().count_hook().end(Reason::Other).fails(&[Deactivation]);
     Play::new(WRITING).write(Keyed).write(Plain).flush().count_hook().end(Reason::Other).fails(&[Deactivation]);
 }

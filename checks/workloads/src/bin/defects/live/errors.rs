@@ -37,7 +37,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     },
     // A loss is not reported.
     Defect {
-        name: "ForgottenLoss",
+        name: "UnreportedLoss",
         rule: "errors::losses::gap_in_the_stream_of_a_client_is_a_problem",
         file: "actors/src/telemetry/incidents.rs",
         text: "incidents.recent_until = now + RETENTION;",

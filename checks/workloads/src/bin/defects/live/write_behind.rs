@@ -189,7 +189,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     },
     // A rejoin resets the count of losses.
     Defect {
-        name: "ForgottenLoss",
+        name: "ResetLossCount",
         rule: "write_behind::failures::loss_in_a_withdrawal_or_an_eviction_stays_counted",
         file: "actors/src/telemetry.rs",
         text: "Arc::clone(&statistics.lost_unsaved_states)",
