@@ -151,12 +151,20 @@ async fn no_cluster_forms_while_the_last_member_drains() {
     let flag = Arc::clone(&is_busy);
     let kind = Busy::kind(move || Busy(Arc::clone(&flag)));
     let (a, at_a) = start(config(&network, "a").provider(registry.node()).kind(kind)).await;
-    tokio::spawn(async move { SleeperClient::new(&at_a, "x").sleep(4).await });
+    let sleeper = SleeperClient::new(&at_a, "x");
+    // The member has to leave before this turn ends.
+    tokio::spawn(async move { sleeper.sleep(9).await });
     while !is_busy.load(Ordering::SeqCst) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let replaced = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
+        let (early, context) = start(config(&network, "c").provider(registry.node())).await;
+        assert_eq!(context.topology().members().len(), 2, "the last member can be joined until it leaves");
+        early.shutdown(Shutdown::graceful(GRACE / 10)).await.unwrap();
+
+        WAIT.until("it leaves", async || at_a.topology().member(at_a.id()).is_none()).await;
+        assert!(is_busy.load(Ordering::SeqCst));
         let (b, _) = start(config(&network, "b").provider(registry.node())).await;
         assert!(!is_busy.load(Ordering::SeqCst), "a second cluster formed while a grain of the first still ran");
         b.shutdown(Shutdown::immediate()).await
