@@ -1,5 +1,6 @@
 //! A failed commit costs only its own turns.
 
+mod combinations;
 mod grains;
 mod outages;
 mod watchers;

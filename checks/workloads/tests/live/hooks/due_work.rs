@@ -346,3 +346,15 @@ fn reminder_that_on_activate_postpones_fires_each_day() {
         assert_eq!(script.lock().unwrap().runs, [0, 24, 48]);
     });
 }
+
+#[test]
+fn call_that_never_succeeds_does_not_block_its_replacement() {
+    run(async |world| {
+        let shop = Shop::open(world, |turn| _ = turn.after(DAY).named("bill").send(turn.me().bill())).await;
+        shop.change(|plan| {
+            plan.error = Some(|| GrainError::internal("this version has removed the method").into());
+            plan.on_activate = |turn| _ = turn.after(DAY).named("bill").send(turn.me().collect());
+        });
+        assert!(!shop.runs_after_days(5).await.is_empty());
+    });
+}
