@@ -432,7 +432,7 @@ impl GrainContext {
     /// If this is called in `on_activate`, or in the `pre_start` of a hosted actor, the grain first handles the message
     /// that activated it. If that message has expired, the grain is deactivated within 10 s.
     ///
-    /// In a struct grain that answers changes from memory, it has no effect if the storage backend makes the turn fail.
+    /// In a change of a struct grain, it has no effect if the storage backend makes that change fail.
     pub fn stop(&self) {
         // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
         let is_active = self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE;

@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::request::{Failure, NotDeliveredReason};
-use gristmill_core::transaction::recovery::Resolution;
 use gristmill_core::transaction::{self, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
 use gristmill_storage::internal::Priority;
@@ -59,6 +58,7 @@ use crate::telemetry::unhandled::ErrorSource;
 
 type Machine = transaction::Machine<CommitWaiter, Sql, StorageError>;
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
+type Out = transaction::Out<CommitWaiter, Sql, StorageError>;
 type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
 
 /// Connects the machine of an activation to the storage backend.
@@ -132,8 +132,8 @@ struct DriverState {
     /// Set once a message of a topic has waited for a permit. Each waiting message has a reference.
     message_queue: Option<Arc<MessageQueue>>,
     subscriptions: Option<Arc<SubscriptionCache>>,
-    /// The actions of the turns whose commit is in doubt.
-    in_doubt: Option<Box<Actions>>,
+    /// The turns whose commit is in doubt.
+    in_doubt: Box<[CommitWaiter]>,
 }
 
 /// A caller that is waiting for the machine's verdict.
@@ -203,7 +203,7 @@ impl Driver {
             awaited_permit: None,
             message_queue: None,
             subscriptions: None,
-            in_doubt: None,
+            in_doubt: Box::default(),
         };
         Self {
             storage,
@@ -402,12 +402,18 @@ impl Driver {
     /// Feeds an input to the machine, and performs its effects after releasing the lock.
     fn handle(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
         let is_alive = |id| self.cluster.is_alive(id);
-        let mut out = transaction::Out::new();
+        let mut out = Out::new();
         let environment =
             Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
         let was_broken = inner.machine.is_broken();
         let unsaved_since = inner.machine.unsaved_since();
+        let was_in_doubt = inner.machine.is_in_doubt();
         inner.machine.handle(environment, input, &mut out);
+        match (was_in_doubt, inner.machine.is_in_doubt()) {
+            (false, true) => inner.in_doubt = recovery::hold_turns(&mut out),
+            (true, false) => recovery::complete_turns(std::mem::take(&mut inner.in_doubt), &mut out),
+            _ => {}
+        }
         let has_broken = inner.machine.is_broken() && !was_broken;
         self.is_closed.store(!inner.machine.is_open(), Ordering::Release);
         for effect in out.effects() {
@@ -507,19 +513,9 @@ impl DriverState {
             Effect::Reload => self.must_reload = true,
             Effect::Reply(CommitWaiter { actions: Some(actions), .. }, verdict) => match verdict {
                 Verdict::Confirmed => actions.run(CommitStatus::Confirmed),
-                Verdict::Failed(_) if self.machine.is_in_doubt() => {
-                    self.in_doubt.get_or_insert_default().take_over(actions)
-                }
                 Verdict::Failed(StorageError::Failed(_)) => actions.run(CommitStatus::InDoubt),
                 _ => {}
             },
-            Effect::Recovery(transaction::recovery::Effect::Complete(resolution)) => {
-                match (self.in_doubt.take(), resolution) {
-                    (Some(actions), Resolution::Stored) => actions.run(CommitStatus::Confirmed),
-                    (Some(actions), Resolution::Unknown) => actions.run(CommitStatus::InDoubt),
-                    (None, _) | (_, Resolution::Undone) => {}
-                }
-            }
             _ => {}
         }
     }

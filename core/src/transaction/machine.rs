@@ -186,7 +186,8 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         assert!(is_sent || self.recovery.error().is_none() && self.unresolved.is_none(), "a failure has no commit");
         assert!(is_sent || self.version.pending().is_none() || self.is_broken(), "a version has no commit");
         let may_run_turns = !self.is_suspended && self.recovery.stage < Stage::Saving;
-        assert!(!may_run_turns || !self.is_in_doubt(), "turns may run on top of a commit in doubt");
+        let has_turn_in_doubt = self.is_in_doubt() && self.pipeline.batches().take(1).any(|batch| batch.has_turn);
+        assert!(!may_run_turns || !has_turn_in_doubt, "turns may run on top of a commit in doubt");
         assert!(!self.has_deleted || self.is_broken(), "a deleted grain may commit");
     }
 
@@ -240,7 +241,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         // The next commit needs a flush, which cannot be queued behind a turn.
         let awaits_flush = || self.write_behind.as_ref().is_some_and(|it| it.has_changes()) && self.pipeline.has_turn();
         let must_wait = || self.pipeline.batches().any(Batch::is_exclusive) || awaits_flush();
-        self.pipeline.is_full() || self.serves_from_memory() && must_wait()
+        self.pipeline.is_full() || self.is_in_doubt() || self.serves_from_memory() && must_wait()
     }
 
     /// Whether the grain has loaded the version of its record, which it must do before it reads rows or tables.
@@ -338,11 +339,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if self.status == Status::Closed && calls.inbox.is_unfinished(&self.pipeline) {
             out.effect(Effect::WakeGrain(ClusterIdentity::clone(&self.grain), Due::default()));
         }
-        for reader in [&mut calls.inbox.reader, &mut calls.schedule.reader] {
-            if !reader.is_done(&self.pipeline) {
-                reader.release(&mut self.pipeline);
-            }
-        }
+        calls.release_markers(&mut self.pipeline);
     }
 
     fn read_calls(&mut self, environment: Environment<'_>, out: &mut Out<C, S, E>) {
@@ -472,6 +469,17 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             self.status = Status::Broken;
             if self.write_behind.is_none() {
                 out.effect(Effect::Deactivate);
+            }
+        }
+    }
+}
+
+impl Calls {
+    /// Removes the attempt markers of the calls whose outcomes are not stored.
+    fn release_markers<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+        for reader in [&mut self.inbox.reader, &mut self.schedule.reader] {
+            if !reader.is_done(pipeline) {
+                reader.release(pipeline);
             }
         }
     }

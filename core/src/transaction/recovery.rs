@@ -72,7 +72,7 @@ pub enum Effect<S> {
     Fence(Box<Write<S>>),
     /// Delivers [`Input::Retry`] after this many milliseconds.
     Backoff(u64),
-    /// Completes the turns whose callers were told that their outcome is unknown.
+    /// Completes the turns that were in doubt.
     Complete(Resolution),
 }
 
@@ -83,8 +83,6 @@ pub enum Resolution {
     Stored,
     /// It will never be stored.
     Undone,
-    /// The activation ends without knowing.
-    Unknown,
 }
 
 /// An event for operators.

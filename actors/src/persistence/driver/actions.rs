@@ -37,11 +37,6 @@ impl Actions {
         self.closures.get_mut().push(Box::new(action));
     }
 
-    /// Moves the closures of a later turn here.
-    pub(super) fn take_over(&mut self, later: &Self) {
-        self.closures.get_mut().extend(later.closures.take());
-    }
-
     /// Call it under the driver's lock, so that those of a later turn cannot overtake these.
     pub(super) fn run(&self, status: CommitStatus) {
         for action in self.closures.take() {

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::transaction::recovery::{self, Durability, Effect, Event, Stage};
-use gristmill_core::transaction::{Appended, CommitError, Write};
+use gristmill_core::transaction::recovery::{self, Durability, Effect, Event, Resolution, Stage};
+use gristmill_core::transaction::{Appended, CommitError, Verdict, Write};
 use gristmill_storage::{Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::io::Io;
-use super::{Continuation, Driver, Input};
+use super::{CommitWaiter, Continuation, Driver, Input, Out, WaiterKind};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::{after_activation, changed_nothing, outage};
-use crate::call::{EarlierCommits, GrainError, Running};
+use crate::call::{EarlierCommits, GrainError, Reply, Running};
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::warn_throttled;
 
@@ -79,7 +79,7 @@ impl Recovery<'_> {
     /// Makes the running turn stop its grain only if it is not undone. Returns `false` if the stop need not wait.
     pub(crate) fn defer_stop(self) -> bool {
         let is_own_turn = || Running::is_turn_of(self.0.cluster.id(), &self.0.grain);
-        self.0.serves_from_memory() && is_own_turn() && self.0.turn(|turn| turn.stops = true).is_some()
+        self.0.struct_grain.is_some() && is_own_turn() && self.0.turn(|turn| turn.stops = true).is_some()
     }
 
     /// See [`Stage::Leaving`].
@@ -147,7 +147,6 @@ impl Recovery<'_> {
             Effect::Commit(write) => self.0.continue_with(Io::CommitWithLease(write), next),
             Effect::Fence(write) => self.0.continue_with(Io::Fence(write), next),
             Effect::Backoff(delay) => self.0.submit_after(delay, || Input::Recovery(recovery::Input::Retry)),
-            // The actions of the turns have run under the lock.
             Effect::Complete(_) => self.0.turn_ended(false),
         }
     }
@@ -169,6 +168,39 @@ impl Recovery<'_> {
 
     fn advance(self, stage: Stage) {
         self.0.submit(self.0.lock(), Input::Recovery(recovery::Input::Advance(stage)));
+    }
+}
+
+/// Takes the turns of a commit that is now in doubt. Only the callers with a deadline are answered at once. The others,
+/// such as presence calls, need the outcome.
+#[cold]
+pub(super) fn hold_turns(out: &mut Out) -> Box<[CommitWaiter]> {
+    let mut held = Vec::new();
+    for effect in Vec::from_iter(out.drain_effects()) {
+        let super::Effect::Reply(mut turn, verdict @ Verdict::Failed(_)) = effect else {
+            out.effect(effect);
+            continue;
+        };
+        if turn.deadline.is_some() {
+            let caller = CommitWaiter::new(turn.deadline, WaiterKind::Call(turn.take_reply(), Reply::empty()));
+            out.effect(super::Effect::Reply(caller, verdict));
+        }
+        held.push(CommitWaiter { _permit: None, ..turn });
+    }
+    held.into()
+}
+
+/// Gives those turns their verdict.
+#[cold]
+pub(super) fn complete_turns(held: Box<[CommitWaiter]>, out: &mut Out) {
+    let verdict = out.effects().iter().find_map(|effect| match effect {
+        super::Effect::Recovery(Effect::Complete(Resolution::Stored)) => Some(Verdict::Confirmed),
+        super::Effect::Recovery(Effect::Complete(Resolution::Undone)) => Some(Verdict::Aborted),
+        _ => None,
+    });
+    let unknown = || Verdict::Failed(StorageError::Failed("the activation has ended".into()));
+    for turn in held {
+        out.effect(super::Effect::Reply(turn, verdict.clone().unwrap_or_else(unknown)));
     }
 }
 

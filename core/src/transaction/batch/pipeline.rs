@@ -86,7 +86,7 @@ pub(crate) enum BatchKind {
     Exclusive(Option<Box<Cause>>),
     /// A save outside of a transaction. The activation survives its failure, unless it is stale.
     Save,
-    /// Removes an attempt marker during deactivation. It does not depend on the state.
+    /// Removes an attempt marker after a failure, or during deactivation. It does not depend on the state.
     Release,
     /// The changes that were written behind since this time. No reply waits for it.
     Flush { since: u64 },
@@ -239,6 +239,10 @@ impl<W, S> Batch<W, S> {
 
     pub(crate) const fn is_flush(&self) -> bool {
         matches!(self.kind, BatchKind::Flush { .. })
+    }
+
+    pub(crate) const fn is_release(&self) -> bool {
+        matches!(self.kind, BatchKind::Release)
     }
 
     fn new(number: u64, kind: BatchKind) -> Self {

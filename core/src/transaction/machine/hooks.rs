@@ -24,6 +24,8 @@ impl HookTurn {
                 let cancelled = stored.successor.as_deref().filter(|earlier| earlier.call.is_none());
                 Successor { since: cancelled.map_or(self.ended, |earlier| earlier.since), call: None }
             }
+            // A deploy has replaced a method that may never succeed.
+            Some(new) if stored.failures > 0 && stored.method != new.method => return None,
             // An equal call keeps its id, its backoff and its count of crashes.
             Some(new) if self.is_same_run(stored, new) => {
                 return stored.is_equal(new).then(|| StoredCall { successor: None, ..stored.clone() });

@@ -106,7 +106,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Adds a receipt to the rows of the first batch, if nothing else could show its outcome.
     pub(super) fn add_receipt(&mut self, rows: &mut Vec<(Bytes, RowChange)>, now: u64) {
         let Some(batch) = self.pipeline.first() else { return };
-        if self.version.has_record() || batch.deletion.is_some() || batch.kind == BatchKind::Release {
+        if self.version.has_record() || batch.deletion.is_some() || batch.is_release() {
             return;
         }
         let receipt = Receipt { id: self.version.draw(), valid_until: now.saturating_add(RECEIPT_LIFETIME) };
@@ -256,7 +256,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.version.revert();
         self.recovery.clear();
         let keeps_flushes = self.write_behind.is_some();
-        let undone = self.undo_batches(|batch| !(keeps_flushes && batch.is_flush()));
+        let undone = self.undo_batches(|batch| !(batch.is_release() || keeps_flushes && batch.is_flush()));
         self.fail_waiters(undone, &Verdict::Failed(error.clone()), out);
     }
 
@@ -264,6 +264,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     fn undo_batches(&mut self, is_undone: impl Fn(&Batch<Waiter<C, E>, S>) -> bool) -> Vec<Waiter<C, E>> {
         // No call may overtake one that was undone, so all are read again at the next wake.
         if let Some(calls) = &mut self.calls {
+            calls.release_markers(&mut self.pipeline);
             calls.inbox.reader.abandon(&mut self.pipeline);
             calls.inbox.has_more = false;
             calls.schedule.abandon(&mut self.pipeline);
@@ -299,14 +300,14 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             return;
         }
 
-        let unsent = self.undo_batches(|batch| batch.number != first && !batch.is_flush());
+        let unsent = self.undo_batches(|batch| batch.number != first && !batch.is_flush() && !batch.is_release());
         let Some(batch) = self.pipeline.first() else { return };
         let sent = take(&mut batch.waiters);
         self.recovery.begin_doubt(error.clone(), batch.result.take());
         if batch.has_turn {
             self.snapshot.clone_from(&batch.base);
+            self.is_suspended = true;
         }
-        self.is_suspended = true;
         self.fail_waiters(sent, &Verdict::Failed(error), out);
         self.fail_waiters(unsent, &Verdict::Aborted, out);
         self.send_fence(out);
@@ -354,7 +355,6 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     fn give_up_doubt(&mut self, out: &mut Out<C, S, E>) {
         let Some(error) = self.recovery.error().cloned() else { return };
-        out.effect(interface::Effect::Recovery(Effect::Complete(Resolution::Unknown)));
         self.fail(error, out);
     }
 

@@ -409,7 +409,7 @@ impl World {
         }
 
         let cell = &self.cells[number];
-        if result.is_err() && (!has_state || cell.machine.as_ref().and_then(Machine::durability).is_some()) {
+        if result.is_err() && !has_state {
             // The marker remains, and counts as a crash if the process stops before the next attempt.
             for call in &cell.marked {
                 self.oracle.calls[*call].chargeable_crashes += 1;

@@ -208,10 +208,14 @@ impl World {
     ) -> Result<(), CommitRefusal> {
         let checked = self.storage.check(write);
         self.log(|| format!("storage: {checked:?} for {write:?}"));
-        // A stopping activation tries to remove a marker even if it has failed to store it.
+        // A stopping or recovering activation tries to remove a marker even if it has failed to store it.
+        let is_release = |cell: &usize| {
+            let has_receipt = write.rows.iter().any(|(key, _)| Table::Answers.has(key));
+            self.cells[*cell].history.is_some() && write.state.is_none() && !has_receipt
+        };
         let is_open = |cell: &usize| self.cells[*cell].machine.as_ref().is_some_and(Machine::is_open);
         if checked == Err(CommitRefusal::Conflict)
-            && let Some(cell) = cell.filter(is_open)
+            && let Some(cell) = cell.filter(|cell| is_open(cell) && !is_release(cell))
         {
             self.check(self.oracle.conflicted(self.cells[cell].grain, cell, self.cells[cell].activated));
         }

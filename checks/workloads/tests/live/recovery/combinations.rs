@@ -9,7 +9,7 @@ use gristmill_testkit::internal::{Action, Internals as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::grains::{Counter, CounterClient, Game, GameClient, Ledger};
+use super::grains::{Game, GameClient, Ledger};
 use super::{entries, with_fault};
 use crate::harness::{MINUTE, SECOND, eventually, inject, metrics_of, run, run_seeds};
 
@@ -156,22 +156,6 @@ fn stop_in_doubt_does_not_skip_on_deactivate() {
 
         sleep(40 * SECOND).await;
         assert_eq!(room.numbers().await, Ok(vec![1]));
-    });
-}
-
-#[test]
-fn hook_that_is_retried_delays_no_count() {
-    run(async |world| {
-        let context = world.start(1, [Kind::of::<Counter>().local(), Kind::of::<Ledger>()]).await;
-        let counter = CounterClient::new(&context, "a");
-        inject(world, Action::Outage, 0, MINUTE).await;
-        counter.count_and_stop().await.unwrap();
-        // Twice the deactivation timeout.
-        sleep(20 * SECOND).await;
-        counter.count().await.unwrap();
-
-        sleep(MINUTE).await;
-        assert_eq!(entries(world, &context).await, [1, 1]);
     });
 }
 

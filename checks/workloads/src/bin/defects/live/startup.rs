@@ -16,7 +16,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HookDropsRetry",
         rule: "hooks::due_work::failing_call_outlasts_both_hooks",
         file: "core/src/transaction/machine/hooks.rs",
-        text: "stored.failures > 0",
+        text: "|| stored.failures > 0",
         replacement: "$0 && !$ON",
     },
     // A deadline that the hook repeats runs twice.
