@@ -277,11 +277,27 @@ impl GrainContext {
     fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> AbortHandle {
         let cluster = self.cluster.clone();
         let identity = Arc::clone(&self.identity);
+        let singleton = cluster.instance().singletons.contains(&identity).then(|| Box::new(self.for_turn()));
         self.spawn_unboxed(async move {
             if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
                 cluster.instance().telemetry.unhandled_panic(ErrorSource::Task, &identity, &*panic);
+                if let Some(singleton) = singleton {
+                    cluster.instance().runtime.spawn(singleton.report_while_without_task());
+                }
             }
         })
+    }
+
+    /// Nothing restarts the task of a singleton, so its panic stays a problem.
+    async fn report_while_without_task(self) {
+        let node = self.cluster.instance();
+        loop {
+            tokio::time::sleep(node.config.timing.sweep).await;
+            if lock(&self.background).ended || node.is_stopping() || self.has_tasks() {
+                return;
+            }
+            node.telemetry.statistics.unhandled.prolong(&self.identity.kind, "");
+        }
     }
 
     fn spawn_unboxed(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {

@@ -48,7 +48,7 @@ use crate::grain::deactivation::HookProgress;
 use crate::grain::settings::KindSettings;
 use crate::runtime::sync::lock;
 use crate::telemetry::observer;
-use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
+use crate::telemetry::statistics::{LONG_RUNNING, RunningWork, StorageMonitor};
 
 /// The number of short-lived tasks that a grain gets before it keeps one. A rarely called grain goes cold immediately,
 /// so a million such grains do not cost a million tasks.
@@ -160,12 +160,12 @@ impl Cell {
     }
 
     /// Whether the grain may have memory that a deactivation would lose, because it could not be stored now.
-    fn awaits_backend(&self) -> bool {
+    fn awaits_backend(&self, is_down: fn(&StorageMonitor) -> bool) -> bool {
         let driver = self.context.known_driver();
         let may_save =
             || driver.map_or(self.settings.is_local, |driver| driver.saves_at_end()) || self.context.has_timers();
         let storage = self.context.cluster.instance().config.storage.as_ref();
-        storage.is_some_and(|storage| storage.monitor().had_outage()) && may_save()
+        storage.is_some_and(|storage| is_down(storage.monitor())) && may_save()
     }
 
     fn lock(&self) -> MutexGuard<'_, CellState> {
@@ -427,7 +427,7 @@ impl ActivationHandle for Cell {
 
     fn sweep(&self, every: Duration) -> bool {
         let awaits_permit = self.awaits_permit();
-        let awaits_backend = self.awaits_backend();
+        let awaits_backend = self.awaits_backend(StorageMonitor::had_outage);
         let mut inner = self.lock();
         let is_busy = inner.is_busy() || awaits_permit;
         // A long turn is not idle, unless it is a tick. The grain is then deactivated before the next one.
@@ -445,7 +445,10 @@ impl ActivationHandle for Cell {
             return false;
         }
 
-        let is_idle = self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
+        // An outage that has just begun is not confirmed yet.
+        let is_idle = self.settings.is_idle(inner.idle_sweeps, every)
+            && !self.context.has_tasks()
+            && !self.awaits_backend(StorageMonitor::may_be_down);
         if is_idle {
             // Refuse messages now, so that none starts work that is cancelled. The task is woken by the paced drain.
             inner.drain.get_or_insert(DeactivationReason::Idle);

@@ -39,6 +39,13 @@ impl<const RETENTION: u64> ByMethod<RETENTION> {
         entries.len() > before
     }
 
+    /// Keeps reporting an entry whose cause persists.
+    pub(crate) fn prolong(&self, kind: &str, method: &str) {
+        if let Some(entry) = lock(&self.0).iter_mut().find(|entry| entry.grain.kind == kind && entry.method == method) {
+            entry.at = time_of_day();
+        }
+    }
+
     pub(crate) fn recent(&self) -> Vec<Failure> {
         let now = time_of_day();
         lock(&self.0).iter().filter(|entry| now < entry.at + RETENTION).cloned().collect()

@@ -13,10 +13,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::harness::{DAY, MINUTE, SECOND, Service, eventually};
 
-/// The seconds of a payment that ends while a fallback waits for it.
+/// The seconds of a payment that ends while a deletion waits for it.
 const BRIEF: u32 = 1;
 
-/// The seconds of a payment that outlasts the deadline of its call, and the wait of a fallback.
+/// The seconds of a payment that outlasts the deadline of its call, and the wait of a deletion.
 const SLOW: u32 = 20;
 
 const PAID: Outcome = Outcome { payments: 1, refunds: 0 };
@@ -126,7 +126,7 @@ impl Order {
             Plan::PayOrSleep => tokio::select! {
                 biased;
                 _ = payment => {}
-                () = job.sleep("give up", 3 * SECOND) => return Err(TooLate),
+                () = job.sleep("give up", SECOND / 2) => return Err(TooLate),
             },
             Plan::PayOrTimeOut => drop(timeout(SECOND / 2, payment).await.map_err(|_| TooLate)?),
             Plan::PayAndBeClosed => drop(job.call("close", seller.pay_and_close(job.name().clone())).await),
@@ -304,9 +304,10 @@ fn job_that_gives_up_on_its_call_has_one_outcome() {
     in_shop(1, MINUTE, async |shop| {
         shop.place("sleep", Plan::PayOrSleep, SLOW).await;
         shop.place("slow", Plan::PayOrTimeOut, SLOW).await;
+        shop.place("just late", Plan::PayOrSleep, BRIEF).await;
         shop.place("brief", Plan::PayOrTimeOut, BRIEF).await;
         shop.settle().await;
-        let outcomes = join_all(["sleep", "slow", "brief"].map(|name| shop.outcome(name))).await;
-        assert_eq!(outcomes, [REFUNDED, REFUNDED, PAID]);
+        let outcomes = join_all(["sleep", "slow", "just late", "brief"].map(|name| shop.outcome(name))).await;
+        assert_eq!(outcomes, [REFUNDED; 4]);
     });
 }

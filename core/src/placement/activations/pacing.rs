@@ -17,8 +17,8 @@ use gristmill_messages::ActivationId;
 use crate::member::KindName;
 use crate::time::Timestamp;
 
-/// The drains of a kind that run at a time. A caller waits under 5 s behind them if a store takes 13 writes a second.
-pub(super) const CONCURRENT_DRAINS: usize = 64;
+/// The drains of a kind that run at a time. A call waits under 5 s behind them if a store takes four writes a second.
+pub(super) const CONCURRENT_DRAINS: usize = 16;
 
 /// One more drain runs for this many queued ones. That bounds the queue if grains keep becoming idle.
 pub(super) const QUEUED_PER_EXTRA_DRAIN: usize = 256;

@@ -50,7 +50,7 @@ impl Attempt<'_> {
         let permit = self.await_permit().await;
         let busy = self.begin().await;
         let id = step.id(&self.run.id);
-        self.run.lock().unfinished.insert(id, Instant::now());
+        self.run.lock().unfinished.insert(id);
 
         let context = &self.scope.context;
         let registration = context.register_running(self.method, RunningWork::Step(&step.name), Instant::now());

@@ -118,7 +118,7 @@ impl Candidate<'_> {
 
     /// Only an attempt of this activation knows that a call has not begun.
     fn may_be_running(&self, call: &OpenCall) -> bool {
-        lock(&self.host.runs).get(self.id).is_none_or(|run| run.lock().unfinished.contains_key(&call.step.id(self.id)))
+        lock(&self.host.runs).get(self.id).is_none_or(|run| run.lock().unfinished.contains(&call.step.id(self.id)))
     }
 
     async fn status(&self) -> Result<Status, StorageError> {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{OpenCall, Refusals, Request};
+use gristmill_core::transaction::job::{Refusals, Request};
 use gristmill_storage::{Commit, StorageError};
 use tokio::time::sleep;
 
-use super::calls::{CallOutcomes, REVOCATION_TIMEOUT, await_answers};
+use super::calls::CallOutcomes;
 use crate::call::{RefusedKey, Running};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::run::Run;
@@ -66,16 +66,11 @@ impl EndingAttempt<'_> {
     }
 
     /// Records the calls that have succeeded, after any failure, because their answers expire as soon as the job does.
-    /// If there is none and the job falls back, revokes the others.
+    /// If there is none and the job falls back, revokes the others. It does not wait for them, because a call that
+    /// has lost a race would then take effect.
     async fn settle_calls(&self, falls_back: bool) -> Result<(), StorageError> {
         let storage = self.activation.driver.storage();
         let calls = self.run.lock().journal.open_calls();
-        let began = |call: &OpenCall| self.run.lock().unfinished.get(&call.step.id(&self.run.id)).copied();
-        let last_began = calls.iter().filter_map(began).max();
-        if falls_back && let Some(last_began) = last_began {
-            await_answers(storage, calls.clone(), last_began + REVOCATION_TIMEOUT).await?;
-        }
-
         let CallOutcomes { succeeded, unanswered } = CallOutcomes::read(storage, calls).await?;
         let mut has_recorded = false;
         for record in succeeded {
@@ -110,7 +105,7 @@ impl EndingAttempt<'_> {
         let is_cause = |call: &RefusedKey| {
             // The id of a step is the first half of its key.
             let has_key_of = |step: &u64| call.key.contains(&format!("{step:016x}"));
-            refused_steps.iter().any(has_key_of) || call.is_quoted_in(error) && state.unfinished.keys().any(has_key_of)
+            refused_steps.iter().any(has_key_of) || call.is_quoted_in(error) && state.unfinished.iter().any(has_key_of)
         };
         Running::with_keyed_calls(|log| log.unhandled().filter(|it| is_cause(it)).map(|it| it.row.clone()).collect())
             .unwrap_or_default()

@@ -217,7 +217,7 @@ async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedR
 
         let position = run.lock().position;
         let has_failed = matches!(request, Request::Failed(_));
-        let failed_steps = if has_failed { run.lock().unfinished.keys().copied().collect() } else { Vec::new() };
+        let failed_steps = if has_failed { run.lock().unfinished.iter().copied().collect() } else { Vec::new() };
         let is_last = has_failed || matches!(request, Request::Rejected(_));
         let refusals = run.lock().refusals.take_if(|_| is_last);
         let has_open_calls = run.lock().has_open_calls;

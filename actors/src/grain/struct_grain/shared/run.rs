@@ -1,7 +1,7 @@
 //! One attempt of a job, as its function, its runner, its supervisor and the turns of its grain share it.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -70,8 +70,8 @@ pub(crate) struct RunState {
     pub(crate) failures: Option<Arc<Failures>>,
     /// The permit that its concurrent steps share.
     pub(crate) permit: Weak<Permit>,
-    /// The ids of the steps whose work has begun and not succeeded, with the time at which it began.
-    pub(crate) unfinished: BTreeMap<u64, Instant>,
+    /// The ids of the steps whose work has begun and not succeeded.
+    pub(crate) unfinished: BTreeSet<u64>,
     /// The last update has returned an error and changed nothing.
     pub(crate) is_update_refused: bool,
     /// For the request that ends the attempt.

@@ -110,6 +110,19 @@ fn panic_of_a_task_is_a_problem_for_a_minute() {
 }
 
 #[test]
+fn dead_task_of_a_singleton_stays_a_problem() {
+    run(async |world| {
+        let context = start(world, worker().singleton("a")).await;
+        notify(&context, "task").await;
+        sleep(100 * SECOND).await;
+        problem(world, "unhandled_errors").await;
+        notify(&context, "stop").await;
+        sleep(MINUTE).await;
+        assert_healthy(world).await;
+    });
+}
+
+#[test]
 fn frequent_error_is_throttled_and_hides_no_other() {
     run(async |world| {
         let context = start(world, worker()).await;

@@ -35,6 +35,11 @@ async fn idle_grains_all_save_and_a_hung_one_is_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn hooks_that_call_one_grain_keep_their_deadlines() {
+    become_idle(Hook::CallSlowLedger, 100).await;
+}
+
+#[tokio::test(start_paused = true)]
 #[ignore = "drill"]
 async fn thousands_of_idle_grains_all_save() {
     become_idle(Hook::Write(SECOND / 80), 2_000).await;

@@ -45,6 +45,8 @@ pub(super) enum Hook {
     /// The store takes any number of writes at a time.
     WriteConcurrently(Duration),
     CallLedger,
+    /// All call one grain, which handles ten calls per second.
+    CallSlowLedger,
     CallOtherSession,
     Publish,
     Fail,
@@ -86,6 +88,9 @@ impl Store {
             Hook::CallLedger => {
                 sleep(SECOND).await;
                 LedgerClient::new(cluster, name).record(count).await.map_err(GrainError::internal)?;
+            }
+            Hook::CallSlowLedger => {
+                LedgerClient::new(cluster, "slow").record_slowly(count).await.map_err(GrainError::internal)?
             }
             Hook::CallOtherSession => add(cluster, u64::from(name == "0")).await?,
             Hook::Publish => COUNTS.publish(cluster, &count).await.map_err(GrainError::internal)?,
@@ -200,6 +205,11 @@ impl Ledger {
     pub(super) fn record(&mut self, store: &Store, count: u64) {
         self.total += count;
         store.saved.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(super) async fn record_slowly(&mut self, store: &Store, count: u64) {
+        sleep(SECOND / 10).await;
+        self.record(store, count);
     }
 
     pub(super) fn listen(&mut self, turn: &Turn<Self>) {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::grains::{Game, GameClient, Ledger};
-use super::{entries, with_fault};
+use super::with_fault;
 use crate::harness::{MINUTE, SECOND, eventually, inject, metrics_of, run, run_seeds};
 
 const DURABLE: Topic<u32> = Topic::durable("durable");

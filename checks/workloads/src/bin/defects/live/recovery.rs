@@ -48,7 +48,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "IdleInOutage",
         rule: "recovery::outages::batch_that_becomes_idle_in_an_outage_is_stored",
         file: "actors/src/grain/cell.rs",
-        text: "= self.awaits_backend()",
+        text: "&& may_save()",
         replacement: "$0 && !$ON",
     },
     // The commit of `on_deactivate` is not retried.
