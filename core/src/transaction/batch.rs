@@ -1,6 +1,7 @@
 //! Collects the changes of turns into batches for group commit.
 
 pub(super) mod deletion;
+pub(super) mod hook;
 pub(super) mod idempotency;
 pub(super) mod key_filter;
 pub(super) mod key_scope;

@@ -11,9 +11,9 @@ use core::mem::take;
 use bytes::Bytes;
 
 use super::deletion::Deletion;
+use super::hook::HookTurn;
 use super::idempotency::IdempotencyKey;
 use super::row_cache::{CacheSlot, RowCache};
-use super::turn::HookTurn;
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::recovery::Receipt;

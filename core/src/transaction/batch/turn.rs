@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
+use super::hook::{Hook, HookTurn};
 use super::pipeline::MAX_BYTES;
 use super::row_cache::RowCache;
 use crate::transaction::outcome::CallEvent;
@@ -49,22 +50,6 @@ pub struct Transaction<S> {
     bytes: usize,
     /// The [`StoredCall::job_depth`] of its calls.
     job_depth: u32,
-}
-
-/// A turn that no message has caused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hook {
-    /// `on_activate`.
-    Activation,
-    /// `on_deactivate`.
-    Deactivation,
-}
-
-/// The turn of a hook that has changed the schedule.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct HookTurn {
-    pub(crate) hook: Hook,
-    pub(crate) ended: u64,
 }
 
 /// An operation of a turn on a durable call.

@@ -6,7 +6,7 @@
 
 use alloc::boxed::Box;
 
-use crate::transaction::batch::turn::{Hook, HookTurn};
+use crate::transaction::batch::hook::{Hook, HookTurn};
 use crate::transaction::series::Series;
 use crate::transaction::stored::format::{JOB, StoredCall, Successor};
 use crate::transaction::stored::subscription::DEFERRED;

@@ -120,7 +120,7 @@ fn crash_of_a_publisher_is_reported_to_the_readers() {
 }
 
 #[test]
-fn commit_in_doubt_is_reported_to_the_readers() {
+fn commit_in_doubt_publishes_once_it_is_resolved() {
     run(async |world| {
         let (context, _) = start(world, 1).await;
         let mut stream = LIVE.subscribe(&context).await.unwrap();
@@ -128,6 +128,34 @@ fn commit_in_doubt_is_reported_to_the_readers() {
         inject(world, Action::UnreliableCommits, 0, 60 * SECOND).await;
         for number in 0..40 {
             world.retry(|| sensor.report(number).once(number.to_string())).await;
+        }
+        expect(&mut stream, 0..40).await;
+        assert_eq!(stream.missed(), 0);
+    });
+}
+
+/// The first commit of a stored grain is never resolved.
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Ticket {
+    number: u32,
+}
+
+#[gristmill::grain]
+impl Ticket {
+    pub(crate) fn issue(&mut self, turn: &Turn<Self>, number: u32) {
+        self.number = number;
+        turn.publish(&LIVE, &number);
+    }
+}
+
+#[test]
+fn commit_in_doubt_is_reported_to_the_readers() {
+    run(async |world| {
+        let context = world.start(1, [Kind::of::<Ticket>()]).await;
+        let mut stream = LIVE.subscribe(&context).await.unwrap();
+        inject(world, Action::UnreliableCommits, 0, 60 * SECOND).await;
+        for number in 0..40 {
+            world.retry(|| TicketClient::new(&context, number.to_string()).issue(number).once("key")).await;
         }
         let received = count_remaining(&mut stream).await;
         assert!(received < 40, "no commit was applied without an answer");

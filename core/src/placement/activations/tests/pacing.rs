@@ -64,13 +64,13 @@ fn awaited_or_stopped_grain_bypasses_the_queue() {
 
 #[test]
 fn end_restarts_only_the_timeouts_of_later_drains() {
-    let mut node = idle(20);
+    let mut node = idle(LIMIT);
     node.later(400);
     node.ended(2, Idle);
     assert_eq!(node.elapse(100), [stop(1)]);
     node.ended(1, Unresponsive);
     assert_eq!(node.elapse(399), []);
-    assert_eq!(node.elapse(1), Vec::from_iter((3..=20).map(stop)), "a forced stop is no progress");
+    assert_eq!(node.elapse(1), Vec::from_iter((3..=LIMIT).map(stop)), "a forced stop is no progress");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn discard_is_not_paced() {
 #[test]
 fn shutdown_keeps_the_limit_while_the_rate_suffices() {
     let mut node = active(LIMIT + 4);
-    assert_eq!(node.does(Input::ShutDown(Duration::from_secs(60))).len(), CONCURRENT_DRAINS);
+    assert_eq!(node.does(Input::ShutDown(Duration::from_secs(20))).len(), CONCURRENT_DRAINS);
     node.ended(1, ShuttingDown);
     node.ended(2, ShuttingDown);
     assert_eq!(node.elapse(1_000), []);
