@@ -207,7 +207,8 @@ impl<'a> Outgoing<'a> {
     fn may_have_woken(&self, history: &History, later: &Committed<'_>) -> bool {
         let committed = later.clock + later.at.time.saturating_sub(later.execution.at.time);
         let offset = history.clock_offset(&(self.sender.at..later.at));
-        later.change.hook == Some(Hook::OnActivate) && self.due() <= committed + offset
+        let is_run_now = is_commanded(history, Command::Retry, self.durable.call.change.id);
+        later.change.hook == Some(Hook::OnActivate) && (self.due() <= committed + offset || is_run_now)
     }
 
     /// Whether it must be handled before a call that was sent later.

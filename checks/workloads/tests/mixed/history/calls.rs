@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::keys::Table;
+use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::subscription::DeferredMessage;
 use prost::Message as _;
 use serde::Deserialize;
@@ -24,6 +24,8 @@ pub(crate) struct StoredChange {
     pub(crate) due: SystemTime,
     /// The id by which an operator knows it.
     pub(crate) id: Bytes,
+    /// The grain that the row wakes. A scheduled call stays with its sender until it is due.
+    pub(crate) owner: Option<Grain>,
     pub(crate) target: Grain,
     pub(crate) change: Change,
     /// It is a message of a topic that its subscriber retries.
@@ -59,6 +61,7 @@ impl StoredChange {
             table,
             due: SystemTime::UNIX_EPOCH + Duration::from_millis(call.due),
             id: call.id,
+            owner: keys::classify(&row.key).and_then(|(owner, _)| Grain::of(&owner)),
             target,
             change,
             is_deferred: deferred.is_some(),

@@ -27,7 +27,7 @@ fn hooks_enclose_the_changes(history: &History) -> Verdict {
     Ok(())
 }
 
-/// Its subscriptions end with it, so only a call may run `on_activate` again.
+/// Its subscriptions end with it, so only a call to it, or one that it has scheduled, may run `on_activate` again.
 fn ended_grain_stays_ended(history: &History) -> Verdict {
     if history.setup.singleton == Some(Grain::Session) {
         return Ok(());
@@ -58,7 +58,7 @@ fn may_be_called(history: &History, period: &Range<Moment>, clock: SystemTime) -
         replies.filter(|reply| reply.result.is_ok()).count() == duplicates.count()
     };
     let mut direct = history.observed::<Sent>().filter(|it| it.target == Grain::Session && it.at < period.end);
-    let durable = history.stored_calls.iter().filter(|it| it.target == Grain::Session && it.at < period.end);
+    let durable = history.stored_calls.iter().filter(|it| it.owner == Some(Grain::Session) && it.at < period.end);
     let mut due = durable.filter(|it| match it.table {
         Table::Schedule => {
             it.due <= clock + history.clock_offset(period) || is_commanded(history, Command::Retry, it.change.id)

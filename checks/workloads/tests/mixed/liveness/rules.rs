@@ -48,7 +48,9 @@ fn always_fails(history: &History, work: &PendingWork) -> bool {
 /// Whether the running turn of a grain is a recent attempt of a change that always fails, or a hook around one.
 fn is_retrying(history: &History, grain: &ClusterIdentity) -> bool {
     let now = history.settled_at();
-    let last = history.observed::<Execution>().rfind(|it| it.at < now && it.grain.identity() == *grain);
+    let mut own = history.observed::<Execution>().filter(|it| it.at < now && it.grain.identity() == *grain);
+    let has_failing_change = own.clone().any(|it| it.change.always_fails());
+    let last = own.next_back().filter(|_| has_failing_change);
     last.is_some_and(|last| {
         (last.change.always_fails() || last.change.hook.is_some()) && now.time < last.at.time + MAX_TURN
     })

@@ -48,6 +48,7 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         Some("stopped") if is_relay && end.is_requested() => Cause::IdleOrStopped,
         Some("moves to another member" | "its member shuts down") if is_relay => Cause::Move,
         _ if end.is_evicted() => Cause::Eviction,
+        Some("stopped") if is_relay && end.moves_during_a_failure() => Cause::Move,
         _ if end.has_other_writer() => Cause::OtherWriter,
         None | Some("aborted") if end.may_time_out() => Cause::Timeout,
         _ => return None,
@@ -91,6 +92,15 @@ impl End<'_> {
 
     fn is_requested(&self) -> bool {
         self.history.is_deactivation_requested(self.activation.grain, &self.life)
+    }
+
+    /// A grain that moves with nothing to save gives up its commit in doubt, which is reported as a stop.
+    fn moves_during_a_failure(&self) -> bool {
+        let mut later = self.history.activations.iter().filter(|it| it.began > self.life.end);
+        let successor = later.find(|it| it.grain == self.activation.grain);
+        successor.is_some_and(|it| it.member != self.activation.member)
+            && self.history.may_move_grains(&self.life)
+            && self.history.has_failures(&self.life)
     }
 
     /// Whether a commit of another activation may have been applied after this one had loaded its state.

@@ -67,9 +67,13 @@ fn loss_on_a_running_member_is_counted(history: &History) -> Verdict {
 fn no_loss_is_counted_without_a_failure(history: &History) -> Verdict {
     let start = history.events[0].at;
     for last in history.observed::<LastMetrics>().filter(|last| !history.has_failures(&(start..last.at))) {
-        for counter in [Counter::LostUnsavedStates, Counter::FailedDeactivations] {
-            ensure!(counter.read(&last.metrics) == 0, "{:?} has {counter:?}", last.of);
-        }
+        ensure!(last.metrics.lost_unsaved_states == 0, "{:?} has lost an unsaved state", last.of);
+
+        // A panic skips the hook, which a trait grain and a hosted actor always have.
+        let own = history.activations.iter().filter(|activation| activation.process == last.of);
+        let panics = own.filter(|activation| activation.reason.as_deref() == Some("panicked")).count();
+        let failed = last.metrics.failed_deactivations;
+        ensure!(failed <= panics as u64, "{:?} has {failed} failed deactivations, but {panics} panics", last.of);
     }
     Ok(())
 }
@@ -136,7 +140,6 @@ impl Counter {
     fn includes(self, loss: &Loss<'_>) -> bool {
         let grains: &[Grain] = match self {
             Self::LostUnsavedStates => &[Grain::Tracker],
-            Self::LostMemoryStates if matches!(loss.activation.reason.as_deref(), Some("idle" | "stopped")) => &[],
             Self::LostMemoryStates => &[Grain::Relay, Grain::Batcher],
             Self::FailedDeactivations => &[Grain::Session, Grain::Batcher],
         };
