@@ -120,7 +120,8 @@ fn is_split_brain(history: &History, first: &Activation, second: &Activation) ->
         later.any(|event| match event.value {
             Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(member) == activation.member,
             Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }) => true,
-            Event::Ended => Some(event.at) == activation.ended,
+            // A member that has stalled in its shutdown aborts its grains before it exits.
+            Event::Ended => Some(event.at) == activation.ended || activation.reason.as_deref() == Some("aborted"),
             _ => false,
         })
     };

@@ -167,6 +167,11 @@ fn hook_does_not_cancel_a_due_call(history: &History) -> Verdict {
         if hook.change.hook != Some(Hook::OnActivate) || hook.clock < outgoing.due() + loading {
             continue;
         }
+        let is_successor =
+            history.last_stored(outgoing.durable.call.change.id).is_none() && outgoing.sender.change.hook.is_some();
+        if history.permits("The hook's change […] takes effect once the call has ended", is_successor) {
+            continue;
+        }
         history.count("hook: finds a due call");
         let is_removed = history.is_deleted_during(hook.grain, &(outgoing.sender.at..))
             || is_commanded(history, Command::Discard, outgoing.durable.call.change.id);

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::monitoring::{ClusterEvent, Operation};
-use gristmill_testkit::internal::{Event, ProcessId};
+use gristmill::storage::StorageError;
+use gristmill_testkit::internal::{CommitOutcome, Event, ProcessId};
 
 use super::History;
 use crate::change::Grain;
@@ -63,6 +64,11 @@ impl History {
             Event::Note(text) => text == "begins a graceful shutdown",
             _ => false,
         })
+    }
+
+    pub(crate) fn has_conflict(&self, period: &impl RangeBounds<Moment>) -> bool {
+        self.events_during(period)
+            .any(|event| matches!(event, Event::Commit(_, CommitOutcome::Rejected(StorageError::StaleWriter))))
     }
 
     pub(crate) fn is_deactivated(&self, grain: Grain, period: &impl RangeBounds<Moment>) -> bool {

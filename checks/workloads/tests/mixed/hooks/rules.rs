@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::SystemTime;
 
+use gristmill::{CallError, RequestError};
 use gristmill_core::transaction::keys::Table;
 
 use crate::caller::{Mode, Returned, Sent};
@@ -73,6 +74,15 @@ fn planned_end_lets_a_hook_call(history: &History) -> Verdict {
     for called in history.observed::<HookCalled>() {
         let period = called.started..called.at;
         if history.has_failures(&period) || history.setup.members > 1 && history.faults_during(&period).count() > 1 {
+            continue;
+        }
+        let is_undone = matches!(
+            &called.result,
+            Err(error @ CallError::Failed(RequestError::Rejected(_))) if !error.may_have_committed()
+        );
+        if history
+            .permits("The turns that have begun on top of it fail too", is_undone && history.has_conflict(&period))
+        {
             continue;
         }
         ensure!(called.result.is_ok(), "{called:?}");

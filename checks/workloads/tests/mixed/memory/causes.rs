@@ -98,9 +98,13 @@ impl End<'_> {
     fn moves_during_a_failure(&self) -> bool {
         let mut later = self.history.activations.iter().filter(|it| it.began > self.life.end);
         let successor = later.find(|it| it.grain == self.activation.grain);
-        successor.is_some_and(|it| it.member != self.activation.member)
-            && self.history.may_move_grains(&self.life)
-            && self.history.has_failures(&self.life)
+        let start = if successor.is_some_and(|it| it.member != self.activation.member) {
+            self.life.start
+        } else {
+            // The grain may have moved back before its next call.
+            self.history.moment_at(self.life.end.time.saturating_sub(EVENT_LAG))
+        };
+        self.history.may_move_grains(&(start..self.life.end)) && self.history.has_failures(&self.life)
     }
 
     /// Whether a commit of another activation may have been applied after this one had loaded its state.

@@ -67,15 +67,26 @@ fn loss_on_a_running_member_is_counted(history: &History) -> Verdict {
 fn no_loss_is_counted_without_a_failure(history: &History) -> Verdict {
     let start = history.events[0].at;
     for last in history.observed::<LastMetrics>().filter(|last| !history.has_failures(&(start..last.at))) {
-        ensure!(last.metrics.lost_unsaved_states == 0, "{:?} has lost an unsaved state", last.of);
-
-        // A panic skips the hook, which a trait grain and a hosted actor always have.
-        let own = history.activations.iter().filter(|activation| activation.process == last.of);
-        let panics = own.filter(|activation| activation.reason.as_deref() == Some("panicked")).count();
-        let failed = last.metrics.failed_deactivations;
-        ensure!(failed <= panics as u64, "{:?} has {failed} failed deactivations, but {panics} panics", last.of);
+        let own = history.activations.iter().filter(|it| it.process == last.of);
+        let ended: Vec<_> = own.filter(|it| is_ended_by_an_operation(history, it)).map(|it| it.grain).collect();
+        let trackers = ended.iter().filter(|grain| **grain == Grain::Tracker).count();
+        for (counter, limit) in
+            [(Counter::LostUnsavedStates, trackers), (Counter::FailedDeactivations, ended.len() - trackers)]
+        {
+            let counted = counter.read(&last.metrics);
+            ensure!(counted <= limit as u64, "{counter:?} is {counted} on {:?}, for {ended:?}", last.of);
+        }
     }
     Ok(())
+}
+
+/// A panic or a failed commit skips the hook. A commit conflicts if its call was discarded or revoked, which ends only a
+/// trait grain. It also does if a node that knows no host has deleted the grain.
+fn is_ended_by_an_operation(history: &History, activation: &Activation) -> bool {
+    let Some(ended) = activation.ended else { return false };
+    let life = activation.began..ended;
+    let is_fatal = activation.grain == Grain::Tally || history.is_deleted_during(activation.grain, &life);
+    activation.reason.as_deref() == Some("panicked") || is_fatal && history.has_conflict(&life)
 }
 
 /// Each committed turn of the relay has found exactly the committed turns of its activation.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use gristmill::monitoring::ClusterEvent;
+use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill_testkit::internal::{Event, Fault, Host};
 
 use super::faults::{is_local, may_lose_runner};
@@ -172,7 +172,9 @@ fn may_be_repeated(
     let later = || history.events.iter().filter(|event| leaving.contains(&event.at) && event.process == first.process);
     let has_rejoined = later().any(|event| matches!(event.value, Event::Cluster(ClusterEvent::Rejoined { .. })));
     let has_left = has_rejoined || later().any(|event| matches!(event.value, Event::Ended));
-    let grace_period = if has_rejoined { DRAIN_GRACE_PERIOD } else { GRACE_PERIOD };
+    let is_drained = later()
+        .any(|event| matches!(event.value, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. })));
+    let grace_period = if has_rejoined || is_drained { DRAIN_GRACE_PERIOD } else { GRACE_PERIOD };
 
     let has_peers = history.events.iter().filter_map(|event| event.process).any(|it| it.host == Host::Member(1));
     let have_all_left = has_peers && history.events_during(&(first.at..second.at)).any(leaves_no_host);
