@@ -1,17 +1,25 @@
 //! The section "Deleting a grain" of `docs/semantics/transactions.md`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use gristmill::storage::RowChange;
+use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::{self, RowKind, Table};
+use gristmill_core::transaction::subscription::DEFERRED;
+use prost::Message as _;
 
 use super::Deleted;
 use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::history::History;
+use crate::recorder::Moment;
 
 pub(super) const RULES: &[Rule] =
     rules![deletion_removes_the_state, deletion_removes_all_rows, deletion_removes_waiting_calls];
+
+/// From its first scan to its commit, without faults.
+const DELETION_TIME: Duration = Duration::from_millis(100);
 
 fn deletion_removes_the_state(history: &History) -> Verdict {
     for deleted in history.observed::<Deleted>() {
@@ -38,12 +46,32 @@ fn deletion_removes_all_rows(history: &History) -> Verdict {
 
         let Some(grain) = commit.deleted_grain() else { continue };
         history.count("deletion: committed");
-        for (owner, kind) in stored.iter().filter_map(|key| keys::classify(key)) {
+        for key in &stored {
+            let Some((owner, kind)) = keys::classify(key) else { continue };
             let is_left = Grain::of(&owner) == Some(grain) && kind != RowKind::Inbox;
-            ensure!(!is_left, "the deletion of {grain:?} at {:?} leaves a row: {kind:?}", commit.at);
+            ensure!(
+                !is_left
+                    || history.permits(
+                        "Each topic removes the name shortly after the commit",
+                        is_deferred_concurrently(history, key, commit.at)
+                    ),
+                "the deletion of {grain:?} at {:?} leaves a row: {kind:?}",
+                commit.at
+            );
         }
     }
     Ok(())
+}
+
+/// Whether a topic has written a deferred message to this row after the deletion's scan, and it does not stay.
+fn is_deferred_concurrently(history: &History, key: &[u8], deletion: Moment) -> bool {
+    let row = history.rows.iter().rfind(|row| row.key == key && row.written < deletion);
+    row.is_some_and(|row| {
+        let is_deferred = StoredCall::decode(row.value.clone()).is_ok_and(|call| call.method == DEFERRED);
+        let is_concurrent =
+            deletion.time < row.written.time + DELETION_TIME || history.has_failures(&(row.written..deletion));
+        is_deferred && is_concurrent && row.removed.is_some()
+    })
 }
 
 fn deletion_removes_waiting_calls(history: &History) -> Verdict {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use gristmill::monitoring::ClusterEvent;
+use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill::storage::{NewState, StorageError};
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{CommitOutcome, Event};
@@ -125,11 +125,22 @@ impl End<'_> {
         is_last_foreign == Some(true)
     }
 
+    /// A member that drains can still activate a local grain.
+    fn begins_in_a_drain(&self) -> bool {
+        let own = self.history.events.iter().filter(|event| event.process == Some(self.activation.process));
+        let is_draining = own.rev().filter(|event| event.at < self.life.start).find_map(|event| match event.value {
+            Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. }) => Some(true),
+            Event::Cluster(ClusterEvent::Rejoined { .. }) => Some(false),
+            _ => None,
+        });
+        is_draining == Some(true)
+    }
+
     /// No turn of the workload is slow, so that takes a failure. One of the database alone ends no activation.
     fn may_time_out(&self) -> bool {
         let mut kinds = self.history.faults_during(&self.life).map(|fault| fault.action.kind());
         let is_only_database = kinds.all(|kind| matches!(kind, Some(FaultKind::Outage | FaultKind::Commit)));
-        let is_planned = self.history.may_move_grains(&self.life) || self.is_requested();
+        let is_planned = self.history.may_move_grains(&self.life) || self.is_requested() || self.begins_in_a_drain();
         self.history.has_failures(&self.life) && (is_planned || !is_only_database)
     }
 }
