@@ -44,6 +44,7 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         None if !end.has_exited() => Cause::Crash,
         _ if end.is_deleted() => Cause::Deletion,
         Some("discarded") => Cause::Discard,
+        Some("stopped") if end.is_discarded() => Cause::Discard,
         Some("idle") if is_relay => Cause::IdleOrStopped,
         Some("stopped") if is_relay && end.is_requested() => Cause::IdleOrStopped,
         Some("moves to another member" | "its member shuts down") if is_relay => Cause::Move,
@@ -82,10 +83,17 @@ impl End<'_> {
         self.own_events().any(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { .. })))
     }
 
+    /// A discard gives up a commit in doubt, which is reported as a stop.
+    fn is_discarded(&self) -> bool {
+        self.own_events().any(|event| matches!(event, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. })))
+    }
+
     /// A deletion also ends the activation if its outcome is unknown.
     fn is_deleted(&self) -> bool {
         let grain = self.activation.grain;
-        let is_attempted = self.own_commits().last().is_some_and(|(state, _)| *state == NewState::Nothing);
+        // The fence of an earlier commit may arrive after it.
+        let changes = self.own_commits().filter(|(state, _)| !matches!(state, NewState::Version(_)));
+        let is_attempted = changes.last().is_some_and(|(state, _)| *state == NewState::Nothing);
         self.history.is_deleted_during(grain, &self.life)
             || is_attempted && self.history.is_deletion_requested(grain, self.life.end)
     }
