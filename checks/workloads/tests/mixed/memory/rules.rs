@@ -80,8 +80,8 @@ fn no_loss_is_counted_without_a_failure(history: &History) -> Verdict {
     Ok(())
 }
 
-/// A panic or a failed commit skips the hook. A commit conflicts if its call was discarded or revoked, which ends only a
-/// trait grain. It also does if a node that knows no host has deleted the grain.
+/// A panic or a failed commit skips the hook. A commit conflicts if its call was discarded or revoked, which ends
+/// only a trait grain. It also does if a node that knows no host has deleted the grain.
 fn is_ended_by_an_operation(history: &History, activation: &Activation) -> bool {
     let Some(ended) = activation.ended else { return false };
     let life = activation.began..ended;
