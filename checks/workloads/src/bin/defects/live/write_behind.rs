@@ -143,9 +143,9 @@ pub(super) const DEFECTS: &[Defect] = &[
     Defect {
         name: "LateFlushInDrain",
         rule: "write_behind::change_during_a_deactivation_outlasts_its_timeout",
-        file: "core/src/transaction/write_behind.rs",
-        text: "self.is_draining = true;",
-        replacement: "if !$ON { $0 }",
+        file: "core/src/transaction/machine/flushing.rs",
+        text: "write_behind.drain()",
+        replacement: "if $ON { write_behind.expedite() } else { $0 }",
     },
     // The deactivation timeout also ends the flush.
     Defect {
