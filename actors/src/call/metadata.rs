@@ -125,7 +125,6 @@ struct Contents {
     /// The grain has sent this one-way message to itself, through any client. This is neither sent nor inherited.
     is_self_sent: bool,
     /// The call is a hook, a tick or a presence call. This is neither sent nor inherited.
-    #[cfg(feature = "serde")]
     is_implicit: bool,
     /// This is not inherited.
     calling_job: Option<CallingJob>,
@@ -190,7 +189,6 @@ impl Values {
         Arc::make_mut(self.0.get_or_insert_default()).is_self_sent = true;
     }
 
-    #[cfg(feature = "serde")]
     #[inline]
     pub(crate) fn is_implicit(&self) -> bool {
         self.0.as_ref().is_some_and(|values| values.is_implicit)
