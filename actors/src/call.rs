@@ -12,6 +12,7 @@ pub(crate) mod json;
 pub(crate) mod metadata;
 pub(crate) mod other_codes;
 pub(crate) mod outcome;
+pub(crate) mod parcel;
 #[cfg(feature = "serde")]
 pub(crate) mod queued_read;
 pub(crate) mod request_error;

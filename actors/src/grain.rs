@@ -25,6 +25,7 @@ pub(crate) mod intercept;
 mod kind;
 pub(crate) mod local;
 mod message_types;
+mod moving;
 #[cfg(feature = "serde")]
 mod own_call;
 mod reminder;
@@ -61,7 +62,7 @@ use crate::call::outcome::Outcome;
 use crate::call::reserved::is_reserved;
 use crate::call::storage_error::read_error;
 use crate::call::trace::{CallSpan, Relation, Side};
-use crate::call::{Call, Envelope, GrainError, Reply, Running};
+use crate::call::{Call, Ended, Envelope, GrainError, Reply, Running};
 use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::runtime::boxed::BoxFuture;
@@ -119,7 +120,7 @@ pub struct GrainContext {
     pub(crate) epoch: ActivationEpoch,
     pub(crate) cluster: ClusterContext,
     since: Instant,
-    background: Arc<Mutex<SpawnedTasks>>,
+    background: Arc<Mutex<Background>>,
     /// Runs the grain's transactions. Created on first use of a [`State`](crate::State) or a [`Turn`](crate::Turn).
     driver: OnceLock<Arc<Driver>>,
     /// [`ACTIVATING`], [`STOP_DEFERRED`] or [`ACTIVE`].
@@ -134,13 +135,16 @@ const STOP_DEFERRED: u8 = 1;
 /// `stop` takes effect immediately.
 const ACTIVE: u8 = 2;
 
-/// The tasks that a grain has [spawned](GrainContext::spawn).
+/// What all contexts of an activation share: its [spawned](GrainContext::spawn) tasks, and its part in a move.
 #[derive(Debug, Default)]
-struct SpawnedTasks {
+struct Background {
     tasks: Option<Box<TaskSets>>,
     /// The streams that some of the tasks serve.
     streams: Option<Arc<stream::Streams>>,
     ended: bool,
+    parcels: Option<Box<moving::Parcels>>,
+    departure: moving::Departure,
+    has_begun_on_deactivate: bool,
 }
 
 #[derive(Debug, Default)]
@@ -471,8 +475,19 @@ impl GrainContext {
     /// Reports that the activation is ready to handle messages.
     pub(crate) fn activated(&self) {
         self.change_phase(ACTIVATING, ACTIVE);
+        self.finish_arrival();
         observer::activated(&self.identity);
         self.cluster.activated(self.activation);
+    }
+
+    /// Reports the end of the activation, with the parcel that it leaves.
+    fn ended(&self, ended: Ended) {
+        let node = self.cluster.instance();
+        let Some(parts) = node.parts() else { return };
+        match self.take_parcel() {
+            Some(parcel) => parts.directory.parked(node, ended, &self.identity, parcel),
+            None => parts.directory.ended(node, ended),
+        }
     }
 
     /// Applies a `stop` that was called during activation. Called after the first message, or after a while without

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use gristmill_core::membership::witness::StorageAccess;
+use gristmill_core::placement::moves::SealedParcel;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
@@ -222,6 +223,9 @@ pub(crate) trait Activator: Send + Sync {
 
     /// Reports that an activation has ended or failed.
     fn ended(&self, node: &Arc<Node>, ended: Ended);
+
+    /// Like [`ended`](Self::ended), for an activation that leaves a parcel.
+    fn parked(&self, node: &Arc<Node>, ended: Ended, identity: &ClusterIdentity, parcel: SealedParcel);
 
     /// Deactivates a grain, if it is active.
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity);

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod event;
 pub(crate) mod incidents;
+mod losses;
 pub(crate) mod metrics;
 pub(crate) mod observer;
 pub(crate) mod statistics;
@@ -63,6 +64,7 @@ impl Telemetry {
         let mut metrics = Metrics::new(has_metrics);
         metrics.lost_unsaved_states = Arc::clone(&statistics.lost_unsaved_states);
         metrics.lost_memory_states = Arc::clone(&statistics.lost_memory_states);
+        metrics.lost_moved_states = Arc::clone(&statistics.lost_moved_states);
         metrics.failed_deactivations = Arc::clone(&statistics.failed_deactivations);
         metrics.lost_messages = Arc::clone(&statistics.lost_messages);
         metrics.missed_topic_messages = Arc::clone(&statistics.missed_topic_messages);

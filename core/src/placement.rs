@@ -18,6 +18,8 @@ mod clock;
 pub mod handover;
 #[doc(hidden)]
 pub mod memory;
+#[doc(hidden)]
+pub mod moves;
 pub mod pid_cache;
 pub mod rendezvous;
 pub mod wire;

@@ -48,6 +48,12 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// queued messages are returned when the activation ends, for which a [`drain`](Self::drain) must follow.
     fn discard(&self);
 
+    /// Someone has asked the grain to stop, so it does not keep its memory even if it is moving.
+    fn cancel_move(&self) {}
+
+    /// Adds to the grain's parcel. Called once when a grain that was active ends, after its last commit.
+    fn pack(&self) {}
+
     /// Called periodically to free memory that an idle grain does not need. Returns whether the idle timeout of its
     /// kind has passed. If so, the grain may already refuse messages and must be drained.
     fn sweep(&self, interval: Duration) -> bool;

@@ -101,6 +101,9 @@ pub(crate) const LIVE_TOPICS: &str = "gristmill:9";
 /// The kind by which a host advertises that it reads batches of deactivations, and expedites a drain on request.
 pub(crate) const BULK_HANDOVER: &str = "gristmill:10";
 
+/// The kind by which a host advertises that it fetches and offers the memory of moving grains.
+pub(crate) const MOVES: &str = gristmill_core::placement::moves::MARKER;
+
 /// The only kind of a drained member, apart from [`WITNESS_KIND`].
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
@@ -110,7 +113,7 @@ pub(crate) fn is_reserved(kind: &str) -> bool {
 
 /// Whether a kind has no grains, and a cluster needs no member that hosts it.
 pub(crate) fn is_marker(kind: &str) -> bool {
-    [FORMAT_8, LIVE_TOPICS, BULK_HANDOVER, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
+    [FORMAT_8, LIVE_TOPICS, BULK_HANDOVER, MOVES, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
 }
 
 #[cfg(test)]
@@ -124,5 +127,6 @@ mod tests {
         assert_eq!(FORMAT_8, "gristmill:8");
         assert_eq!(LIVE_TOPICS, "gristmill:9");
         assert_eq!(BULK_HANDOVER, "gristmill:10");
+        assert_eq!(MOVES, "gristmill:11");
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::{BULK_HANDOVER, DRAINED, FORMAT_8, LIVE_TOPICS, STORED_TOPIC_KIND, WITNESS_KIND};
+use crate::call::reserved::{BULK_HANDOVER, DRAINED, FORMAT_8, LIVE_TOPICS, MOVES, STORED_TOPIC_KIND, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
@@ -121,7 +121,7 @@ impl Instance {
         if kinds.iter().any(|kind| kind.as_str() == STORED_TOPIC_KIND) && kinds.len() < Topology::MAX_KINDS {
             kinds.push(FORMAT_8.into());
         }
-        for marker in [LIVE_TOPICS, BULK_HANDOVER] {
+        for marker in [LIVE_TOPICS, BULK_HANDOVER, MOVES] {
             if hosts && kinds.len() < Topology::MAX_KINDS {
                 kinds.push(marker.into());
             }
@@ -182,6 +182,7 @@ impl Instance {
             self.tasks.spawn("settings comparison", compare, &monitor, TaskFailure);
             self.build_services(&directory)?;
             self.start_hosting(root, parts).await?;
+            directory.start_fetching(&node);
             if node.hosts() && !node.config.hosting.singletons.is_empty() {
                 let singletons = keep_singletons_active(Arc::clone(&node));
                 self.tasks.spawn("activation of singletons", singletons, &monitor, TaskFailure);

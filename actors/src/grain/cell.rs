@@ -347,7 +347,10 @@ impl ActivationHandle for Cell {
 
     fn drain(&self, reason: DeactivationReason) {
         let mut inner = self.lock();
-        inner.drain.get_or_insert(reason);
+        let reason = *inner.drain.get_or_insert(reason);
+        if !self.settings.is_local {
+            self.context.begin_departure(reason);
+        }
         let activated = inner.activated;
         self.wake(inner);
         if !activated {
@@ -368,6 +371,10 @@ impl ActivationHandle for Cell {
             // A cold grain has no task that would report its end.
             observer::aborted(&self.context.identity);
         }
+    }
+
+    fn cancel_move(&self) {
+        self.context.cancel_move();
     }
 
     fn discard(&self) {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use gristmill_core::alarm::{SetTimer, TimerEpoch};
 use gristmill_core::gossip::{GossipKey, GossipValue, SetRefusal};
 use gristmill_core::membership::{Explanation, JoinError};
+use gristmill_core::placement::moves::FetchReply;
 use gristmill_core::placement::pid_cache::LookupId;
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::topology::Topology;
@@ -164,6 +165,8 @@ pub(crate) enum PlacementMessage {
     Confirmed(MemberId, Confirmation),
     /// Activations, each with the stable hash of its identity, have ended on a member whose epoch clock is given.
     EndedElsewhere(MemberId, Vec<(u64, ActivationId)>, ActivationEpoch),
+    /// A member has answered a fetch of parcels, or the fetch has failed.
+    Fetched(MemberId, Option<FetchReply>),
     Deactivate(ActivationId, DeactivationReason),
     /// The earliest deadline among the calls to this activation.
     ExpireAt(ActivationId, Instant),

@@ -9,6 +9,7 @@ mod pid_cache;
 mod protocol;
 mod shutdown_status;
 mod singletons;
+mod transfer;
 
 pub(crate) use self::actor::PlacementActor;
 pub(crate) use self::budget::enforce_memory_budget;

@@ -130,6 +130,8 @@ metrics! {
     activations: Gauge as u64,
     /// Grains whose calls are waiting on this member for a handover from another member.
     held_identities: Gauge as u64,
+    /// Moving grains whose state waits on this member, to be fetched or to be activated.
+    parked_states: Gauge as u64,
     /// Memory budget of this member, or zero without one.
     memory_budget_bytes: Gauge as u64 in "bytes",
     /// Estimated memory of this member's grains at the last check of its budget, or zero without one.
@@ -179,6 +181,8 @@ metrics! {
     lost_unsaved_states: SharedCounter as u64,
     /// Memory grains on this member whose changed state was reset by a move or a failure.
     lost_memory_states: SharedCounter as u64,
+    /// Moving grains whose memory this member has dropped.
+    lost_moved_states: SharedCounter as u64,
     /// Activations on this member whose `on_deactivate` failed, was cut off or was skipped.
     failed_deactivations: SharedCounter as u64,
     /// Messages that a system actor of this node refused because its queue was full.

@@ -71,6 +71,7 @@ pub(crate) struct Statistics {
     /// Such a loss often ends the instance, before a scrape could see a counter of its own.
     pub(crate) lost_unsaved_states: SharedCounter,
     pub(crate) lost_memory_states: SharedCounter,
+    pub(crate) lost_moved_states: SharedCounter,
     pub(crate) failed_deactivations: SharedCounter,
     pub(crate) lost_messages: SharedCounter,
     pub(crate) missed_topic_messages: SharedCounter,

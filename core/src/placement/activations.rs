@@ -47,7 +47,8 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use hashbrown::HashMap;
 
-use super::handover::{Confirmation, Handover, HeldRequest, Poll, Readiness};
+use super::handover::{Confirmation, Handover, Held, HeldRequest, Poll, Readiness};
+use super::moves::SealedParcel;
 use super::rendezvous::Rendezvous;
 use super::{DeactivationReason, Location, Unresolved};
 use crate::alarm::{Alarm, SetTimer, TimerEpoch};
@@ -60,14 +61,19 @@ mod drain;
 pub mod internal;
 mod local;
 mod pacing;
+mod parcels;
+mod parking;
 mod table;
 #[cfg(test)]
 mod tests;
+mod transfer;
 
 use internal::{ActivationsOut, InternalEvent, InternalInput};
 use local::LocalKinds;
 use pacing::Pacing;
+use parcels::Parcels;
 use table::{Slot, SlotState, SlotTable};
+use transfer::Transfers;
 
 /// Timeouts and limits of one node's activations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -210,6 +216,12 @@ pub struct Activations {
     pacing: Pacing,
     /// A grace period has replaced the drain timeouts.
     has_grace_period: bool,
+    /// Also set if a shutdown was halted, whose phase stays.
+    is_halted: bool,
+    parcels: Parcels,
+    /// The parcels of new activations, until the driver takes them.
+    resuming: BTreeMap<ActivationId, SealedParcel>,
+    transfers: Transfers,
     alarm: Alarm,
 }
 
@@ -235,6 +247,10 @@ impl Activations {
             drained_first: Vec::new(),
             pacing: Pacing::default(),
             has_grace_period: false,
+            is_halted: false,
+            parcels: Parcels::default(),
+            resuming: BTreeMap::new(),
+            transfers: Transfers::default(),
             alarm: Alarm::new(),
         }
     }
@@ -250,8 +266,11 @@ impl Activations {
         for event in internal.drain_events() {
             match event {
                 InternalEvent::Public(event) => out.event(event),
-                // No public input causes it.
-                InternalEvent::Discarded(_) => {}
+                // No public input causes them.
+                InternalEvent::Discarded(_)
+                | InternalEvent::Fetch { .. }
+                | InternalEvent::AnswerFetch(..)
+                | InternalEvent::ParcelDropped { .. } => {}
                 // A driver without them is only slower.
                 InternalEvent::Awaited { .. } | InternalEvent::Expedited(..) => {}
             }
@@ -271,6 +290,9 @@ impl Activations {
             InternalInput::PaceDrains(kind) => self.pacing.insert(kind),
             InternalInput::WindDown { grace, activations } => self.wind_down(now, grace, activations, out),
             InternalInput::DeactivateOnRequest(activation) => {
+                if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flushes) {
+                    self.unpark(activation, out);
+                }
                 self.limit_to_default_timeout(now, activation);
                 self.expedite(now, activation, out);
                 self.input(now, Input::Deactivate(activation, DeactivationReason::Stopped), out);
@@ -278,6 +300,9 @@ impl Activations {
                 self.settle(now, out);
             }
             InternalInput::Expedite(activation) => {
+                if self.contains(activation) {
+                    self.parcels.mark_awaited(activation);
+                }
                 self.expedite(now, activation, out);
                 self.settle(now, out);
             }
@@ -287,6 +312,24 @@ impl Activations {
                     self.settle(now, out);
                 }
                 self.discard(now, &kinds, out);
+            }
+            InternalInput::Parked(activation, end, parcel) => {
+                self.handover.clock.advance(now);
+                self.park(now, activation, end, parcel, out);
+                self.settle(now, out);
+            }
+            InternalInput::StartFetching => {
+                self.transfers.may_fetch = true;
+                self.settle(now, out);
+            }
+            InternalInput::FetchRequested { request, asker, released, batch_bytes } => {
+                self.fetch_requested(now, request, asker, released, batch_bytes, out);
+                self.settle(now, out);
+            }
+            InternalInput::Fetched(holder, reply) => {
+                self.handover.clock.advance(now);
+                self.fetched(now, holder, reply, out);
+                self.settle(now, out);
             }
         }
     }
@@ -332,6 +375,7 @@ impl Activations {
             Input::TimerFired(epoch) => {
                 if self.alarm.fired(epoch) {
                     self.wake(now, out);
+                    self.wake_parcels(now, out);
                 }
             }
         }
@@ -344,9 +388,9 @@ impl Activations {
         }
     }
 
-    /// Completes a shutdown, begins the confirmations and drains that are due, and sets the timer.
+    /// Completes a shutdown, begins the confirmations, drains and fetches that are due, and sets the timer.
     fn settle(&mut self, now: Timestamp, out: &mut ActivationsOut) {
-        if self.local.is_drain_due(now, self.table.len()) {
+        if self.local.is_drain_due(now, self.table.len() - self.parked()) {
             self.local.end_postponement();
             self.drain_for_shutdown(now, out);
         }
@@ -376,6 +420,8 @@ impl Activations {
         for activation in self.pacing.poll(now) {
             self.begin_drain(now, activation, out);
         }
+        self.send_due_fetches(now, out);
+        self.answer_due_polls(now, out);
 
         let deadline = self.next_deadline();
         if let Some(timer) = self.alarm.wake_at(now, deadline) {
@@ -396,7 +442,7 @@ impl Activations {
         self.table.of_activation(activation).is_some()
     }
 
-    /// How many identities have a slot: activating, active or draining.
+    /// How many identities have a slot: activating, active, draining, or with the memory of a grain that moves.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
@@ -451,6 +497,7 @@ impl Activations {
         }
         let before = core::mem::replace(&mut self.rendezvous, rendezvous);
         self.handover.topology_changed(now, &self.rendezvous);
+        self.reroute_parcels(now, out);
         match self.phase {
             DirectoryPhase::Idle => self.phase = DirectoryPhase::Serving,
             DirectoryPhase::Serving => {}
@@ -473,10 +520,15 @@ impl Activations {
         }
     }
 
-    /// Retries requests that were waiting for other members.
-    fn release(&mut self, held: Vec<HeldRequest>, out: &mut ActivationsOut) {
-        for HeldRequest { request, identity, readiness } in held {
-            self.request(request, identity, readiness, out);
+    /// Retries what was waiting for other members.
+    fn release(&mut self, held: Vec<Held>, out: &mut ActivationsOut) {
+        for held in held {
+            match held {
+                Held::Request(HeldRequest { request, identity, readiness }) => {
+                    self.request(request, identity, readiness, out)
+                }
+                Held::Parcel(activation) => self.resume(activation, out),
+            }
         }
     }
 
@@ -516,11 +568,14 @@ impl Activations {
             return Err(not_owned(&self.rendezvous, &identity.kind, hash));
         }
         let Some(slot) = self.table.of_identity(&identity) else {
-            return self.activate_or_hold(hash, HeldRequest { request, identity, readiness }, out);
+            return self.activate_or_hold(hash, None, HeldRequest { request, identity, readiness }, out);
         };
 
         match slot.state {
             SlotState::Active => Ok(Some(slot.location(self.me))),
+            SlotState::Parked { .. } => {
+                self.activate_or_hold(hash, Some(slot.activation), HeldRequest { request, identity, readiness }, out)
+            }
             // An early request must not overtake waiting ones.
             SlotState::Activating
                 if readiness == Readiness::Activating && !self.waiters.contains_key(&slot.activation) =>
@@ -541,10 +596,11 @@ impl Activations {
         }
     }
 
-    /// Handles a request for an identity that has no slot. Returns the same as [`locate`](Self::locate).
+    /// Handles a request for an identity that has no grain. Returns the same as [`locate`](Self::locate).
     fn activate_or_hold(
         &mut self,
         hash: u64,
+        parked: Option<ActivationId>,
         request: HeldRequest,
         out: &mut ActivationsOut,
     ) -> Result<Option<Location>, Unresolved> {
@@ -557,11 +613,12 @@ impl Activations {
             let is_held = self.handover.hold(hash, request, self.config.max_waiters);
             return if is_held { Ok(None) } else { Err(Unresolved::Overloaded) };
         }
-        if self.table.len() >= self.config.max_activations {
-            return Err(Unresolved::Overloaded);
-        }
 
-        let location = self.spawn(hash, request.identity, out);
+        let location = match parked.and_then(|parked| self.start_from_parcel(parked, out)) {
+            Some(location) => location,
+            None if self.table.len() >= self.config.max_activations => return Err(Unresolved::Overloaded),
+            None => self.spawn(hash, request.identity, out),
+        };
         match request.readiness {
             Readiness::Activating => Ok(Some(location)),
             Readiness::Active => {
@@ -580,12 +637,17 @@ impl Activations {
         if self.local.contains(kind) { self.handover.clock.has_started() } else { self.handover.may_start(kind, hash) }
     }
 
-    fn spawn(&mut self, hash: u64, identity: Arc<ClusterIdentity>, out: &mut ActivationsOut) -> Location {
+    const fn next_id(&mut self) -> ActivationId {
         let activation = ActivationId::new(self.next);
         self.next = self.next.saturating_add(1);
+        activation
+    }
 
+    fn spawn(&mut self, hash: u64, identity: Arc<ClusterIdentity>, out: &mut ActivationsOut) -> Location {
+        let activation = self.next_id();
         self.local.slot_added(&identity.kind);
-        let slot = self.table.insert(hash, activation, Arc::clone(&identity), self.handover.clock.take());
+        let epoch = self.handover.clock.take();
+        let slot = self.table.insert(hash, activation, Arc::clone(&identity), epoch, SlotState::Activating);
         let location = slot.location(self.me);
         out.effect(Effect::Spawn(location, identity));
         location
@@ -621,10 +683,26 @@ impl Activations {
         end: Result<DeactivationReason, Unresolved>,
         out: &mut ActivationsOut,
     ) {
-        let Some(slot) = self.table.remove(activation) else { return };
-        let location = slot.location(self.me);
-        let has_started = slot.has_started();
-        let Slot { identity, state, .. } = slot;
+        let reason = end.as_ref().ok().copied();
+        let Some(slot) = self.end_activation(now, activation, end, out) else { return };
+        self.parcels.remove(activation);
+        // Only an activation that has started can be in a cache.
+        if let Some(reason) = reason.filter(|_| slot.has_started()) {
+            out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason));
+        }
+        self.retry_waiters(&slot, out);
+    }
+
+    /// Takes the slot of a stopped grain out of the table, and reports its end on this node.
+    fn end_activation(
+        &mut self,
+        now: Timestamp,
+        activation: ActivationId,
+        end: Result<DeactivationReason, Unresolved>,
+        out: &mut ActivationsOut,
+    ) -> Option<Slot> {
+        let slot = self.table.remove(activation)?;
+        let identity = Arc::clone(&slot.identity);
         self.local.slot_removed(&identity.kind);
         let timeout = self.drain_timeout_of(&identity.kind);
         if let Some(queue) = self.pacing.of_kind(&identity.kind) {
@@ -632,32 +710,34 @@ impl Activations {
         }
 
         match end {
-            Ok(reason) if has_started => {
-                // Only an activation that has started can be in a cache.
-                out.effect(Effect::Announce(location, Arc::clone(&identity), reason));
-                out.event(Event::Terminated(location, Arc::clone(&identity), reason).into());
+            Ok(reason) if slot.has_started() => {
+                out.event(Event::Terminated(slot.location(self.me), identity, reason).into())
             }
             end => {
                 let refusal = match end {
                     Ok(reason) => stopped_before_active(reason),
                     Err(refusal) => refusal,
                 };
-                if state == SlotState::Activating {
+                if slot.state == SlotState::Activating {
                     let waiters = self.waiters.remove(&activation).unwrap_or_default();
                     answer(waiters, &Err(refusal.clone()), out);
                 }
-                out.event(Event::NotStarted(activation, Arc::clone(&identity), refusal).into());
+                out.event(Event::NotStarted(activation, identity, refusal).into());
             }
         }
+        Some(slot)
+    }
 
-        for request in self.waiters.remove(&activation).unwrap_or_default() {
-            self.request(request, Arc::clone(&identity), Readiness::Active, out);
+    fn retry_waiters(&mut self, ended: &Slot, out: &mut ActivationsOut) {
+        for request in self.waiters.remove(&ended.activation).unwrap_or_default() {
+            self.request(request, Arc::clone(&ended.identity), Readiness::Active, out);
         }
     }
 
     /// Panics if the state is inconsistent; for tests. Debug builds also check the affected slot after each input.
     pub fn check_invariants(&self) {
         self.table.check_counts();
+        assert_eq!(self.table.activations_where(Slot::is_parked), self.parcels.activations());
         for slot in self.table.iter() {
             self.check(slot);
         }
@@ -675,6 +755,7 @@ impl Activations {
             SlotState::Draining { .. } => {
                 assert!(may_run || waiters == 0, "requests wait for an activation that cannot start")
             }
+            SlotState::Parked { .. } => assert!(waiters == 0 && !self.is_halted),
         }
         assert!(slot.activation.get() < self.next.get(), "an activation id that was never assigned");
     }

@@ -54,6 +54,18 @@ pub struct Confirmation {
     pub clock: ActivationEpoch,
 }
 
+/// What waits until no other member runs an identity.
+#[derive(Debug)]
+pub(super) enum Held {
+    Request(HeldRequest),
+    /// A parked slot, which starts without a caller.
+    Parcel(ActivationId),
+}
+
+/// Changes with the topology, and whenever an activation becomes listed. A topology's hash could recur.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ListingVersion(u64);
+
 /// A request for an identity that another member may still run.
 #[derive(Debug)]
 pub(super) struct HeldRequest {
@@ -83,10 +95,11 @@ pub(super) struct Handover {
     hash: TopologyHash,
     changed_at: Timestamp,
     peers: BTreeMap<MemberId, HandoverPeer>,
+    listing_version: ListingVersion,
     /// Activations that stopped while confirmations were pending. A delayed confirmation may still list them.
     ended: BTreeSet<(MemberId, ActivationId)>,
     /// Keyed by the stable hash of the identity.
-    held: BTreeMap<u64, Vec<HeldRequest>>,
+    held: BTreeMap<u64, Vec<Held>>,
     /// The keys of `held` when `ask_at` was last set by [`poll`](Self::poll).
     held_earlier: Vec<u64>,
     /// When to resend confirmation requests.
@@ -133,6 +146,7 @@ impl Handover {
             hash: Topology::default().handover_hash(),
             changed_at: Timestamp::ZERO,
             peers: BTreeMap::new(),
+            listing_version: ListingVersion::default(),
             ended: BTreeSet::new(),
             held: BTreeMap::new(),
             held_earlier: Vec::new(),
@@ -144,6 +158,7 @@ impl Handover {
     pub(super) fn topology_changed(&mut self, now: Timestamp, rendezvous: &Arc<Rendezvous>) {
         let topology = rendezvous.topology();
         self.changed_at = now;
+        self.listing_version.0 += 1;
         self.ask_at = Some(now);
         self.ended.clear();
         self.rendezvous = Arc::clone(rendezvous);
@@ -162,6 +177,7 @@ impl Handover {
     pub(super) fn restart(&mut self, now: Timestamp, version: TopologyVersion) {
         self.serves = false;
         self.first_version = version;
+        self.listing_version.0 += 1;
         self.ask_at = Some(now);
         for peer in self.peers.values_mut() {
             peer.confirmed = None;
@@ -171,7 +187,7 @@ impl Handover {
 
     /// Accepts a confirmation if it is no older than the previous one, matches this node's topology and is still
     /// awaited. Returns the requests to retry.
-    pub(super) fn confirmed(&mut self, from: MemberId, confirmation: &Confirmation) -> Vec<HeldRequest> {
+    pub(super) fn confirmed(&mut self, from: MemberId, confirmation: &Confirmation) -> Vec<Held> {
         self.clock.follow(confirmation.clock);
         let is_awaited = confirmation.topology == self.hash && self.ask_at.is_some();
         let Some(peer) = self.peers.get_mut(&from) else { return Vec::new() };
@@ -182,7 +198,11 @@ impl Handover {
         peer.confirmed = Some(self.hash);
         peer.clock = confirmation.clock;
         let runs = |(_, activation): &&(u64, ActivationId)| !self.ended.contains(&(from, *activation));
-        peer.running = confirmation.running.iter().filter(runs).copied().collect();
+        let running: BTreeMap<_, _> = confirmation.running.iter().filter(runs).copied().collect();
+        if running.iter().any(|(identity, activation)| peer.running.get(identity) != Some(activation)) {
+            self.listing_version.0 += 1;
+        }
+        peer.running = running;
         self.update_serving();
         self.take_held()
     }
@@ -206,7 +226,7 @@ impl Handover {
     }
 
     /// Records that an activation on another member has stopped. Returns the requests that waited for it.
-    pub(super) fn ended(&mut self, on: MemberId, identity: u64, activation: ActivationId) -> Vec<HeldRequest> {
+    pub(super) fn ended(&mut self, on: MemberId, identity: u64, activation: ActivationId) -> Vec<Held> {
         if self.ask_at.is_some() {
             self.ended.insert((on, activation));
         }
@@ -225,9 +245,26 @@ impl Handover {
         let held = self.held.entry(identity).or_default();
         let has_room = held.len() < limit;
         if has_room {
-            held.push(request);
+            held.push(Held::Request(request));
         }
         has_room
+    }
+
+    pub(super) fn hold_parcel(&mut self, identity: u64, activation: ActivationId) {
+        self.held.entry(identity).or_default().push(Held::Parcel(activation));
+    }
+
+    pub(super) const fn listing_version(&self) -> ListingVersion {
+        self.listing_version
+    }
+
+    /// Whether a member has listed an activation whose end is not known yet.
+    pub(super) fn has_listing(&self, member: MemberId) -> bool {
+        self.peers.get(&member).is_some_and(|peer| !peer.running.is_empty())
+    }
+
+    pub(super) fn is_listed(&self, member: MemberId, identity: u64, activation: ActivationId) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.running.get(&identity) == Some(&activation))
     }
 
     pub(super) fn is_held(&self, identity: u64) -> bool {
@@ -241,7 +278,7 @@ impl Handover {
 
     pub(super) fn withdraw(&mut self, request: RequestId, identity: u64) {
         if let Some(held) = self.held.get_mut(&identity) {
-            held.retain(|held| held.request != request);
+            held.retain(|held| !matches!(held, Held::Request(held) if held.request == request));
             if held.is_empty() {
                 self.held.remove(&identity);
             }
@@ -253,7 +290,7 @@ impl Handover {
         self.held.len()
     }
 
-    pub(super) fn take_held(&mut self) -> Vec<HeldRequest> {
+    pub(super) fn take_held(&mut self) -> Vec<Held> {
         core::mem::take(&mut self.held).into_values().flatten().collect()
     }
 

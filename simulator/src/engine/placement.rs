@@ -302,6 +302,8 @@ impl Simulation {
                 InternalEvent::Public(Event::Drained(_)) => self.push(self.now, SimulationEvent::Drained(id)),
                 // The simulated drains do not queue.
                 InternalEvent::Public(_) | InternalEvent::Awaited { .. } | InternalEvent::Expedited(..) => {}
+                // The simulated grains leave no parcels.
+                InternalEvent::Fetch { .. } | InternalEvent::AnswerFetch(..) | InternalEvent::ParcelDropped { .. } => {}
             }
         }
         for effect in out.drain_effects() {

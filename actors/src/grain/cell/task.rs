@@ -54,10 +54,19 @@ impl Cell {
                     let progress = task.cell.lock().on_deactivate;
                     task.cell.context.report_unfinished_hook(progress, reason);
                 }
+                task.cell.pack_parcel();
                 Box::pin(task.cell.await_publications()).await;
             }
             drop(task);
         });
+    }
+
+    /// The handle of a struct grain wraps this cell, and has the state.
+    fn pack_parcel(&self) {
+        let was_active = self.lock().activated;
+        if was_active && let Some(handle) = self.context.cluster.instance().activation_handle(self.context.activation) {
+            handle.pack();
+        }
     }
 
     async fn main_loop(&self, start: TaskStart) -> TaskExit {
@@ -92,7 +101,9 @@ impl Cell {
     }
 
     async fn activate(&self) -> Result<Box<dyn AnyGrain>, Unresolved> {
-        let refusal = match self.make_grain().await {
+        let made = self.make_grain().await;
+        let has_timed_out = matches!(made, Err(Interruption::TimedOut(_)));
+        let refusal = match made {
             Ok(Ok(grain)) => {
                 self.lock().activated = true;
                 self.context.activated();
@@ -102,6 +113,9 @@ impl Cell {
             Ok(Err(error)) => Unresolved::ActivationFailed(error.to_string()),
             Err(interruption) => Unresolved::ActivationFailed(format!("the activation {interruption}")),
         };
+        if matches!(refusal, Unresolved::ActivationFailed(_)) && !has_timed_out {
+            self.context.drop_arrived_memory(&refusal);
+        }
         let failure = Failure::Unresolved(refusal.clone());
         self.fail_queue(&failure);
         if let Some(driver) = self.context.known_driver() {
@@ -139,6 +153,7 @@ impl Cell {
         if let progress @ HookProgress::Due = &mut self.lock().on_deactivate {
             *progress = HookProgress::Running;
         }
+        self.context.allow_hand_over();
         let mut running = self.running();
         let ended = self.run("on_deactivate", None, &mut running, || grain.deactivate(reason, &self.context)).await;
         self.lock().on_deactivate = HookProgress::NotDue;
@@ -204,7 +219,7 @@ impl Drop for CellTask {
         self.start = None;
         cell.close().waker = None;
         observer::activation_ended(&cell.context.identity, &ended);
-        cell.context.cluster.ended(ended);
+        cell.context.ended(ended);
         serve_backlog(cell.context.cluster.instance(), &cell.context.identity);
     }
 }

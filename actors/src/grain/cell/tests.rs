@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill_core::RequestId;
+use gristmill_core::placement::moves::SealedParcel;
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
 use gristmill_transport::watch;
@@ -90,6 +91,10 @@ impl Drop for Script {
 struct Reports(mpsc::UnboundedSender<Ended>, Arc<AtomicBool>);
 
 impl Activator for Reports {
+    fn parked(&self, node: &Arc<Node>, ended: Ended, _: &ClusterIdentity, _: SealedParcel) {
+        self.ended(node, ended);
+    }
+
     fn activated(&self, _: &Arc<Node>, _: ActivationId) {}
 
     fn ended(&self, _: &Arc<Node>, ended: Ended) {

@@ -18,6 +18,7 @@ use crate::system::admin::request::AdminRequest;
 use crate::system::placement::Directory;
 use crate::system::placement::protocol::DrainRequest;
 use crate::system::placement::shutdown_status::{STATUS_QUERY, answer_shutdown_status};
+use crate::system::placement::transfer::FetchRequest;
 
 /// The longest time for which an expiry entry may outlive its activation.
 const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(60);
@@ -71,6 +72,7 @@ impl Actor for PlacementActor {
             PlacementMessage::EndedElsewhere(member, ended, clock) => {
                 directory.ended_elsewhere(node, member, &ended, clock);
             }
+            PlacementMessage::Fetched(holder, reply) => directory.step(node, InternalInput::Fetched(holder, reply)),
             PlacementMessage::Deactivate(activation, reason) => {
                 directory.step(node, Input::Deactivate(activation, reason));
             }
@@ -151,6 +153,11 @@ fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
         match request.decode::<DrainRequest>().map(|request| ActivationId::try_from(request.activation)) {
             Ok(Ok(query)) if !request.is_client && query.get() == STATUS_QUERY => answer_shutdown_status(node, request),
             Ok(Ok(activation)) if !request.is_client => directory.expedite_for(node, request, activation),
+            Ok(_) | Err(_) => refuse_unknown(node, request),
+        }
+    } else if request.is::<FetchRequest>() {
+        match request.decode().map(FetchRequest::read) {
+            Ok(Some(released)) if !request.is_client => directory.offer_to(node, request, released),
             Ok(_) | Err(_) => refuse_unknown(node, request),
         }
     } else if request.is::<AdminRequest>() {

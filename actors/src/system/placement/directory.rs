@@ -11,6 +11,7 @@ use std::time::Duration;
 use fnv::FnvHashMap;
 use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
+use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::{KindName, Member, Outbox, RequestId};
@@ -24,6 +25,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::announcer::{Announcement, MAX_ANNOUNCEMENTS, announce};
 use super::protocol::{Deactivation, DrainRequest, DrainResponse};
+use super::transfer::{answer_fetch, batch_bytes, fetch};
 use crate::call::outcome::Outcome;
 use crate::call::reserved::{BULK_HANDOVER, STORED_TOPIC_KIND, TOPIC_KIND, is_reserved};
 use crate::call::{ActivationHandle, Ended};
@@ -63,7 +65,7 @@ struct DirectoryState {
     kinds: FnvHashMap<KindName, Kind>,
     /// Local requests for an activation.
     locals: FnvHashMap<RequestId, LocalRequest>,
-    /// Peer requests for an activation or a confirmation.
+    /// Peer requests for an activation, a confirmation or parcels.
     peers: FnvHashMap<RequestId, PeerRequest>,
     asked: ConfirmationRequests,
     drain_requests: Arc<Semaphore>,
@@ -87,6 +89,8 @@ struct LocalRequest {
 /// An action to perform after the lock is released.
 enum DeferredAction {
     Begin(Arc<dyn ActivationHandle>),
+    /// Like `Begin`, for a grain with a parcel, which no message may come to start.
+    Resume(Arc<dyn ActivationHandle>),
     Drain(ActivationId, DeactivationReason),
     Stop(ActivationId),
     /// Like `Stop`, but the next activation may not wait for this one.
@@ -97,6 +101,7 @@ enum DeferredAction {
     Forget(ActivationId, Arc<ClusterIdentity>),
     /// This many activations were discarded.
     ReportDiscarded(usize),
+    AnswerFetch(Box<(PeerRequest, FetchReply)>),
 }
 
 impl Directory {
@@ -173,6 +178,21 @@ impl Directory {
         });
     }
 
+    pub(crate) fn start_fetching(&self, node: &Arc<Node>) {
+        self.step(node, InternalInput::StartFetching);
+    }
+
+    /// Answers a member's fetch once there are parcels for it.
+    pub(super) fn offer_to(&self, node: &Arc<Node>, peer: PeerRequest, released: Vec<ActivationId>) {
+        let request = node.request_id();
+        let input =
+            InternalInput::FetchRequested { request, asker: peer.from, released, batch_bytes: batch_bytes(node) };
+        self.with(node, |inner| {
+            inner.peers.insert(request, peer);
+            inner.step(node, input)
+        });
+    }
+
     pub(super) fn ended_elsewhere(
         &self,
         node: &Arc<Node>,
@@ -208,7 +228,7 @@ impl Directory {
         let mut discarded = 0;
         for action in actions {
             match action {
-                DeferredAction::Begin(handle) => handle.begin(),
+                DeferredAction::Begin(handle) | DeferredAction::Resume(handle) => handle.begin(),
                 DeferredAction::Drain(activation, reason) => {
                     if reason == DeactivationReason::Discarded
                         && let Some(handle) = node.activation_handle(activation)
@@ -237,6 +257,10 @@ impl Directory {
                     }
                 }
                 DeferredAction::ReportDiscarded(activations) => discarded = activations,
+                DeferredAction::AnswerFetch(fetch) => {
+                    let (asker, reply) = *fetch;
+                    answer_fetch(node, asker, reply);
+                }
             }
         }
 
@@ -246,6 +270,30 @@ impl Directory {
         if discarded > 0 {
             node.telemetry.event(ClusterEvent::ActivationsDiscarded { activations: discarded });
         }
+    }
+
+    /// Passes on the end of an activation. Returns `false` if a shutdown has abandoned it before.
+    fn end(&self, node: &Arc<Node>, activation: ActivationId, input: InternalInput) -> bool {
+        node.activations.remove(&activation);
+        let mut drains = Vec::new();
+        let mut had_slot = false;
+        self.with(node, |inner| {
+            had_slot = inner.activations.contains(activation);
+            let mut actions = inner.step(node, input);
+            actions.retain(|action| {
+                let DeferredAction::Drain(activation, reason) = action else { return true };
+                drains.push((*activation, *reason));
+                false
+            });
+            actions
+        });
+        // On a runtime that has shut down, a drained grain ends at once. Without a task, a long queue of drains would
+        // then overflow the stack.
+        if !drains.is_empty() {
+            let owner = Arc::clone(node);
+            spawn_boxed_on(&node.runtime, async move { drain_in_batches(&owner, drains) });
+        }
+        had_slot
     }
 
     /// Drains all grains. `reply` receives the number that had to be stopped forcibly.
@@ -318,30 +366,29 @@ impl Activator for Directory {
             Ended::NotActivated(activation, refusal) => (activation, Input::ActivationFailed(activation, refusal)),
             Ended::Deactivated(activation, reason) => (activation, Input::Ended(activation, reason)),
         };
-        node.activations.remove(&activation);
-        let mut drains = Vec::new();
-        self.with(node, |inner| {
-            let mut actions = inner.step(node, input);
-            actions.retain(|action| {
-                let DeferredAction::Drain(activation, reason) = action else { return true };
-                drains.push((*activation, *reason));
-                false
-            });
-            actions
-        });
-        // On a runtime that has shut down, a drained grain ends at once. Without a task, a long queue of drains would
-        // then overflow the stack.
-        if !drains.is_empty() {
-            let owner = Arc::clone(node);
-            spawn_boxed_on(&node.runtime, async move { drain_in_batches(&owner, drains) });
+        self.end(node, activation, input.into());
+    }
+
+    fn parked(&self, node: &Arc<Node>, ended: Ended, identity: &ClusterIdentity, parcel: SealedParcel) {
+        let (activation, end) = match ended {
+            Ended::NotActivated(activation, refusal) => (activation, Err(refusal)),
+            Ended::Deactivated(activation, reason) => (activation, Ok(reason)),
+        };
+        node.pids.remove(identity.stable_hash(), activation);
+        let has_flushes = parcel.has_flushes;
+        if !self.end(node, activation, InternalInput::Parked(activation, end, parcel)) {
+            let cause =
+                if node.is_draining.load(Ordering::SeqCst) { DropCause::GracePeriod } else { DropCause::Halted };
+            node.telemetry.lost_parcel(identity, has_flushes, &cause);
         }
     }
 
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
-        self.with(node, |inner| match inner.activations.of_identity(identity) {
-            Some(activation) => inner.step(node, InternalInput::DeactivateOnRequest(activation)),
-            None => Vec::new(),
-        });
+        let Some(activation) = self.find(identity) else { return };
+        if let Some(handle) = node.activation_handle(activation) {
+            handle.cancel_move();
+        }
+        self.step(node, InternalInput::DeactivateOnRequest(activation));
     }
 
     fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>) {
@@ -372,6 +419,7 @@ impl DirectoryState {
         let mut out = std::mem::take(&mut self.out);
         self.activations.handle_internal(node.clock.now(), input.into(), &mut out);
         node.telemetry.metrics.held_identities.set(self.activations.held() as u64);
+        node.telemetry.metrics.parked_states.set(self.activations.parked() as u64);
 
         let mut actions = Vec::new();
         for effect in out.drain_effects() {
@@ -387,6 +435,15 @@ impl DirectoryState {
                     self.request_drain(node, member, hash, activation)
                 }
                 InternalEvent::Expedited(activation, reason) => actions.push(DeferredAction::Drain(activation, reason)),
+                InternalEvent::Fetch { holder, released } => spawn_fetch(node, holder, released),
+                InternalEvent::AnswerFetch(request, reply) => {
+                    if let Some(asker) = self.peers.remove(&request) {
+                        actions.push(DeferredAction::AnswerFetch(Box::new((asker, reply))));
+                    }
+                }
+                InternalEvent::ParcelDropped { identity, has_flushes, cause } => {
+                    node.telemetry.lost_parcel(&identity, has_flushes, &cause);
+                }
             }
         }
         self.out = out;
@@ -496,15 +553,24 @@ impl DirectoryState {
         });
     }
 
-    fn spawn(&self, node: &Arc<Node>, location: Location, identity: Arc<ClusterIdentity>) -> DeferredAction {
+    fn spawn(&mut self, node: &Arc<Node>, location: Location, identity: Arc<ClusterIdentity>) -> DeferredAction {
         let Location { activation, epoch, .. } = location;
-        let cluster = ClusterContext::new(Arc::clone(node));
-        match self.open(node, GrainContext::new(identity, activation, epoch, cluster)) {
+        let moved = self.activations.take_parcel(activation).map(|parcel| (Arc::clone(&identity), parcel));
+        let context = GrainContext::new(identity, activation, epoch, ClusterContext::new(Arc::clone(node)));
+        if let Some((_, parcel)) = &moved {
+            context.start_from(parcel);
+        }
+        match self.open(node, context) {
             Ok(handle) => {
                 node.activations.insert(activation, Arc::clone(&handle));
-                DeferredAction::Begin(handle)
+                if moved.is_some() { DeferredAction::Resume(handle) } else { DeferredAction::Begin(handle) }
             }
-            Err(failure) => DeferredAction::End(Ended::NotActivated(activation, failure)),
+            Err(failure) => {
+                if let Some((identity, parcel)) = moved {
+                    node.telemetry.lost_parcel(&identity, parcel.has_flushes, &failure);
+                }
+                DeferredAction::End(Ended::NotActivated(activation, failure))
+            }
         }
     }
 
@@ -522,7 +588,7 @@ impl DirectoryState {
     }
 
     fn publish(&mut self, node: &Node, event: Event) {
-        node.telemetry.metrics.activations.set(self.activations.len() as u64);
+        node.telemetry.metrics.activations.set((self.activations.len() - self.activations.parked()) as u64);
         match event {
             Event::Started(Location { member, activation, epoch }, identity) => {
                 node.telemetry.event(ClusterEvent::ActivationStarted { identity, member, activation, epoch });
@@ -537,7 +603,7 @@ impl DirectoryState {
                     } else {
                         warn_throttled!(node, %identity, %reason, "a grain did not activate");
                     }
-                } else {
+                } else if !self.activations.contains(activation) {
                     logging::debug!(%identity, %reason, "a grain was handed over before it was active");
                     self.announce_handover(node, activation, identity);
                 }
@@ -615,6 +681,14 @@ async fn yield_to_queued_tasks() {
         Poll::Pending
     })
     .await;
+}
+
+fn spawn_fetch(node: &Arc<Node>, holder: MemberId, released: Vec<ActivationId>) {
+    let node = Arc::clone(node);
+    spawn_boxed_on(&node.runtime.clone(), async move {
+        let reply = fetch(&node, find_member(&node, holder), released).await;
+        send_to_actor(&node, PlacementMessage::Fetched(holder, reply));
+    });
 }
 
 /// Also finds a member that is leaving.

@@ -63,6 +63,7 @@ async fn a_joining_member_comes_up_with_its_kinds() {
                 "gristmill/topic",
                 "gristmill/watcher",
                 "gristmill:10",
+                "gristmill:11",
                 "gristmill:8",
                 "gristmill:9",
                 "special",
@@ -72,7 +73,16 @@ async fn a_joining_member_comes_up_with_its_kinds() {
         );
         assert_eq!(
             kinds(cluster.member(0).id()),
-            ["gristmill/topic", "gristmill/watcher", "gristmill:10", "gristmill:8", "gristmill:9", "test", "topic"]
+            [
+                "gristmill/topic",
+                "gristmill/watcher",
+                "gristmill:10",
+                "gristmill:11",
+                "gristmill:8",
+                "gristmill:9",
+                "test",
+                "topic"
+            ]
         );
         let said: Said = node.context().request(("special", "a"), Say::new("")).await.unwrap();
         assert_eq!(said.member, id.to_string());

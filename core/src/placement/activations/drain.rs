@@ -14,6 +14,7 @@ use super::pacing::DrainQueue;
 use super::table::{Slot, SlotState};
 use super::{Activations, DirectoryPhase, Effect, answer, not_owned};
 use crate::member::KindName;
+use crate::placement::moves::DropCause;
 use crate::placement::{DeactivationReason, Unresolved};
 use crate::time::Timestamp;
 
@@ -53,6 +54,9 @@ impl Activations {
 
     pub(super) fn discard(&mut self, now: Timestamp, kinds: &[KindName], out: &mut ActivationsOut) {
         let is_selected = |slot: &Slot| kinds.iter().any(|kind| kind.as_str() == slot.identity.kind);
+        for activation in self.table.activations_where(|slot| slot.is_parked() && is_selected(slot)) {
+            self.drop_parcel(activation, DropCause::Outdated, out);
+        }
         let activations = self.table.activations_where(is_selected);
 
         for activation in &activations {
@@ -143,10 +147,12 @@ impl Activations {
         }
     }
 
-    /// Marks an activation as draining; returns false if it already was. Fails the waiting requests if this node may
-    /// not start the next activation.
+    /// Marks an activation as draining; returns false if it already was, or is parked. Fails the waiting requests if
+    /// this node may not start the next activation.
     fn retire(&mut self, activation: ActivationId, reason: DeactivationReason, out: &mut ActivationsOut) -> bool {
-        let Some(slot) = self.table.of_activation_mut(activation) else { return false };
+        let Some(slot) = self.table.of_activation_mut(activation).filter(|slot| !slot.is_parked()) else {
+            return false;
+        };
         let earlier = slot.state.drain_reason();
         // A stale grain must not run `on_deactivate`, whatever began its drain.
         let kept = earlier.filter(|_| reason != DeactivationReason::Discarded);
@@ -167,6 +173,8 @@ impl Activations {
         if matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving) {
             self.phase = DirectoryPhase::Halted;
         }
+        self.is_halted = true;
+        self.drop_parcels(DropCause::Halted, out);
         self.pacing.halt();
         self.local.end_postponement();
         let held = self.handover.take_held();
@@ -234,9 +242,9 @@ impl Activations {
         {
             // Stop and abandon the remaining grains.
             self.local.end_postponement();
-            let left = self.table.activations();
-            *abandoned = left.len();
-            for activation in left {
+            *abandoned = self.table.len();
+            self.drop_parcels(DropCause::GracePeriod, out);
+            for activation in self.table.activations() {
                 out.effect(Effect::Stop(activation));
                 self.remove(now, activation, Ok(DeactivationReason::Unresponsive), out);
             }
@@ -248,16 +256,20 @@ impl Activations {
             let extended = self.queue_of(activation).and_then(|queue| queue.extended_deadline(activation));
             if let Some(extended) = extended.filter(|extended| now < *extended) {
                 self.draining.insert((extended, activation));
-            } else if self.table.of_activation(activation).is_some() {
+            } else if self.has_grain(activation) {
                 self.exempt_from_pacing(activation);
                 out.effect(Effect::Stop(activation));
             }
         }
     }
 
+    fn has_grain(&self, activation: ActivationId) -> bool {
+        self.table.of_activation(activation).is_some_and(|slot| !slot.is_parked())
+    }
+
     pub(super) fn next_deadline(&mut self) -> Option<Timestamp> {
         while let Some((_, activation)) = self.draining.first()
-            && self.table.of_activation(*activation).is_none()
+            && !self.has_grain(*activation)
         {
             self.draining.pop_first();
         }
@@ -267,6 +279,7 @@ impl Activations {
             DirectoryPhase::Idle | DirectoryPhase::Serving | DirectoryPhase::Halted | DirectoryPhase::Stopped => None,
         };
         let drain = self.draining.first().map(|(at, _)| *at);
-        [drain, shutdown, self.pacing.poll_at(), self.handover.ask_at()].into_iter().flatten().min()
+        let moves = [self.parcels.next_deadline(), self.transfers.next_deadline()];
+        [drain, shutdown, self.pacing.poll_at(), self.handover.ask_at()].into_iter().chain(moves).flatten().min()
     }
 }

@@ -1,17 +1,19 @@
 //! The complete inputs and events of [`Activations`](super::Activations), for the drivers of Gristmill.
 //!
-//! The public enums are exhaustive and cannot grow, so new variants are added here. [`Effect`] is complete as it is.
+//! The public enums are exhaustive and cannot grow, so new variants are added here. New effects are among the events.
 //! This module is not a stable API.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use gristmill_messages::{ActivationId, MemberId, TopologyVersion};
+use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion};
 
 use super::{Effect, Event, Input};
 use crate::member::KindName;
-use crate::outbox::Outbox;
-use crate::placement::DeactivationReason;
+use crate::outbox::{Outbox, RequestId};
+use crate::placement::moves::{DropCause, FetchReply, SealedParcel};
+use crate::placement::{DeactivationReason, Unresolved};
 
 /// The output of [`handle_internal`](super::Activations::handle_internal).
 pub type ActivationsOut = Outbox<Effect, InternalEvent>;
@@ -40,7 +42,7 @@ pub enum InternalInput {
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),
-    /// Another member has reported this activation as [awaited](InternalEvent::Awaited). Ignored unless it is draining.
+    /// Another member has reported this activation as [awaited](InternalEvent::Awaited). Ignored while it serves.
     Expedite(ActivationId),
     /// Drains activations as [`Discarded`](DeactivationReason::Discarded), also those that are draining for
     /// another reason.
@@ -51,6 +53,23 @@ pub enum InternalInput {
         /// with this version, or a later one.
         merge: Option<TopologyVersion>,
     },
+    /// Like [`Input::Ended`] or [`Input::ActivationFailed`], for an activation that leaves a parcel.
+    Parked(ActivationId, Result<DeactivationReason, Unresolved>, SealedParcel),
+    /// The node has started, and can activate grains. A start that fails before this takes no parcel with it.
+    StartFetching,
+    /// A member asks for its parcels. The answer is an [`InternalEvent::AnswerFetch`].
+    FetchRequested {
+        /// Identifies the answer.
+        request: RequestId,
+        /// The member.
+        asker: MemberId,
+        /// The parked slots of which it has a copy.
+        released: Vec<ActivationId>,
+        /// The size at which the answer is complete.
+        batch_bytes: usize,
+    },
+    /// The outcome of an [`InternalEvent::Fetch`]; `None` after a failure.
+    Fetched(MemberId, Option<FetchReply>),
 }
 
 /// Any event of the activation directory.
@@ -72,6 +91,24 @@ pub enum InternalEvent {
     },
     /// A request waits for this draining activation. If its [`Effect::Drain`] is still queued, it should run now.
     Expedited(ActivationId, DeactivationReason),
+    /// Ask a member for parcels, and report [`InternalInput::Fetched`] exactly once.
+    Fetch {
+        /// The member.
+        holder: MemberId,
+        /// Its slots of which this node has a copy now.
+        released: Vec<ActivationId>,
+    },
+    /// Answer a fetch if this node holds its lease, and refuse it otherwise.
+    AnswerFetch(RequestId, FetchReply),
+    /// A grain has lost its parcel, unless another member has a copy.
+    ParcelDropped {
+        /// The grain.
+        identity: Arc<ClusterIdentity>,
+        /// See [`SealedParcel::has_flushes`].
+        has_flushes: bool,
+        /// Why.
+        cause: DropCause,
+    },
 }
 
 impl From<Input> for InternalInput {

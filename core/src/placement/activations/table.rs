@@ -14,9 +14,10 @@ use crate::placement::{DeactivationReason, Location};
 ///
 /// | state | legal next states |
 /// | --- | --- |
-/// | `Activating` | `Active`, `Draining`, gone |
-/// | `Active` | `Draining`, gone |
-/// | `Draining` | gone; a new `Activating` takes the slot if requests are waiting |
+/// | `Activating` | `Active`, `Draining`, `Parked`, gone |
+/// | `Active` | `Draining`, `Parked`, gone |
+/// | `Draining` | `Parked`, or gone; a new `Activating` takes the slot if requests are waiting |
+/// | `Parked` | gone; on the owner, a new `Activating` takes the slot and its parcel |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SlotState {
     Activating,
@@ -27,13 +28,18 @@ pub(super) enum SlotState {
         /// The reason that the grain is told.
         reason: DeactivationReason,
     },
+    /// The slot has a parcel instead of a grain. It has no epoch unless the grain was active in it.
+    Parked {
+        /// The reason with which its end is announced.
+        reason: DeactivationReason,
+    },
 }
 
 impl SlotState {
     pub(super) const fn drain_reason(self) -> Option<DeactivationReason> {
         match self {
             Self::Draining { reason, .. } => Some(reason),
-            Self::Activating | Self::Active => None,
+            Self::Activating | Self::Active | Self::Parked { .. } => None,
         }
     }
 }
@@ -51,6 +57,10 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) const fn location(&self, member: MemberId) -> Location {
         Location { member, activation: self.activation, epoch: self.epoch }
+    }
+
+    pub(super) const fn is_parked(&self) -> bool {
+        matches!(self.state, SlotState::Parked { .. })
     }
 
     pub(super) const fn has_started(&self) -> bool {
@@ -147,11 +157,12 @@ impl SlotTable {
         activation: ActivationId,
         identity: Arc<ClusterIdentity>,
         epoch: ActivationEpoch,
+        state: SlotState,
     ) -> &Slot {
         let kind = self.kind(&identity.kind);
         let identity_hash = self.hash(&identity);
         self.identities.insert_unique(identity_hash, (identity_hash, activation), |(hash, _)| *hash);
-        let slot = Slot { hash, activation, identity, epoch, kind, state: SlotState::Activating };
+        let slot = Slot { hash, activation, identity, epoch, kind, state };
         self.slots.insert_unique(slot_hash(activation), slot, |slot| slot_hash(slot.activation)).into_mut()
     }
 

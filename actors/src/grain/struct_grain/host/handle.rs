@@ -214,6 +214,10 @@ impl ActivationHandle for StructHandle {
         is_preempted
     }
 
+    fn cancel_move(&self) {
+        self.cell.cancel_move();
+    }
+
     fn discard(&self) {
         self.activation.driver.discard();
         self.cell.discard();

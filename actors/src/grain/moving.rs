@@ -1,0 +1,238 @@
+//! An activation's part in a [move](gristmill_core::placement::moves): the parcel that it starts from, and the one that
+//! it leaves.
+#![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "most parts of a parcel belong to struct grains"))]
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gristmill_core::placement::moves::{MARKER, SealedParcel};
+use prost::Message;
+
+use super::{DeactivationReason, GrainContext};
+use crate::call::parcel::Parcel;
+use crate::runtime::sync::lock;
+use crate::telemetry::warn_throttled;
+
+const MAX_PARCEL_LEN: usize = 1 << 20;
+
+/// How an activation ends.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    #[default]
+    Undecided,
+    Moving,
+    /// The grain is meant to start from its default, even if it also gets another owner.
+    Ending,
+}
+
+/// Exists only while an activation starts from a parcel, or once it has packed one.
+#[derive(Debug, Default)]
+pub(super) struct Parcels {
+    arrived: Option<Arrived>,
+    packed: Parcel,
+}
+
+#[derive(Debug)]
+struct Arrived {
+    parcel: Arc<Parcel>,
+    failed_starts: u32,
+    is_opened: bool,
+    is_message_read: bool,
+}
+
+impl GrainContext {
+    /// In [`on_deactivate`](super::Grain::on_deactivate), leaves a message for the next activation, which reads it with
+    /// [`handed_over`](Self::handed_over). That activation starts without a caller. It needs no storage backend.
+    ///
+    /// This does nothing unless the grain moves because a member joins, leaves or is drained. A message above 1 MiB is
+    /// dropped, which is logged and counted in `lost_moved_states`. A struct grain uses `#[grain(memory, movable)]`
+    /// instead.
+    ///
+    /// ```
+    /// use gristmill::{Call, DeactivationReason, Grain, GrainContext, GrainError, Reply};
+    ///
+    /// struct Visits(u64);
+    ///
+    /// impl Grain for Visits {
+    ///     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+    ///         self.0 = context.handed_over().unwrap_or_default();
+    ///         Ok(())
+    ///     }
+    ///
+    ///     async fn receive(&mut self, _: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+    ///         self.0 += 1;
+    ///         Reply::empty()
+    ///     }
+    ///
+    ///     async fn on_deactivate(&mut self, _: DeactivationReason, context: &GrainContext) {
+    ///         context.hand_over(&self.0);
+    ///     }
+    /// }
+    /// ```
+    #[doc(alias("migrate", "movable", "handoff"))]
+    pub fn hand_over(&self, message: &impl Message) {
+        self.hand_over_encoded(&|| message.encode_to_vec());
+    }
+
+    /// In [`on_activate`](super::Grain::on_activate), returns what the previous activation has
+    /// [handed over](Self::hand_over). It is never the message of an earlier one.
+    ///
+    /// Returns `None` after any other end of that activation, such as idleness or a crash, and outside `on_activate`.
+    /// So it does for a message that cannot be decoded, which is logged and counted in `lost_moved_states`.
+    #[must_use]
+    pub fn handed_over<M: Message + Default>(&self) -> Option<M> {
+        match M::decode(self.read_handed_over()?) {
+            Ok(message) => Some(message),
+            Err(error) => {
+                self.drop_arrived_memory(&error);
+                None
+            }
+        }
+    }
+
+    fn hand_over_encoded(&self, encode: &dyn Fn() -> Vec<u8>) {
+        // An earlier message could be older than the grain's last turn.
+        if !lock(&self.background).has_begun_on_deactivate {
+            let identity = &self.identity;
+            warn_throttled!(self.cluster.instance(), %identity, "hand_over has no effect outside on_deactivate");
+        } else if self.is_moving() {
+            let message = encode().into();
+            self.pack(|parcel| parcel.handed_over = Some(message));
+        }
+    }
+
+    fn read_handed_over(&self) -> Option<Bytes> {
+        self.with_arrived(|arrived| {
+            arrived.is_message_read = true;
+            arrived.parcel.handed_over.clone()
+        })?
+    }
+
+    pub(crate) fn report_lost_move(&self, cause: &dyn Display) {
+        self.report_lost_parcel(false, cause);
+    }
+
+    fn report_lost_parcel(&self, has_flushes: bool, cause: &dyn Display) {
+        self.cluster.instance().telemetry.lost_parcel(&self.identity, has_flushes, cause);
+    }
+}
+
+/// The start.
+impl GrainContext {
+    pub(crate) fn start_from(&self, sealed: &SealedParcel) {
+        let parcel = match Parcel::decode(sealed.contents.clone()) {
+            Ok(parcel) => Arc::new(parcel),
+            Err(error) => return self.report_lost_parcel(sealed.has_flushes, &error),
+        };
+        let arrived = Arrived { parcel, failed_starts: sealed.failed_starts, is_opened: false, is_message_read: false };
+        lock(&self.background).parcels.get_or_insert_default().arrived = Some(arrived);
+    }
+
+    /// The parcel from which this activation starts, until it is active.
+    pub(crate) fn arrived_parcel(&self) -> Option<Arc<Parcel>> {
+        self.with_arrived(|arrived| {
+            arrived.is_opened = true;
+            Arc::clone(&arrived.parcel)
+        })
+    }
+
+    /// Records that the flushes are stored or reported as lost.
+    pub(crate) fn forget_arrived_flushes(&self) {
+        self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).flushes.clear());
+    }
+
+    /// Gives up the memory in the parcel, because no further start could use it.
+    pub(crate) fn drop_arrived_memory(&self, cause: &dyn Display) {
+        if self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).clear_memory()) == Some(true) {
+            self.report_lost_move(cause);
+        }
+    }
+
+    /// Forgets the parcel, which the first turn outdates. Another version of the program may have packed parts that
+    /// this one has not used.
+    pub(super) fn finish_arrival(&self) {
+        let parcels = lock(&self.background).parcels.take_if(|parcels| parcels.arrived.is_some());
+        let Some(Arrived { parcel, is_opened, is_message_read, .. }) = parcels.and_then(|it| it.arrived) else {
+            return;
+        };
+        if !is_opened && (parcel.memory.is_some() || parcel.has_flushes()) {
+            self.report_lost_parcel(parcel.has_flushes(), &"its kind is not a struct grain on this member");
+        } else if !is_message_read && parcel.handed_over.is_some() {
+            self.report_lost_move(&"on_activate has not called handed_over");
+        }
+    }
+
+    fn with_arrived<T>(&self, access: impl FnOnce(&mut Arrived) -> T) -> Option<T> {
+        lock(&self.background).parcels.as_mut()?.arrived.as_mut().map(access)
+    }
+}
+
+/// The end.
+impl GrainContext {
+    /// Records the reason with which the drain has begun.
+    pub(super) fn begin_departure(&self, reason: DeactivationReason) {
+        let departure = &mut lock(&self.background).departure;
+        let is_move = matches!(reason, DeactivationReason::OwnershipMoved | DeactivationReason::ShuttingDown);
+        if is_move && *departure == Departure::Undecided {
+            *departure = Departure::Moving;
+        }
+    }
+
+    pub(super) fn cancel_move(&self) {
+        lock(&self.background).departure = Departure::Ending;
+    }
+
+    pub(super) fn allow_hand_over(&self) {
+        lock(&self.background).has_begun_on_deactivate = true;
+    }
+
+    /// Whether the grain drains for a move, and keeps what it packs.
+    pub(crate) fn is_moving(&self) -> bool {
+        lock(&self.background).departure == Departure::Moving
+    }
+
+    /// Whether another member owns the grain, and would fetch its parcel.
+    pub(crate) fn has_successor(&self) -> bool {
+        let node = self.cluster.instance();
+        node.view.load().owner(&self.identity).is_some_and(|it| it.id != node.me.id && it.kinds.contains(MARKER))
+    }
+
+    pub(crate) fn max_parcel_len(&self) -> usize {
+        MAX_PARCEL_LEN.min(self.cluster.instance().peers.local().config().frame_limit / 4)
+    }
+
+    /// Adds to the parcel that this activation leaves. `add` runs under a lock.
+    pub(crate) fn pack(&self, add: impl FnOnce(&mut Parcel)) {
+        add(&mut lock(&self.background).parcels.get_or_insert_default().packed);
+    }
+
+    /// Called once, when the activation ends. One that never became active returns the parcel that it has got.
+    pub(super) fn take_parcel(&self) -> Option<SealedParcel> {
+        let mut background = lock(&self.background);
+        let Parcels { arrived, packed } = *background.parcels.take()?;
+        let departure = background.departure;
+        drop(background);
+
+        let keeps_memory = departure == Departure::Moving || arrived.is_some() && departure == Departure::Undecided;
+        let failed_starts = arrived.as_ref().map_or(0, |arrived| arrived.failed_starts.saturating_add(1));
+        let mut parcel = arrived.map_or(packed, |arrived| Arc::unwrap_or_clone(arrived.parcel));
+        if !keeps_memory {
+            parcel.clear_memory();
+        }
+
+        let len = parcel.encoded_len();
+        let limit = self.max_parcel_len();
+        if len > limit {
+            let cause = format_args!("it has {len} bytes, and at most {limit} can move");
+            if parcel.clear_memory() {
+                self.report_lost_move(&cause);
+            }
+            if parcel.encoded_len() > limit {
+                self.report_lost_parcel(true, &cause);
+                return None;
+            }
+        }
+        (!parcel.is_empty()).then(|| parcel.seal(failed_starts))
+    }
+}

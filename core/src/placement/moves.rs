@@ -1,0 +1,85 @@
+//! Moves: a grain takes its memory to its next owner.
+//!
+//! A *parcel* is what a moving activation leaves. It occupies a slot of the [directory](super::activations) like an
+//! activation, so the [handover](super::handover) starts nothing while another member has a copy. All usable copies are
+//! therefore equal, and a grain never starts from an older state.
+//!
+//! # Rules
+//! 1. An activation that ends with a parcel *parks*. Its slot stays listed in confirmations, and its end is not
+//!    announced yet.
+//! 2. A member fetches only once it serves. It asks each member that has listed activations, with a long poll.
+//! 3. A holder answers only under its lease, with the parcels that the asker owns. It keeps them.
+//! 4. The asker accepts a parcel only if it owns the grain. Since the request, its topology must be unchanged, and the
+//!    activation must have stayed listed.
+//! 5. The copy gets a parked slot, which is listed like any other. The next request releases the original.
+//! 6. A holder obeys a release only from the owner in its current topology. It then announces the end.
+//! 7. An owner starts the grain from its parcel as soon as the handover allows, without a caller. A cancelled move thus
+//!    resumes where it began.
+//! 8. A leaving member waits for its parcels within its grace period. Dropping a parcel is always safe, and is
+//!    reported with its [cause](DropCause).
+//!
+//! The limits are those of the handover. This module is not a stable API.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
+
+/// The kind by which a host advertises that it fetches and offers parcels.
+pub const MARKER: &str = "gristmill:11";
+
+/// A parcel as the directory sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SealedParcel {
+    /// Only an activation decodes them.
+    pub contents: Bytes,
+    /// Whether it has write-behind changes that are not known to be stored.
+    pub has_flushes: bool,
+    /// How often an activation on this member has failed to start from it.
+    pub failed_starts: u32,
+}
+
+/// A parcel in a [`FetchReply`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Offer {
+    /// The slot on the holder.
+    pub activation: ActivationId,
+    /// The grain.
+    pub identity: Arc<ClusterIdentity>,
+    /// A copy.
+    pub parcel: SealedParcel,
+}
+
+/// A holder's answer to a fetch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FetchReply {
+    /// Those that a caller waits for come first.
+    pub offers: Vec<Offer>,
+    /// The slots that the request has freed, each with the stable hash of its identity.
+    pub released: Vec<(u64, ActivationId)>,
+    /// Whether a further fetch may return parcels.
+    pub has_more: bool,
+    /// The epoch that the holder's next activation would have.
+    pub clock: ActivationEpoch,
+}
+
+/// Why the directory has dropped a parcel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "each has its text")]
+pub enum DropCause {
+    #[error("no other member hosts its kind")]
+    NoOwner,
+    #[error("its next owner runs version 0.1.3 or older")]
+    OlderOwner,
+    #[error("its next owner has not fetched it in time")]
+    NotFetched,
+    #[error("the grace period of the shutdown has expired")]
+    GracePeriod,
+    #[error("the member was fenced or has stopped")]
+    Halted,
+    #[error("another cluster may have run the grain")]
+    Outdated,
+    #[error("the member has too many grains")]
+    Overloaded,
+}
