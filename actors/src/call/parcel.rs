@@ -15,10 +15,8 @@ pub(crate) struct Parcel {
     pub(crate) timers: Vec<Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub(crate) flushes: Vec<Bytes>,
-    #[prost(bytes = "bytes", repeated, tag = "4")]
-    pub(crate) subscriptions: Vec<Bytes>,
     /// The message that `on_deactivate` has [handed over](crate::GrainContext::hand_over).
-    #[prost(bytes = "bytes", optional, tag = "5")]
+    #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) handed_over: Option<Bytes>,
 }
 

@@ -179,8 +179,12 @@ impl GrainContext {
         }
     }
 
+    /// A stop has no effect once `on_deactivate` has begun.
     pub(super) fn cancel_move(&self) {
-        lock(&self.background).departure = Departure::Ending;
+        let mut background = lock(&self.background);
+        if !background.has_begun_on_deactivate {
+            background.departure = Departure::Ending;
+        }
     }
 
     pub(super) fn allow_hand_over(&self) {

@@ -322,8 +322,8 @@ impl Activations {
                 self.transfers.may_fetch = true;
                 self.settle(now, out);
             }
-            InternalInput::FetchRequested { request, asker, released, batch_bytes } => {
-                self.fetch_requested(now, request, asker, released, batch_bytes, out);
+            InternalInput::FetchRequested(query) => {
+                self.fetch_requested(now, query, out);
                 self.settle(now, out);
             }
             InternalInput::Fetched(holder, reply) => {

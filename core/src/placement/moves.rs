@@ -24,7 +24,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
+
+use crate::outbox::RequestId;
+use crate::time::Timestamp;
 
 /// The kind by which a host advertises that it fetches and offers parcels.
 pub const MARKER: &str = "gristmill:11";
@@ -49,6 +52,21 @@ pub struct Offer {
     pub identity: Arc<ClusterIdentity>,
     /// A copy.
     pub parcel: SealedParcel,
+}
+
+/// A fetch that has reached the holder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FetchQuery {
+    /// Identifies the answer.
+    pub request: RequestId,
+    /// The member that fetches.
+    pub asker: MemberId,
+    /// The parked slots of which it has a copy.
+    pub released: Vec<ActivationId>,
+    /// The size at which the answer is complete.
+    pub batch_bytes: usize,
+    /// Until then, the holder cannot have been evicted.
+    pub lease_end: Timestamp,
 }
 
 /// A holder's answer to a fetch.

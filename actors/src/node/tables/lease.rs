@@ -51,7 +51,11 @@ impl Lease {
 
     /// Whether other members may have evicted this node.
     pub(crate) fn may_be_evicted(&self, now: Instant) -> bool {
-        now >= self.expiries.borrow().membership
+        now >= self.earliest_eviction()
+    }
+
+    pub(crate) fn earliest_eviction(&self) -> Instant {
+        self.expiries.borrow().membership
     }
 
     /// Waits until the lease is valid. Never returns if the node was evicted.

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::announcer::{Announcement, MAX_ANNOUNCEMENTS, announce};
 use super::protocol::{Deactivation, DrainRequest, DrainResponse};
-use super::transfer::{answer_fetch, batch_bytes, fetch};
+use super::transfer::{self, answer_fetch, fetch};
 use crate::call::outcome::Outcome;
 use crate::call::reserved::{BULK_HANDOVER, STORED_TOPIC_KIND, TOPIC_KIND, is_reserved};
 use crate::call::{ActivationHandle, Ended};
@@ -101,7 +101,7 @@ enum DeferredAction {
     Forget(ActivationId, Arc<ClusterIdentity>),
     /// This many activations were discarded.
     ReportDiscarded(usize),
-    AnswerFetch(Box<(PeerRequest, FetchReply)>),
+    AnswerFetch(Box<(PeerRequest, Option<FetchReply>)>),
 }
 
 impl Directory {
@@ -184,12 +184,10 @@ impl Directory {
 
     /// Answers a member's fetch once there are parcels for it.
     pub(super) fn offer_to(&self, node: &Arc<Node>, peer: PeerRequest, released: Vec<ActivationId>) {
-        let request = node.request_id();
-        let input =
-            InternalInput::FetchRequested { request, asker: peer.from, released, batch_bytes: batch_bytes(node) };
+        let query = transfer::query(node, peer.from, released);
         self.with(node, |inner| {
-            inner.peers.insert(request, peer);
-            inner.step(node, input)
+            inner.peers.insert(query.request, peer);
+            inner.step(node, InternalInput::FetchRequested(query))
         });
     }
 
@@ -259,7 +257,7 @@ impl Directory {
                 DeferredAction::ReportDiscarded(activations) => discarded = activations,
                 DeferredAction::AnswerFetch(fetch) => {
                     let (asker, reply) = *fetch;
-                    answer_fetch(node, asker, reply);
+                    answer_fetch(asker, reply);
                 }
             }
         }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::Member;
-use gristmill_core::placement::moves::{FetchReply, Offer, SealedParcel};
+use gristmill_core::placement::moves::{FetchQuery, FetchReply, Offer, SealedParcel};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, logging};
 use gristmill_transport::Lane;
 use prost::{Message, Name};
 use tokio::time::Instant;
@@ -21,10 +21,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size at which a reply is complete, unless the frame limit is small. Calls queue behind it on the data lane.
 const BATCH_BYTES: usize = 256 * 1024;
-
-pub(super) fn batch_bytes(node: &Node) -> usize {
-    BATCH_BYTES.min(node.peers.local().config().frame_limit / 4)
-}
 
 /// Returns `None` after a failure.
 pub(super) async fn fetch(node: &Node, holder: Option<Member>, released: Vec<ActivationId>) -> Option<FetchReply> {
@@ -39,12 +35,20 @@ pub(super) async fn fetch(node: &Node, holder: Option<Member>, released: Vec<Act
     }
 }
 
-pub(super) fn answer_fetch(node: &Node, asker: PeerRequest, reply: FetchReply) {
-    // After an eviction, the grains may have run elsewhere.
-    if node.lease.may_be_evicted(Instant::now()) {
-        asker.refuse(NotDeliveredReason::Stopping, "its lease has expired");
-    } else {
-        asker.answer(&FetchResponse::new(reply));
+pub(super) fn query(node: &Node, asker: MemberId, released: Vec<ActivationId>) -> FetchQuery {
+    FetchQuery {
+        request: node.request_id(),
+        asker,
+        released,
+        batch_bytes: BATCH_BYTES.min(node.peers.local().config().frame_limit / 4),
+        lease_end: node.clock.now() + node.lease.earliest_eviction().saturating_duration_since(Instant::now()),
+    }
+}
+
+pub(super) fn answer_fetch(asker: PeerRequest, reply: Option<FetchReply>) {
+    match reply {
+        Some(reply) => asker.answer(&FetchResponse::new(reply)),
+        None => asker.refuse(NotDeliveredReason::Expired, "its lease may have expired"),
     }
 }
 

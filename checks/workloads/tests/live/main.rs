@@ -10,6 +10,7 @@ mod hooks;
 mod local_kinds;
 mod memory_budget;
 mod message_types;
+mod moves;
 mod planned_ends;
 mod presence;
 mod recovery;

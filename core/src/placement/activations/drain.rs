@@ -55,9 +55,9 @@ impl Activations {
     pub(super) fn discard(&mut self, now: Timestamp, kinds: &[KindName], out: &mut ActivationsOut) {
         let is_selected = |slot: &Slot| kinds.iter().any(|kind| kind.as_str() == slot.identity.kind);
         for activation in self.table.activations_where(|slot| slot.is_parked() && is_selected(slot)) {
-            self.drop_parcel(activation, DropCause::Outdated, out);
+            self.discard_parcel(activation, out);
         }
-        let activations = self.table.activations_where(is_selected);
+        let activations = self.table.activations_where(|slot| !slot.is_parked() && is_selected(slot));
 
         for activation in &activations {
             let was_queued = self.queue_of(*activation).is_some_and(|queue| queue.expedite(*activation));

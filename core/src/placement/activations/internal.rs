@@ -12,7 +12,7 @@ use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersio
 use super::{Effect, Event, Input};
 use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
-use crate::placement::moves::{DropCause, FetchReply, SealedParcel};
+use crate::placement::moves::{DropCause, FetchQuery, FetchReply, SealedParcel};
 use crate::placement::{DeactivationReason, Unresolved};
 
 /// The output of [`handle_internal`](super::Activations::handle_internal).
@@ -58,16 +58,7 @@ pub enum InternalInput {
     /// The node has started, and can activate grains. A start that fails before this takes no parcel with it.
     StartFetching,
     /// A member asks for its parcels. The answer is an [`InternalEvent::AnswerFetch`].
-    FetchRequested {
-        /// Identifies the answer.
-        request: RequestId,
-        /// The member.
-        asker: MemberId,
-        /// The parked slots of which it has a copy.
-        released: Vec<ActivationId>,
-        /// The size at which the answer is complete.
-        batch_bytes: usize,
-    },
+    FetchRequested(FetchQuery),
     /// The outcome of an [`InternalEvent::Fetch`]; `None` after a failure.
     Fetched(MemberId, Option<FetchReply>),
 }
@@ -98,8 +89,8 @@ pub enum InternalEvent {
         /// Its slots of which this node has a copy now.
         released: Vec<ActivationId>,
     },
-    /// Answer a fetch if this node holds its lease, and refuse it otherwise.
-    AnswerFetch(RequestId, FetchReply),
+    /// Answer a fetch; `None` refuses it.
+    AnswerFetch(RequestId, Option<FetchReply>),
     /// A grain has lost its parcel, unless another member has a copy.
     ParcelDropped {
         /// The grain.

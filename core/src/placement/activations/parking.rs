@@ -48,10 +48,9 @@ impl Activations {
         if self.is_halted {
             self.drop_parcel(activation, DropCause::Halted, out);
         } else if slot.state.drain_reason() == Some(DeactivationReason::Discarded) {
-            self.drop_parcel(activation, DropCause::Outdated, out);
-        } else {
-            self.route_parcel(now, activation, out);
+            self.discard_parcel(activation, out);
         }
+        self.route_parcel(now, activation, out);
         self.retry_waiters(&slot, out);
     }
 
@@ -152,6 +151,13 @@ impl Activations {
         let has_flushes = self.parcels.get(activation).is_some_and(|parcel| parcel.has_flushes);
         if let Some(identity) = self.unpark(activation, out) {
             out.event(InternalEvent::ParcelDropped { identity, has_flushes, cause });
+        }
+    }
+
+    /// Flushes stay, because their commits are conditional.
+    pub(super) fn discard_parcel(&mut self, activation: ActivationId, out: &mut ActivationsOut) {
+        if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flushes) {
+            self.drop_parcel(activation, DropCause::Outdated, out);
         }
     }
 

@@ -8,6 +8,7 @@ use gristmill_messages::{ActivationEpoch, TopologyVersion};
 use proptest::prelude::*;
 
 mod bulk;
+mod moves;
 mod pacing;
 
 const ME: MemberId = MemberId::new(1);

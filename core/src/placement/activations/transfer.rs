@@ -11,14 +11,14 @@ use super::internal::{ActivationsOut, InternalEvent};
 use super::{Activations, DirectoryPhase};
 use crate::outbox::RequestId;
 use crate::placement::handover::ListingVersion;
-use crate::placement::moves::{FetchReply, MARKER, Offer};
+use crate::placement::moves::{FetchQuery, FetchReply, MARKER, Offer};
 use crate::time::Timestamp;
 
 /// How long a holder keeps a request for which it has no parcel.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(1);
 
 /// The backoff after a fetch that has failed, or whose parcels were all rejected.
-pub(super) const FETCH_BACKOFF: Duration = Duration::from_millis(100);
+const FETCH_BACKOFF: Duration = Duration::from_millis(100);
 
 /// An upper bound of what a parcel adds to a reply apart from its contents and its identity, with its later release.
 const OFFER_OVERHEAD: usize = 64;
@@ -48,6 +48,7 @@ enum Fetch {
 struct LongPoll {
     request: RequestId,
     batch_bytes: usize,
+    lease_end: Timestamp,
     until: Timestamp,
 }
 
@@ -140,21 +141,14 @@ impl Activations {
 
 /// The holder.
 impl Activations {
-    pub(super) fn fetch_requested(
-        &mut self,
-        now: Timestamp,
-        request: RequestId,
-        asker: MemberId,
-        to_release: Vec<ActivationId>,
-        batch_bytes: usize,
-        out: &mut ActivationsOut,
-    ) {
+    pub(super) fn fetch_requested(&mut self, now: Timestamp, query: FetchQuery, out: &mut ActivationsOut) {
+        let FetchQuery { request, asker, batch_bytes, lease_end, .. } = query;
         if let Some(abandoned) = self.transfers.polls.remove(&asker) {
-            self.answer_fetch(asker, abandoned, Vec::new(), true, out);
+            out.event(InternalEvent::AnswerFetch(abandoned.request, None));
         }
 
         let mut released = Vec::new();
-        for activation in to_release {
+        for activation in query.released {
             if self.parcels.is_for(asker, activation)
                 && let Some(identity) = self.unpark(activation, out)
             {
@@ -162,12 +156,12 @@ impl Activations {
             }
         }
 
-        let poll = LongPoll { request, batch_bytes, until: now + LONG_POLL };
+        let poll = LongPoll { request, batch_bytes, lease_end, until: now + LONG_POLL };
         if released.is_empty() {
             self.transfers.polls.insert(asker, poll);
         } else {
             self.parcels.restart_timeout(now, asker);
-            self.answer_fetch(asker, poll, released, !self.is_empty(), out);
+            self.answer_fetch(now, asker, poll, released, !self.is_empty(), out);
         }
     }
 
@@ -178,18 +172,23 @@ impl Activations {
         for (asker, poll) in self.transfers.polls.extract_if(.., is_due).collect::<Vec<_>>() {
             // The scan happens at most once in each `LONG_POLL`.
             let has_more = self.parked() > 0 || self.table.iter().any(|slot| slot.state.drain_reason().is_some());
-            self.answer_fetch(asker, poll, Vec::new(), has_more, out);
+            self.answer_fetch(now, asker, poll, Vec::new(), has_more, out);
         }
     }
 
     fn answer_fetch(
         &self,
+        now: Timestamp,
         asker: MemberId,
         poll: LongPoll,
         released: Vec<(u64, ActivationId)>,
         has_more: bool,
         out: &mut ActivationsOut,
     ) {
+        // After an eviction, the grains may have run elsewhere.
+        if now >= poll.lease_end {
+            return out.event(InternalEvent::AnswerFetch(poll.request, None));
+        }
         let mut offers = Vec::new();
         let mut bytes = 0;
         for offer in self.parcels.all_for(asker).take(MAX_OFFERS).filter_map(|activation| self.offer(activation)) {
@@ -201,7 +200,7 @@ impl Activations {
             }
         }
         let reply = FetchReply { offers, released, has_more, clock: self.clock() };
-        out.event(InternalEvent::AnswerFetch(poll.request, reply));
+        out.event(InternalEvent::AnswerFetch(poll.request, Some(reply)));
     }
 
     fn offer(&self, activation: ActivationId) -> Option<Offer> {

@@ -6,6 +6,7 @@ mod hooks;
 mod hosting;
 mod jobs;
 mod limits;
+mod moves;
 mod planned_ends;
 mod recovery;
 mod startup;
@@ -22,6 +23,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         hosting::DEFECTS,
         jobs::DEFECTS,
         limits::DEFECTS,
+        moves::DEFECTS,
         planned_ends::DEFECTS,
         recovery::DEFECTS,
         startup::DEFECTS,

@@ -9,7 +9,7 @@ const OTHER: MemberId = MemberId::new(2);
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Output {
     pub(super) effects: Vec<Effect>,
-    events: Vec<InternalEvent>,
+    pub(super) events: Vec<InternalEvent>,
 }
 
 impl DirectoryNode {

@@ -1,0 +1,25 @@
+//! The directories of several members, without nodes around them, under random joins, leaves, evictions and delays.
+//!
+//! Most rules of a move matter only if several members change at once, and learn of it in different orders. Real nodes
+//! agree too soon for that.
+
+mod history;
+mod oracle;
+
+use self::history::History;
+
+fn run(seeds: u64) {
+    let moves: u64 = (0..seeds).map(History::run).sum();
+    assert!(moves > seeds, "only {moves} grains have started from a parcel");
+}
+
+#[test]
+fn some_histories_keep_the_rules() {
+    run(100);
+}
+
+#[test]
+#[ignore = "long"]
+fn many_histories_keep_the_rules() {
+    run(50_000);
+}

@@ -1,0 +1,130 @@
+//! The limits of a holder. `checks/workloads/tests/live/moves/` has the interleavings of several members.
+
+use super::*;
+use crate::placement::activations::parcels::FETCH_TIMEOUT;
+use crate::placement::activations::transfer::LONG_POLL;
+use crate::placement::moves::{DropCause, FetchQuery, FetchReply, MARKER};
+
+const OWNER: MemberId = MemberId::new(2);
+const LEASE: Duration = Duration::from_secs(5);
+
+impl DirectoryNode {
+    /// A node whose three grains drain for [`OWNER`].
+    fn moving() -> Self {
+        let mut node = Self::alone();
+        for id in 1..=3 {
+            node.runs(id, &identity(id));
+        }
+        let owner = Member::new(OWNER, "owner:7", [KIND.into(), MARKER.into()]);
+        let topology = Topology::new(TopologyVersion::new(2), vec![owner], vec![]);
+        node.does(Input::TopologyChanged(Arc::new(Rendezvous::new(Arc::new(topology)))));
+        node
+    }
+
+    /// Only the third grain has flushes.
+    fn parks(&mut self, id: u64) -> Vec<InternalEvent> {
+        let parcel = SealedParcel { contents: vec![0; 1_000].into(), has_flushes: id == 3, failed_starts: 0 };
+        self.output(InternalInput::Parked(activation(id), Ok(DeactivationReason::OwnershipMoved), parcel)).events
+    }
+
+    fn holding() -> Self {
+        let mut node = Self::moving();
+        for id in 1..=3 {
+            node.parks(id);
+        }
+        node
+    }
+
+    fn is_fetched(&mut self, released: &[u64]) -> Vec<InternalEvent> {
+        let released = released.iter().copied().map(activation).collect();
+        let lease_end = self.now + LEASE;
+        let query = FetchQuery { request: RequestId::new(0), asker: OWNER, released, batch_bytes: 2_000, lease_end };
+        self.output(InternalInput::FetchRequested(query)).events
+    }
+
+    fn waits(&mut self, duration: Duration) -> Vec<InternalEvent> {
+        self.now = self.now + duration;
+        let mut out = Outbox::new();
+        self.activations.wake_parcels(self.now, &mut out);
+        self.activations.settle(self.now, &mut out);
+        out.drain_events().collect()
+    }
+}
+
+fn reply(events: &[InternalEvent]) -> &FetchReply {
+    let Some(InternalEvent::AnswerFetch(_, Some(reply))) = events.last() else { panic!("{events:?}") };
+    reply
+}
+
+fn offered(events: &[InternalEvent]) -> Vec<u64> {
+    reply(events).offers.iter().map(|offer| offer.activation.get()).collect()
+}
+
+fn dropped(id: u64, cause: DropCause) -> InternalEvent {
+    InternalEvent::ParcelDropped { identity: identity(id), has_flushes: id == 3, cause }
+}
+
+#[test]
+fn reply_is_bounded_and_begins_with_awaited_grains() {
+    let mut node = DirectoryNode::moving();
+    node.output(InternalInput::Expedite(activation(3)));
+    for id in 1..=3 {
+        node.parks(id);
+    }
+    assert_eq!(offered(&node.is_fetched(&[])), [3, 1]);
+    assert_eq!(offered(&node.is_fetched(&[3, 1])), [2]);
+    assert!(!reply(&node.is_fetched(&[2])).has_more);
+}
+
+#[test]
+fn long_poll_ends_with_a_parcel_or_its_timeout() {
+    let mut node = DirectoryNode::moving();
+    assert_eq!(node.is_fetched(&[]), []);
+    assert!(reply(&node.waits(LONG_POLL)).has_more);
+    assert_eq!(node.is_fetched(&[]), []);
+    assert_eq!(offered(&node.parks(2)), [2]);
+}
+
+#[test]
+fn holder_that_has_stalled_refuses_the_fetch() {
+    let mut node = DirectoryNode::moving();
+    node.is_fetched(&[]);
+    node.now = node.now + LEASE;
+    assert_eq!(node.parks(1).last(), Some(&InternalEvent::AnswerFetch(RequestId::new(0), None)));
+}
+
+#[test]
+fn memory_expires_only_without_any_release() {
+    let mut node = DirectoryNode::holding();
+    assert_eq!(node.waits(FETCH_TIMEOUT / 2), []);
+    node.is_fetched(&[1]);
+    assert_eq!(node.waits(FETCH_TIMEOUT / 2), []);
+    assert_eq!(node.waits(FETCH_TIMEOUT / 2), [dropped(2, DropCause::NotFetched)]);
+    assert_eq!(offered(&node.is_fetched(&[])), [3]);
+}
+
+#[test]
+fn parcels_are_dropped_once_nobody_can_use_them() {
+    for (input, cause) in [
+        (Input::TopologyChanged(rendezvous(3, [3])), DropCause::OlderOwner),
+        (Input::TopologyChanged(rendezvous(3, [])), DropCause::NoOwner),
+        (Input::Halt, DropCause::Halted),
+    ] {
+        let mut node = DirectoryNode::moving();
+        node.parks(1);
+        assert_eq!(node.output(input).events, [dropped(1, cause)]);
+        assert_eq!(node.parks(2).last(), Some(&dropped(2, cause)));
+        assert_eq!(node.activations.parked(), 0);
+    }
+}
+
+#[test]
+fn discard_drops_memory_and_keeps_flushes() {
+    let mut node = DirectoryNode::moving();
+    node.parks(1);
+    node.parks(3);
+    let discarded = node.output(InternalInput::Discard { kinds: vec![KIND.into()], merge: None });
+    assert_eq!(discarded.events, [dropped(1, DropCause::Outdated), InternalEvent::Discarded(1)]);
+    assert_eq!(node.parks(2).last(), Some(&dropped(2, DropCause::Outdated)));
+    assert_eq!(offered(&node.is_fetched(&[])), [3]);
+}
