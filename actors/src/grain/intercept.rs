@@ -102,6 +102,7 @@ impl Intercepted {
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default method would bypass the grain")]
 impl ActivationHandle for Intercepted {
     fn deliver(&self, envelope: Envelope) -> Result<(), Refused> {
         self.admit(envelope).map_or(Ok(()), |envelope| self.inner.deliver(envelope))
@@ -129,6 +130,14 @@ impl ActivationHandle for Intercepted {
 
     fn abandon(&self) {
         self.inner.abandon();
+    }
+
+    fn cancel_move(&self) {
+        self.inner.cancel_move();
+    }
+
+    fn pack(&self) {
+        self.inner.pack();
     }
 
     fn discard(&self) {
