@@ -148,6 +148,10 @@ impl ActivationHandle for Intercepted {
         self.inner.sweep(interval)
     }
 
+    fn retire(&self) {
+        self.inner.retire();
+    }
+
     fn preempt(&self) -> bool {
         self.inner.preempt()
     }

@@ -322,7 +322,7 @@ impl History {
         let mut delay = self.delay();
         // In every other history, fetches and the news of an eviction are more often slow.
         if self.seed % 2 == 1 && matches!(message, Message::Fetch(..) | Message::News(_, Status::Gone)) {
-            delay += (0..5).map(|_| self.delay()).sum();
+            delay += (0..5).map(|_| self.delay()).sum::<Duration>();
         }
         self.schedule(delay, to, message);
     }
