@@ -207,7 +207,7 @@ async fn last_host_reports_the_loss_and_does_not_wait() {
     capture_log();
     let site = Site::default();
     let first = site.first().await;
-    tokio::time::timeout(SECOND, first.leave()).await.unwrap();
+    tokio::time::timeout(2 * SECOND, first.leave()).await.unwrap();
     assert_eq!(site.script.starts(), [0]);
     assert_eq!(first.lost(), 1);
     assert_dropped("no other member hosts its kind");

@@ -320,8 +320,15 @@ impl History {
 
     fn deliver_later(&mut self, to: usize, message: Message) {
         let mut delay = self.delay();
-        // In every other history, fetches and the news of an eviction are more often slow.
-        if self.seed % 2 == 1 && matches!(message, Message::Fetch(..) | Message::News(_, Status::Gone)) {
+        // Some histories need several particular messages to be slow.
+        let is_often_slow = match message {
+            Message::Fetch(..) | Message::News(_, Status::Gone) => self.seed % 3 == 1,
+            Message::Fetched(..) | Message::Input(InternalInput::Public(Input::EndedElsewhere(..))) => {
+                self.seed % 3 == 2
+            }
+            _ => false,
+        };
+        if is_often_slow {
             delay += (0..5).map(|_| self.delay()).sum::<Duration>();
         }
         self.schedule(delay, to, message);
