@@ -158,6 +158,8 @@ pub(crate) struct Node {
     /// Notified when a read of the roster begins on the reserved connection, so that another can share its statement.
     pub(crate) roster_read_begun: Notify,
     pub(crate) withdrawal: ArcSwapOption<Withdrawal>,
+    /// Cancelled shortly before a grace period ends. The flushes that are still in flight then move with their grains.
+    pub(crate) end_of_flushes: CancellationToken,
     /// Cancels the commits of a member that has withdrawn.
     pub(crate) end_of_commits: CancellationToken,
     /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
@@ -264,6 +266,7 @@ impl Node {
             roster_read_error: ArcSwapOption::empty(),
             roster_read_begun: Notify::new(),
             withdrawal: ArcSwapOption::empty(),
+            end_of_flushes: CancellationToken::new(),
             end_of_commits: CancellationToken::new(),
             me,
             role,

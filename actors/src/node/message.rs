@@ -182,6 +182,8 @@ pub(crate) enum PlacementMessage {
     /// Deactivate all grains, and reply with the number that had to be stopped forcibly.
     ShutDown {
         grace: Duration,
+        /// How long after the grace period the remaining grains and parcels are abandoned.
+        extension: Duration,
         reply: oneshot::Sender<usize>,
     },
     /// Find the local activation of a grain.

@@ -289,6 +289,11 @@ impl Activations {
             InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
             InternalInput::PaceDrains(kind) => self.pacing.insert(kind),
             InternalInput::WindDown { grace, activations } => self.wind_down(now, grace, activations, out),
+            InternalInput::ExtendShutdown(extension) => {
+                if let DirectoryPhase::ShuttingDown { deadline, .. } = &mut self.phase {
+                    *deadline = *deadline + extension;
+                }
+            }
             InternalInput::DeactivateOnRequest(activation) => {
                 if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flushes) {
                     self.unpark(activation, out);

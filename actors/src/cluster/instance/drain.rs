@@ -1,16 +1,18 @@
 //! The steps of a graceful shutdown.
 
-use std::pin::pin;
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use gristmill_core::placement::DeactivationReason;
 use gristmill_messages::logging;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::wind_down::{LastHost, find_orphaned_kinds};
 use super::{DRAIN_POLL_INTERVAL, Instance, STOP_TIMEOUT, check_forced_stops};
+use crate::call::ActivationHandle;
 use crate::call::reserved::TOPIC_KIND;
 use crate::cluster::ShutdownError;
 use crate::node::{self, DeliveryMessage, GossipMessage, JobPhase, MemberListMessage, Node, PlacementMessage};
@@ -24,6 +26,9 @@ const MAX_DRAIN_RESERVE: Duration = Duration::from_secs(5);
 
 /// The most that a shutdown withholds from the turns of write-behind grains, for their last flush.
 const MAX_FLUSH_RESERVE: Duration = Duration::from_secs(2);
+
+/// How long a member that withdraws waits until its parcels are fetched. Its grace period is too short for that.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a shutdown waits for the reports of the deliveries that it has aborted.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -113,32 +118,56 @@ async fn drain_grains(
     grace: Duration,
     flush_reserve: Duration,
 ) -> Result<(), ShutdownError> {
-    let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
-    let mut drained = pin!(timeout(grace.saturating_add(STOP_TIMEOUT), drained));
-    let mut preempted = 0;
-    let outcome = match timeout(grace.saturating_sub(flush_reserve), &mut drained).await {
-        Ok(outcome) => outcome,
-        Err(_) => {
-            preempted = preempt_grains(node);
-            drained.await
+    let extension = if node.is_withdrawn() { WITHDRAWAL_TIMEOUT.saturating_sub(grace) } else { Duration::ZERO };
+    let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, extension, reply });
+    let mut cut_off = 0;
+    let enforce_grace_period = async {
+        sleep(grace.saturating_sub(flush_reserve)).await;
+        cut_off = preempt_grains(node);
+        // The other half is for the successors to fetch what is still not stored.
+        sleep(flush_reserve / 2).await;
+        node.end_of_flushes.cancel();
+        if !extension.is_zero() {
+            sleep(flush_reserve / 2).await;
+            cut_off = cut_off.max(stop_grains(node));
         }
+        pending().await
+    };
+    let outcome = tokio::select! {
+        biased;
+        outcome = timeout(grace.saturating_add(extension + STOP_TIMEOUT), drained) => outcome,
+        never = enforce_grace_period => never,
     };
 
     let Ok(Some(abandoned)) = outcome else { return Err(ShutdownError::Stuck { part: "placement" }) };
-    // Some of the abandoned grains may be among the preempted ones.
-    check_forced_stops(abandoned.max(preempted))
+    // Some of the abandoned grains may be among those that were cut off.
+    check_forced_stops(abandoned.max(cut_off))
 }
 
 /// Stops the grains that would acknowledge write-behind changes until it is too late to store them. Returns their
 /// number.
 fn preempt_grains(node: &Node) -> usize {
-    let mut activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
-    activations.sort_unstable();
     let mut preempted = 0;
-    for handle in activations.into_iter().filter_map(|activation| node.activation_handle(activation)) {
+    for handle in activation_handles(node) {
         preempted += usize::from(handle.preempt());
     }
     preempted
+}
+
+/// Stops all grains, which can still leave their parcels. Returns their number.
+fn stop_grains(node: &Node) -> usize {
+    let grains = node.activations.len();
+    for handle in activation_handles(node) {
+        handle.stop();
+        handle.drain(DeactivationReason::ShuttingDown);
+    }
+    grains
+}
+
+fn activation_handles(node: &Node) -> impl Iterator<Item = Arc<dyn ActivationHandle>> {
+    let mut activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
+    activations.sort_unstable();
+    activations.into_iter().filter_map(|activation| node.activation_handle(activation))
 }
 
 /// Waits until the one-way messages that came too late for the drained grains have gone to the new owners.

@@ -30,7 +30,8 @@ impl Rejoin {
         let mut gossip = export_gossip(&member).await;
         let mut streams = export_streams(&member).await;
 
-        // The grains wait for the backend, so a longer grace period would only delay their next activation.
+        // The grains wait for the backend, so a longer grace period would only delay their next activation. The
+        // drain waits longer only for their parcels.
         let grace = config.settings.timing.membership.probe_interval;
         cancel_commits_after(&member, grace);
         if let Err(error) = self.leave(&mut instance, grace).await {

@@ -86,7 +86,10 @@ impl Actor for PlacementActor {
             PlacementMessage::WindDown { grace, activations } => {
                 directory.step(node, InternalInput::WindDown { grace, activations });
             }
-            PlacementMessage::ShutDown { grace, reply } => directory.shut_down(node, grace, reply),
+            PlacementMessage::ShutDown { grace, extension, reply } => {
+                directory.shut_down(node, grace, reply);
+                directory.step(node, InternalInput::ExtendShutdown(extension));
+            }
             PlacementMessage::Find(grain, reply) => _ = reply.send(directory.find(&grain)),
             PlacementMessage::Count(reply) => drop(reply.send(directory.counts())),
         }

@@ -39,6 +39,8 @@ pub enum InternalInput {
         /// The activations to drain.
         activations: Vec<ActivationId>,
     },
+    /// Postpones the end of a shutdown, at which grains and parcels are abandoned. Its drains keep their pace.
+    ExtendShutdown(Duration),
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),
