@@ -10,6 +10,7 @@ pub(crate) mod effects;
 mod golden;
 pub(crate) mod index_status;
 pub(crate) mod inspect;
+mod parked_flush;
 pub(crate) mod query;
 
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
@@ -19,5 +20,6 @@ pub(crate) use self::driver::deletion::DeletingTurn;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::deletion::DeletionHooks;
 #[cfg(feature = "serde")]
-pub(crate) use self::driver::flusher::{Flusher, SnapshotEncoder};
+pub(crate) use self::driver::flusher::{FlushHost, Flusher};
 pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, OpenTurn, TurnEnd};
+pub(crate) use self::parked_flush::store_parked_flush;

@@ -317,12 +317,12 @@ impl Driver {
         self.submit(self.lock(), Input::Close);
     }
 
-    /// Prevents further turns, and waits until all that have finished are stored or have failed for good.
+    /// Prevents further turns, and waits until all that have finished are stored, parked or have failed for good.
     pub(crate) async fn finish(self: &Arc<Self>) {
         self.close();
-        self.settled().await;
-        if let Some(flusher) = self.flusher() {
-            flusher.flush().await;
+        match self.flusher() {
+            Some(flusher) => Box::pin(flusher.flush_or_park()).await,
+            None => self.settled().await,
         }
     }
 

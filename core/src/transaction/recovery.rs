@@ -205,8 +205,7 @@ impl<E> Recovery<E> {
     pub(crate) fn backoff(&mut self, random: u64) -> u64 {
         let Some(failure) = &mut self.failure else { return MIN_BACKOFF };
         failure.attempts = failure.attempts.saturating_add(1);
-        let half = (MIN_BACKOFF << failure.attempts.min(16)).min(MAX_BACKOFF) / 2;
-        half + jitter(&random.to_be_bytes(), failure.attempts, half)
+        backoff(failure.attempts, random)
     }
 
     /// Whether commits follow each other so closely that the next turn should not wait for this one.
@@ -257,4 +256,10 @@ impl Receipt {
         let answer = StoredAnswer { answered: self.valid_until, error: error.into(), ..StoredAnswer::default() };
         (Self::key(grain, self.id), RowChange::Add(encoded(&answer)))
     }
+}
+
+/// The delay after this many failed attempts of a commit.
+pub(crate) fn backoff(attempts: u32, random: u64) -> u64 {
+    let half = (MIN_BACKOFF << attempts.min(16)).min(MAX_BACKOFF) / 2;
+    half + jitter(&random.to_be_bytes(), attempts, half)
 }

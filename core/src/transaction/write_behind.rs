@@ -3,12 +3,18 @@
 //! A flush is a commit of its own, for which no caller waits. It is repeated with the same version until it is stored
 //! or another writer is found. A turn that commits is queued behind a flush of all earlier changes, so no failure of
 //! that turn can lose them.
+//!
+//! An activation that has to end before its last flush is stored leaves a [`ParkedFlush`] to its successor.
+
+mod parked;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+pub(crate) use self::parked::UnsavedState;
+pub use self::parked::{FlushStep, ParkedFlush};
 use super::batch::turn::Outgoing;
 use super::stored::commit::{NewData, RowChange};
 use crate::work::retry::jitter;
@@ -32,6 +38,9 @@ pub enum Input<E> {
     Drain,
     /// The result for [`Machine::begin_flush`](super::Machine::begin_flush). `None` if that state is already stored.
     Encoded(Result<Option<Box<Flush>>, E>),
+    /// The successor gets [`Machine::flush_to_park`](super::Machine::flush_to_park), so nothing more is committed. The
+    /// callers that still wait must not be confirmed, because their changes are not in it.
+    Parked,
 }
 
 /// An action for the driver to perform.

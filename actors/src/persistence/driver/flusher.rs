@@ -6,24 +6,37 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::write_behind::{self, Change, Effect, Event, Flush};
-use gristmill_messages::logging;
 use gristmill_storage::StorageError;
+use prost::Message as _;
 use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use super::io::Io;
-use super::{Driver, Input, Machine};
-use crate::call::outcome::Outcome;
+use super::{CommitWaiter, Driver, Input, Machine};
 use crate::call::storage_error::after_activation;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::unhandled::ErrorSource;
 
-/// Encodes the snapshots of an activation, whose type belongs to a higher layer.
-pub(crate) trait SnapshotEncoder: Send + Sync {
+/// How often the last flush checks whether it should be parked.
+const PARK_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// An activation that writes behind, whose type belongs to a higher layer.
+pub(crate) trait FlushHost: Send + Sync {
     /// Returns what has changed since the last flush or commit, if anything.
     fn encode(&self, snapshot: &Snapshot) -> Result<Option<Box<Flush>>, StorageError>;
+
+    /// Whether another member owns the grain, and can fetch its parcel.
+    fn has_successor(&self) -> bool;
+
+    /// The size of the largest flush that its parcel can hold.
+    fn max_flush_len(&self) -> usize;
+
+    /// Puts an encoded flush into its parcel.
+    fn pack_flush(&self, flush: Bytes);
 }
 
 /// Stores the unsaved changes of an activation whose kind has write-behind methods.
@@ -35,7 +48,7 @@ pub(crate) struct Flusher<'a> {
 
 pub(super) struct FlusherState {
     /// Locked until a flush is in the pipeline, because the next one is relative to it. Lock it before the driver.
-    encoder: Mutex<Weak<dyn SnapshotEncoder>>,
+    host: Mutex<Weak<dyn FlushHost>>,
     /// Notified after each input to the machine.
     progress: Notify,
 }
@@ -49,8 +62,8 @@ impl Driver {
 }
 
 impl Flusher<'_> {
-    pub(crate) fn install(driver: &Driver, encoder: Weak<dyn SnapshotEncoder>, delay: Duration) {
-        driver.flusher.get_or_init(|| Box::new(FlusherState { encoder: Mutex::new(encoder), progress: Notify::new() }));
+    pub(crate) fn install(driver: &Driver, host: Weak<dyn FlushHost>, delay: Duration) {
+        driver.flusher.get_or_init(|| Box::new(FlusherState { host: Mutex::new(host), progress: Notify::new() }));
         driver.lock().machine.enable_write_behind(milliseconds(delay));
     }
 
@@ -128,6 +141,55 @@ impl Flusher<'_> {
         .await;
     }
 
+    /// Waits for the last commits of a closed activation, unless it can leave them to a successor.
+    pub(super) async fn flush_or_park(self) {
+        let stored = async {
+            self.driver.settled().await;
+            self.flush().await;
+        };
+        tokio::select! {
+            biased;
+            () = stored => {}
+            () = self.park_if_stuck() => {}
+        }
+    }
+
+    /// Returns only if it has parked the flush.
+    async fn park_if_stuck(self) {
+        let end_of_flushes = &self.driver.cluster.instance().end_of_flushes;
+        loop {
+            let is_overdue = end_of_flushes.is_cancelled();
+            let is_stuck = self.driver.lock().machine.should_park(self.driver.storage.monitor().had_outage());
+            if (is_stuck || is_overdue) && self.host().is_some_and(|host| host.has_successor()) && self.park() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = end_of_flushes.cancelled(), if !is_overdue => {}
+                () = sleep(PARK_POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Leaves what a closed activation has not stored to the next one. Returns `false` if that is nothing, or too large
+    /// for a parcel.
+    pub(super) fn park(self) -> bool {
+        let Some(host) = self.enqueue().ok().and_then(|()| self.host()) else { return false };
+        let limit = host.max_flush_len();
+        let mut inner = self.driver.lock();
+        let Some(flush) = inner.machine.flush_to_park().filter(|it| it.encoded_len() <= limit) else { return false };
+        let unanswered: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
+        self.driver.submit(inner, Input::WriteBehind(write_behind::Input::Parked));
+        // Their outcome is unknown.
+        drop(unanswered);
+        host.pack_flush(flush.encode_to_vec().into());
+        true
+    }
+
+    fn host(self) -> Option<Arc<dyn FlushHost>> {
+        lock(&self.state.host).upgrade()
+    }
+
     /// Called under the driver's lock after each input, with the times of the oldest unsaved change.
     pub(super) fn observe(self, before: Option<u64>, after: Option<u64>) {
         if before != after {
@@ -156,9 +218,9 @@ impl Flusher<'_> {
     /// Like [`enqueue`](Self::enqueue), but leaves the I/O to the caller.
     fn encode(self) -> Result<Option<Io>, StorageError> {
         let Self { driver, state } = self;
-        let encoder = lock(&state.encoder);
+        let host = lock(&state.host);
         let Some(snapshot) = driver.lock().machine.begin_flush().map_err(after_activation)? else { return Ok(None) };
-        let Some(activation) = encoder.upgrade() else {
+        let Some(activation) = host.upgrade() else {
             driver.recovery().end();
             return Ok(None);
         };
@@ -186,13 +248,7 @@ pub(super) fn report(driver: &Driver, event: Event<StorageError>) {
     let identity = &driver.grain;
     match event {
         Event::Invalid(error) => node.telemetry.unhandled(ErrorSource::Flush, identity, "", &error),
-        Event::Lost(error) => {
-            let problem = "acknowledged write-behind changes may be lost";
-            let error = error.map(after_activation);
-            let error = error.map_or_else(|| "the activation was stopped".into(), |error| error.to_string());
-            node.telemetry.metrics.lost_unsaved_states.add_one();
-            logging::error!(%identity, error, "{problem}");
-            node.telemetry.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {error}"));
-        }
+        Event::Lost(Some(error)) => node.telemetry.lost_unsaved_state(identity, &after_activation(error)),
+        Event::Lost(None) => node.telemetry.lost_unsaved_state(identity, &"the activation was stopped"),
     }
 }

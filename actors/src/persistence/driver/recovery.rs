@@ -104,7 +104,8 @@ impl Recovery<'_> {
     }
 
     /// Stores the flush or the last turn of an activation that was stopped by force, unless it has been given up. It
-    /// waits for as long as the backend takes no writes, in which a successor could store nothing either.
+    /// waits for as long as the backend takes no writes, in which a successor could store nothing either. After
+    /// that, it parks the flush, also if this member stays the owner.
     ///
     /// Returns `true` if it has stored the last turn.
     pub(crate) async fn finish_after_stop(self) -> bool {
@@ -123,7 +124,12 @@ impl Recovery<'_> {
             biased;
             _ = struct_grain.ended.wait() => return false,
             () = self.0.finish() => {}
-            () = timed_out => return false,
+            _ = self.0.cluster.instance().end_of_commits.run_until_cancelled(timed_out) => {
+                if let Some(flusher) = self.0.flusher() {
+                    flusher.park();
+                }
+                return false;
+            }
         }
         let is_stored = has_last_turn && !self.0.lock().machine.is_void();
         if is_stored {
@@ -159,7 +165,13 @@ impl Recovery<'_> {
             _ = struct_grain.ended.wait() => return stale(),
             () = self.0.cluster.lease().held() => {}
         }
-        match self.0.commit_as_member(*write).await {
+        // A commit that waits for a connection could otherwise create the record after a successor has deleted it.
+        let committed = tokio::select! {
+            biased;
+            committed = self.0.commit_as_member(*write) => committed,
+            _ = struct_grain.ended.wait() => Err(CommitError::Unknown(StorageError::StaleWriter)),
+        };
+        match committed {
             // The turns that fail with the error of a flush have stored nothing.
             Err(CommitError::Unknown(error)) => Err(CommitError::Unknown(changed_nothing(error))),
             result => result,

@@ -234,7 +234,10 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     pub(super) fn fail(&mut self, error: E, out: &mut Out<C, S, E>) {
-        if self.is_open() || self.pipeline.first().is_some_and(|batch| batch.kind != BatchKind::Release) {
+        // An activation that has ended has parked its flush, or has reported its loss.
+        let has_ended = self.recovery.stage == recovery::Stage::Ended;
+        let is_reported = |batch: &Batch<_, _>| !(batch.is_release() || has_ended && batch.is_flush());
+        if self.is_open() || self.pipeline.batches().next().is_some_and(is_reported) {
             out.event(Event::CommitFailed(error.clone()));
         }
         self.shut(out);

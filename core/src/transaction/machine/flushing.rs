@@ -3,14 +3,15 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{Machine, Out};
+use super::{Machine, Out, Status};
 use crate::transaction::batch::pipeline::{Batch, BatchKind};
 use crate::transaction::batch::turn::Transaction;
 use crate::transaction::interface;
 use crate::transaction::outcome::{Outcome, Verdict};
 use crate::transaction::snapshot::Snapshot;
+use crate::transaction::stored::commit::NewData;
 use crate::transaction::stored::format::JOB;
-use crate::transaction::write_behind::{Change, Event, Flush, Input, WriteBehind};
+use crate::transaction::write_behind::{Change, Event, Flush, Input, ParkedFlush, UnsavedState, WriteBehind};
 
 impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Lets turns write behind. Their changes are stored within `delay` milliseconds.
@@ -42,11 +43,12 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// driver also calls this before it encodes the state of a turn, and before it ends a turn that commits.
     ///
     /// # Errors
-    /// An earlier commit is failing, so no turn can commit.
+    /// An earlier commit is failing, so no turn can commit. A closed activation queues its flush all the same.
     pub fn begin_flush(&mut self) -> Result<Option<Snapshot>, E> {
+        let is_open = self.is_open();
         let Some(write_behind) = &mut self.write_behind else { return Ok(None) };
         write_behind.postpone();
-        if let Some(error) = self.recovery.error() {
+        if let Some(error) = self.recovery.error().filter(|_| is_open) {
             return Err(error.clone());
         }
         // The snapshot of a turn in the pipeline may still be undone.
@@ -77,6 +79,35 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.write_behind.as_ref().is_some_and(|it| it.invalid().is_some())
     }
 
+    /// Whether a successor has better chances with the last flush. It could not commit `on_deactivate`.
+    #[must_use]
+    pub fn should_park(&self, is_backend_down: bool) -> bool {
+        (is_backend_down || self.commit_failure().is_some()) && !self.is_saving_last_turn()
+    }
+
+    /// What a successor has to store if this activation ends now. It must be closed, and its last flush encoded.
+    #[must_use]
+    pub fn flush_to_park(&self) -> Option<ParkedFlush> {
+        self.write_behind.as_ref()?;
+        let state = self.last_flushed_state();
+        let in_doubt: Vec<_> = self.version.in_doubt().collect();
+        let is_needed = state.is_some() || !in_doubt.is_empty();
+        is_needed.then(|| ParkedFlush {
+            known: self.version.current(),
+            in_doubt,
+            version: self.version.unused(),
+            state,
+        })
+    }
+
+    /// No flush follows a turn in the pipeline, so this has all acknowledged changes and no other.
+    fn last_flushed_state(&self) -> Option<UnsavedState> {
+        let flushes = || self.pipeline.batches().filter(|batch| batch.is_flush());
+        let NewData::Saved { schema, data } = flushes().last()?.state.clone()? else { return None };
+        let wakes_jobs = flushes().any(|flush| !flush.changes.schedule.is_empty());
+        Some(UnsavedState { schema, data, since: self.unsaved_since()?, wakes_jobs })
+    }
+
     /// Whether the first batch is a flush that has not been given up.
     pub(super) fn is_flushing(&self) -> bool {
         self.write_behind.is_some() && self.pipeline.batches().next().is_some_and(Batch::is_flush)
@@ -93,7 +124,15 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             Input::Expedite => write_behind.expedite(),
             Input::Drain => write_behind.drain(),
             Input::Encoded(result) => self.encoded(result, out),
+            Input::Parked => self.parked(out),
         }
+    }
+
+    fn parked(&mut self, out: &mut Out<C, S, E>) {
+        self.is_void |= self.pipeline.has_turn();
+        self.drop_dependent_changes(out);
+        self.write_behind = None;
+        self.status = Status::Broken;
     }
 
     fn encoded(&mut self, result: Result<Option<Box<Flush>>, E>, out: &mut Out<C, S, E>) {

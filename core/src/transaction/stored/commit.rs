@@ -103,6 +103,16 @@ pub enum NewData {
     Cleared,
 }
 
+impl NewState {
+    /// Changes only the version of a record, or creates one without a state.
+    pub(crate) const fn fence(old: Option<u64>, version: u64) -> Self {
+        match old {
+            Some(_) => Self::Version(version),
+            None => Self::Record(Record { version, schema: 0, data: Bytes::new() }),
+        }
+    }
+}
+
 impl NewData {
     /// The record of a grain that has rows or statements but no state. Its version fences stale activations.
     pub const WITHOUT_STATE: Self = Self::Saved { schema: 0, data: Bytes::new() };

@@ -102,6 +102,21 @@ impl Version {
         self.pending.flatten()
     }
 
+    /// The version before the commit in flight.
+    pub(crate) fn current(&self) -> Option<u64> {
+        self.known.flatten()
+    }
+
+    /// The versions after the commit in flight, and after its fence.
+    pub(crate) fn in_doubt(&self) -> impl Iterator<Item = u64> {
+        self.pending().into_iter().chain(self.of_fence())
+    }
+
+    /// The version that the next commit would have.
+    pub(crate) fn unused(&self) -> u64 {
+        StableHasher::mix(self.random.wrapping_add(1)) >> 1
+    }
+
     /// A number that differs for each activation and commit.
     pub(crate) const fn random(&self) -> u64 {
         self.random
@@ -122,11 +137,7 @@ impl Version {
     pub(crate) fn fence(&self, grain: &ClusterIdentity) -> Option<StateChange> {
         let version = self.of_fence()?;
         let old = self.known?;
-        let new = match old {
-            Some(_) => NewState::Version(version),
-            None => NewState::Record(Record { version, schema: 0, data: Default::default() }),
-        };
-        Some(StateChange { grain: grain.clone(), old, new })
+        Some(StateChange { grain: grain.clone(), old, new: NewState::fence(old, version) })
     }
 
     /// Whether `found` is the version after that fence.

@@ -3,8 +3,8 @@
 use super::*;
 use crate::transaction::recovery::{self, Durability};
 use crate::transaction::write_behind::Effect::{Encode, SetTimer};
-use crate::transaction::write_behind::Input::{Changed, Encoded, Timer};
-use crate::transaction::write_behind::{Change, Flush};
+use crate::transaction::write_behind::Input::{Changed, Encoded, Parked, Timer};
+use crate::transaction::write_behind::{Change, Flush, FlushStep};
 
 impl Activation {
     /// Has a change that was written behind.
@@ -76,4 +76,38 @@ fn conflict_with_another_writer_ends_the_activation() {
     let mut alice = Activation::flushing();
     alice.not_confirmed(CommitError::Conflict("conflict"));
     assert_eq!(alice.step(Input::Loaded(Load::Conflict, Ok(Some(LOADED + 1)))), [Deactivate]);
+}
+
+#[test]
+fn parked_flush_replaces_only_versions_of_its_activation() {
+    let flush = Activation::flushing().0.flush_to_park().unwrap();
+    let step = |found| flush.step(&grain("alice"), found, NOW);
+    for own in [LOADED, version(1)] {
+        assert_eq!(step(Some(own)), FlushStep::Commit(saves(own, 2, "a").state.unwrap(), vec![]));
+    }
+    assert_eq!(step(Some(version(2))), FlushStep::Finish);
+    assert_eq!(step(Some(LOADED + 1)), FlushStep::GiveUp);
+    assert_eq!(step(None), FlushStep::GiveUp, "the grain was deleted");
+}
+
+#[test]
+fn turn_behind_a_parked_flush_is_never_sent() {
+    let mut alice = Activation::flushing();
+    alice.write("b");
+    alice.step(Input::Close);
+    assert_eq!(alice.step(Input::WriteBehind(Parked)), []);
+    assert_eq!(alice.stored(), [Reply("b", Aborted)]);
+}
+
+#[test]
+fn turn_in_flight_is_fenced_unless_it_was_applied() {
+    let mut alice = Activation::loaded();
+    alice.0.enable_write_behind(1_000);
+    assert_eq!(alice.0.flush_to_park(), None);
+    alice.write("a");
+    alice.prepare();
+    let flush = alice.0.flush_to_park().unwrap();
+    let step = |found| flush.step(&grain("alice"), Some(found), NOW);
+    assert_eq!(step(LOADED), FlushStep::Commit(changes(LOADED, 2, vec![]).state.unwrap(), vec![]));
+    assert_eq!(step(version(1)), FlushStep::Finish);
 }

@@ -1,9 +1,10 @@
-//! Encodes the changes that were written behind.
+//! Encodes the changes that were written behind, and packs those that move.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use bytes::Bytes;
 use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::write_behind::Flush;
 use gristmill_storage::StorageError;
@@ -13,10 +14,13 @@ use crate::grain::durable::turn::Scope;
 use crate::grain::panic_message;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::state::Current;
-use crate::persistence::SnapshotEncoder;
+use crate::persistence::FlushHost;
 use crate::runtime::clock::wall_clock;
 
-impl SnapshotEncoder for Activation {
+/// The tag and the length of a flush in its parcel, in bytes.
+const FIELD_OVERHEAD: usize = 4;
+
+impl FlushHost for Activation {
     fn encode(&self, snapshot: &Snapshot) -> Result<Option<Box<Flush>>, StorageError> {
         let scope = Scope { context: self.context.for_turn(), driver: Arc::clone(&self.driver) };
         match catch_unwind(AssertUnwindSafe(|| self.flush_of(snapshot, &scope))) {
@@ -25,6 +29,18 @@ impl SnapshotEncoder for Activation {
                 Err(StorageError::Invalid(format!("encoding the state panicked: {}", panic_message(&*panic))))
             }
         }
+    }
+
+    fn has_successor(&self) -> bool {
+        self.context.has_successor()
+    }
+
+    fn max_flush_len(&self) -> usize {
+        self.context.max_parcel_len().saturating_sub(FIELD_OVERHEAD)
+    }
+
+    fn pack_flush(&self, flush: Bytes) {
+        self.context.pack(|parcel| parcel.flushes.push(flush));
     }
 }
 
