@@ -10,6 +10,7 @@
 //!
 //! Lock order: `work`, then `inner`, then the driver.
 
+mod arrival;
 mod backlog;
 mod deletion;
 mod errors;

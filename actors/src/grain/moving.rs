@@ -137,9 +137,17 @@ impl GrainContext {
         })
     }
 
+    /// The flushes in that parcel, if it has any.
+    pub(super) fn arrived_flushes(&self) -> Option<Vec<Bytes>> {
+        self.with_arrived(|arrived| arrived.parcel.flushes.clone()).filter(|flushes| !flushes.is_empty())
+    }
+
     /// Records that the flushes are stored or reported as lost.
     pub(crate) fn forget_arrived_flushes(&self) {
         self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).flushes.clear());
+        // Flushes alone are no reason to run hooks, which could undo a stop or a deletion.
+        let is_used_up = |parcels: &mut Box<Parcels>| parcels.arrived.as_ref().is_some_and(|it| it.parcel.is_empty());
+        lock(&self.background).parcels.take_if(is_used_up);
     }
 
     /// Gives up the memory in the parcel, because no further start could use it.
@@ -156,8 +164,8 @@ impl GrainContext {
         let Some(Arrived { parcel, is_opened, is_message_read, .. }) = parcels.and_then(|it| it.arrived) else {
             return;
         };
-        if !is_opened && (parcel.memory.is_some() || parcel.has_flushes()) {
-            self.report_lost_parcel(parcel.has_flushes(), &"its kind is not a struct grain on this member");
+        if !is_opened && parcel.memory.is_some() {
+            self.report_lost_move(&"its kind is not a struct grain on this member");
         } else if !is_message_read && parcel.handed_over.is_some() {
             self.report_lost_move(&"on_activate has not called handed_over");
         }

@@ -101,6 +101,9 @@ impl Cell {
     }
 
     async fn activate(&self) -> Result<Box<dyn AnyGrain>, Unresolved> {
+        if let Some(flushes) = self.context.arrived_flushes() {
+            Box::pin(self.store_arrived_flushes(flushes)).await?;
+        }
         let made = self.make_grain().await;
         let has_timed_out = matches!(made, Err(Interruption::TimedOut(_)));
         let refusal = match made {
