@@ -29,8 +29,8 @@ pub(super) struct Changes {
 }
 
 /// A change that has succeeded.
-struct Change<'a> {
-    method: &'a Method,
+struct Change {
+    is_write_behind: bool,
     /// It is a hook, a tick or a presence call.
     is_implicit: bool,
     /// Waiting jobs must see it even if the activation ends now. The wake-up for that keeps the grain active, which a
@@ -145,14 +145,14 @@ impl Changes {
     #[inline(always)]
     fn end_change(
         &self,
-        Change { method, is_implicit, wakes_jobs }: Change<'_>,
+        Change { is_write_behind, is_implicit, wakes_jobs }: Change,
         current: &Current,
         mut state: Arc<AnyState>,
         view: &dyn AnyView,
     ) -> Result<(), GrainError> {
         let Activation { driver, context, .. } = &*self.activation;
-        let stores_nothing = is_implicit && self.has_nothing_to_store(method, current, &*state);
-        if method.is_write_behind
+        let stores_nothing = is_implicit && self.has_nothing_to_store(is_write_behind, current, &*state);
+        if is_write_behind
             && !stores_nothing
             && let Some(flusher) = driver.flusher()
         {
@@ -181,14 +181,14 @@ impl Changes {
     /// Other changes create the record even if they change nothing. Hooks, ticks and presence calls must not, because
     /// they also run in a grain that was only read, or was deleted.
     #[cold]
-    fn has_nothing_to_store(&self, method: &Method, current: &Current, state: &AnyState) -> bool {
+    fn has_nothing_to_store(&self, is_write_behind: bool, current: &Current, state: &AnyState) -> bool {
         let driver = &self.activation.driver;
         if driver.turn(|turn| !turn.transaction.is_empty()).unwrap_or(false) {
             return false;
         }
         let unsaved = driver.flusher().filter(|flusher| flusher.has_unsaved_state());
         // A flush follows anyway, so the tick of a game loop need not encode the state.
-        if method.is_write_behind && unsaved.is_some_and(|flusher| !flusher.has_invalid_state()) {
+        if is_write_behind && unsaved.is_some_and(|flusher| !flusher.has_invalid_state()) {
             return false;
         }
         // Nothing would repeat the call for a reader that has left, so an invalid state must not make it fail.
@@ -206,7 +206,8 @@ impl<'a> OpenChange<'a> {
     pub(super) fn end(&self, state: Arc<AnyState>) -> Result<(), GrainError> {
         let Self { changes, method, message, view, current } = *self;
         let is_implicit = message.origin.metadata.is_implicit();
-        changes.end_change(Change { method, is_implicit, wakes_jobs: !is_implicit }, current, state, view)?;
+        let change = Change { is_write_behind: method.is_write_behind, is_implicit, wakes_jobs: !is_implicit };
+        changes.end_change(change, current, state, view)?;
         if !is_implicit {
             changes.was_called.store(true, Ordering::Relaxed);
         }

@@ -160,6 +160,20 @@ impl Current {
             .is_some_and(|AnyFormat { codec, .. }| codec.json(&*self.state).is_err() && codec.json(state).is_err())
     }
 
+    /// Whether `state` can be encoded within the size limit.
+    pub(crate) fn can_store(&self, state: &AnyState) -> bool {
+        let (Some(AnyFormat { codec, .. }), Some(stored)) = (self.definition.format, &self.stored) else {
+            return false;
+        };
+        let stored = stored.latest();
+        let Ok(json) = codec.json(state) else { return false };
+        let encoded = match stored.retained.clone() {
+            Some(mut retained) => encode_with(&mut retained, codec, state, &json, stored.limit, &mut |_, _| {}),
+            None => codec.encode(state, json, stored.encoding, &mut |_, _| {}),
+        };
+        encoded.is_ok_and(|data| data.len() <= stored.limit)
+    }
+
     /// The successor after a change that is written behind, or has nothing to store.
     pub(crate) fn unsaved(&self, state: Arc<AnyState>) -> Self {
         self.successor(state, self.stored.clone())

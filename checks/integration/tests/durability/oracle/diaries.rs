@@ -112,7 +112,10 @@ impl<'a> Evidence<'a> {
         let hook = activation.line(Source::OnDeactivate);
         if activation.lines().any(|line| line == hook) {
             // Any commit can time out on a busy machine. Only the member knows of that, and has to count it.
-            return Names::has_writing_hooks(self.name) && !self.is_stored_before_successor(activation, hook);
+            let is_lost = Names::has_writing_hooks(self.name) && !self.is_stored_before_successor(activation, hook);
+            // A change that is left to the last flush is counted with that.
+            let before = activation.before.lost_unsaved_states;
+            return is_lost && activation.after.is_none_or(|after| after.lost_unsaved_states == before);
         }
         if activation.end == End::Pending {
             verdict.report(Check::Drained, self.name, format!("an activation does not end: {activation}"));

@@ -141,8 +141,9 @@ impl Changes {
         let run = self.activation.definition.hook.ok_or_else(|| no_method(hook.id))?;
         let Changed { state, reply } = run(self.activation.invocation(hook, call, &*current.state, view)).await?;
         let is_deactivation = self.activation.view.initialized();
+        let is_write_behind = hook.is_write_behind || is_deactivation && self.joins_last_flush(current, &*state);
         if let Some(flusher) = self.activation.driver.flusher().filter(|it| is_deactivation && it.has_unsaved_state())
-            && self.commits(hook, current, &*state)
+            && self.commits(is_write_behind, current, &*state)
         {
             // Nothing would repeat the hook if a failed flush undid it.
             flusher.flush().await;
@@ -151,12 +152,20 @@ impl Changes {
         self.activation.driver.turn(|turn| turn.transaction.end_hook(kind, wall_clock()));
         // An activation that only a wake-up has caused must not cause the next one.
         let wakes_jobs = is_deactivation && self.was_called.load(Ordering::Relaxed);
-        self.end_change(Change { method: hook, is_implicit: true, wakes_jobs }, current, state, view).map(|()| reply)
+        self.end_change(Change { is_write_behind, is_implicit: true, wakes_jobs }, current, state, view).map(|()| reply)
     }
 
-    fn commits(&self, hook: &Method, current: &Current, state: &AnyState) -> bool {
+    /// Whether the state of `on_deactivate` is left to the last flush, which a successor can store. A state that cannot
+    /// be stored must fail the hook instead, or it would cost the earlier changes.
+    fn joins_last_flush(&self, current: &Current, state: &AnyState) -> bool {
+        let Activation { driver, context, .. } = &*self.activation;
+        let may_park = driver.flusher().is_some_and(|flusher| flusher.has_unsaved_state() || context.has_successor());
+        may_park && !driver.turn_commits() && current.can_store(state)
+    }
+
+    fn commits(&self, is_write_behind: bool, current: &Current, state: &AnyState) -> bool {
         let driver = &self.activation.driver;
-        let saves = || !hook.is_write_behind && !current.has_same_stored_fields(state);
+        let saves = || !is_write_behind && !current.has_same_stored_fields(state);
         driver.turn_commits() || saves()
     }
 
