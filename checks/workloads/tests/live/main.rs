@@ -19,4 +19,5 @@ mod singletons;
 mod supervision;
 mod timers;
 mod topics;
+mod unsaved;
 mod write_behind;

@@ -11,6 +11,7 @@ mod planned_ends;
 mod recovery;
 mod startup;
 mod topics;
+mod unsaved;
 mod write_behind;
 
 use crate::table::Defect;
@@ -28,6 +29,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         recovery::DEFECTS,
         startup::DEFECTS,
         topics::DEFECTS,
+        unsaved::DEFECTS,
         write_behind::DEFECTS,
     ]
     .into_iter()

@@ -126,7 +126,9 @@ fn on_deactivate_waits_for_a_flush_that_is_retried() {
     run(async |world| {
         let (_, van) = start_van(world).await;
         van.report().await.unwrap();
-        inject(world, Action::Outage, 0, SECOND).await;
+        inject(world, Action::Outage, 0, 9 * SECOND).await;
+        // The flush has failed before the hook begins.
+        sleep(7 * SECOND).await;
         van.as_ref().deactivate().await.unwrap();
         await_stored(world, 10 * SECOND, 1).await;
     });

@@ -166,8 +166,8 @@ fn activation_without_a_lease_does_not_flush() {
 }
 
 #[test]
-fn loss_in_a_withdrawal_or_an_eviction_stays_counted() {
-    for action in [Action::LoseDatabase, Action::Disconnect] {
+fn eviction_loses_and_counts_what_a_withdrawal_keeps() {
+    for (action, kept, lost) in [(Action::LoseDatabase, 1, 0), (Action::Disconnect, 0, 1)] {
         run_with(with_rejoin, async |world| {
             let (context, meter) = start(world, 3, NEVER).await;
             let owner = owner_of(world, &context, identity("main")).await;
@@ -175,8 +175,8 @@ fn loss_in_a_withdrawal_or_an_eviction_stays_counted() {
             inject(world, action, owner, 20 * SECOND).await;
             world.await_recovery().await;
 
-            assert_eq!(world.retry(|| meter.state()).await.count, 0);
-            assert_eq!(metrics_of(world, owner).await.lost_unsaved_states, 1);
+            assert_eq!(world.retry(|| meter.state()).await.count, kept);
+            assert_eq!(metrics_of(world, owner).await.lost_unsaved_states, lost);
         });
     }
 }

@@ -154,6 +154,23 @@ fn faults_of_the_database_lose_nothing() {
 }
 
 #[test]
+#[ignore = "drill"]
+fn moves_during_faults_of_the_database_lose_nothing() {
+    run_seeds(3, async |world| {
+        let restart = async {
+            sleep(Duration::from_millis(world.random(5_000..10_000))).await;
+            let member = world.random(0..2);
+            let action = [Action::UnreliableCommits, Action::LoseDatabase][world.random(0..2_usize)];
+            world.inject(Fault::new(action, member, 12 * SECOND));
+            sleep(SECOND).await;
+            world.inject(Fault::new(Action::Restart, member, SECOND));
+        };
+        let (lost, ()) = tokio::join!(lost_entries(world, &[Action::UnreliableCommits, Action::SlowDatabase]), restart);
+        assert_eq!(lost, [0_u32; 0]);
+    });
+}
+
+#[test]
 fn crashes_never_weaken_exactly_once() {
     run_seeds(3, async |world| drop(lost_entries(world, &LOSSY).await));
 }

@@ -30,9 +30,9 @@ pub(super) const DEFECTS: &[Defect] = &[
     // A deactivation does not wait for the flush.
     Defect {
         name: "NoFinalFlush",
-        rule: "write_behind::rolling_restart_loses_nothing",
-        file: "actors/src/persistence/driver.rs",
-        text: "flusher.flush().await;",
+        rule: "write_behind::failures::idleness_and_stop_wait_for_the_end_of_an_outage",
+        file: "actors/src/persistence/driver/flusher.rs",
+        text: "self.flush().await;",
         replacement: "if !$ON { $0 }",
     },
     // A drain flushes only after the running turn.
@@ -91,10 +91,10 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "self.snapshot = first.base.take();",
         replacement: "if !$ON { $0 }",
     },
-    // A grain that is stopped gives up its flush, although the backend is down.
+    // A grain that is stopped gives up its last commit, although the backend is down.
     Defect {
         name: "StopWhileUnsaved",
-        rule: "write_behind::failures::idleness_and_stop_wait_for_the_end_of_an_outage",
+        rule: "recovery::outages::on_deactivate_is_stored_after_an_outage",
         file: "actors/src/persistence/driver/recovery.rs",
         text: "monitor().may_be_down()",
         replacement: "$0 && !$ON",
@@ -190,7 +190,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     // A rejoin resets the count of losses.
     Defect {
         name: "ResetLossCount",
-        rule: "write_behind::failures::loss_in_a_withdrawal_or_an_eviction_stays_counted",
+        rule: "write_behind::failures::eviction_loses_and_counts_what_a_withdrawal_keeps",
         file: "actors/src/telemetry.rs",
         text: "Arc::clone(&statistics.lost_unsaved_states)",
         replacement: "if $ON { Arc::default() } else { $0 }",
@@ -208,7 +208,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HookBehindFailedFlush",
         rule: "write_behind::busy::on_deactivate_waits_for_a_flush_that_is_retried",
         file: "actors/src/grain/struct_grain/host/changes/hooks.rs",
-        text: "self.commits(hook, current, &*state)",
+        text: "self.commits(is_write_behind, current, &*state)",
         replacement: "$0 && !$ON",
     },
     // Each turn waits for a backend that is known to be down.
