@@ -75,11 +75,11 @@ pub(crate) struct Driver {
     /// Mirrors the machine too.
     serves_from_memory: AtomicBool,
     is_memory_grain: bool,
+    is_movable: bool,
     /// The activation may be stale, so no read and no step of a job may begin.
     ///
     /// Only struct grains use this flag and the next two. They are stored here so that most calls avoid a cache miss on
     /// the boxed [`StructGrain`].
-    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
     is_discarded: AtomicBool,
     /// Set after [`StructGrain::ended`].
     has_ended_reads: AtomicBool,
@@ -125,6 +125,8 @@ struct DriverState {
     has_collections: bool,
     /// A change has run, and nothing has [released](recovery::Recovery::release_memory) its state since.
     holds_memory: bool,
+    /// The directory still has the parcel with that state, and reports its loss.
+    is_arriving: bool,
     must_reload: bool,
     startup: Startup,
     /// Set while the ticket waits for a permit.
@@ -198,6 +200,7 @@ impl Driver {
             has_state: false,
             has_collections: false,
             holds_memory: false,
+            is_arriving: false,
             must_reload: false,
             startup: Startup::Undecided,
             awaited_permit: None,
@@ -216,6 +219,7 @@ impl Driver {
             may_delay_turn: AtomicBool::new(false),
             serves_from_memory: AtomicBool::new(false),
             is_memory_grain: false,
+            is_movable: false,
             is_discarded: AtomicBool::new(false),
             has_ended_reads: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
@@ -253,6 +257,12 @@ impl Driver {
     #[inline]
     pub(crate) const fn is_memory_grain(&self) -> bool {
         self.is_memory_grain
+    }
+
+    /// Whether it is a `movable` struct grain.
+    #[cfg(feature = "serde")]
+    pub(crate) const fn is_movable(&self) -> bool {
+        self.is_movable
     }
 
     /// Whether the deactivation may have to store something. Any trait grain may do so in `on_deactivate`.

@@ -101,7 +101,7 @@ pub enum Event<E> {
 pub enum Stage {
     /// Failed commits are undone, and those in doubt are resolved.
     Serving,
-    /// It is ending with nothing to save, so a commit in doubt is left to its successor.
+    /// It is ending with nothing to save, so a commit in doubt is left to its successor, unless it is movable.
     Leaving,
     /// It runs `on_deactivate`, whose commit is retried.
     Saving,
@@ -114,6 +114,8 @@ pub enum Stage {
 pub(crate) struct Recovery<E> {
     /// `None` if the grain has no snapshot, so that a failed commit ends its activation.
     pub(crate) durability: Option<Durability>,
+    /// The grain passes its memory to its successor.
+    pub(crate) is_movable: bool,
     pub(crate) stage: Stage,
     /// The time of the last commit of the current burst, or 0.
     last_commit: u64,
@@ -164,11 +166,23 @@ pub(crate) enum Applied {
 
 impl<E> Recovery<E> {
     pub(crate) const fn new() -> Self {
-        Self { durability: None, stage: Stage::Serving, last_commit: 0, last_receipt: 0, failure: None }
+        Self {
+            durability: None,
+            is_movable: false,
+            stage: Stage::Serving,
+            last_commit: 0,
+            last_receipt: 0,
+            failure: None,
+        }
     }
 
     pub(crate) const fn is_in_memory(&self) -> bool {
         matches!(self.durability, Some(Durability::Memory | Durability::Local))
+    }
+
+    /// Whether the activation is ending, and its successor may need its exact state.
+    pub(crate) const fn is_moving(&self) -> bool {
+        self.is_movable && matches!(self.stage, Stage::Leaving)
     }
 
     /// The latest error of a commit that is being retried, or is in doubt.

@@ -26,6 +26,10 @@ use crate::telemetry::warn_throttled;
 const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// How long a commit without a deadline waits in an outage, as in the backends, and the backoff between its attempts.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const OUTAGE_BACKOFF: Duration = Duration::from_millis(250);
+
 pub(super) enum Io {
     Prepare,
     Sleep(Duration),
@@ -84,6 +88,14 @@ impl Driver {
                 Ok(_) => recovery::Input::Fenced,
                 Err(_) => recovery::Input::FenceFailed,
             })),
+            Io::Scan(Scan::Commit, ranges, limit) if self.is_movable => {
+                let ranges = &ranges;
+                let attempt = |caller| async move {
+                    self.storage.on_behalf_of(caller).first_rows_of_each(ranges.clone(), limit).await
+                };
+                let rows = Box::pin(self.retry_until_drain(attempt)).await;
+                Some(Input::Scanned(Scan::Commit, rows.map_err(changed_nothing)))
+            }
             Io::Scan(purpose, ranges, limit) => {
                 let caller = self.caller_of_scan(purpose);
                 let rows = Box::pin(self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit)).await;
@@ -136,9 +148,36 @@ impl Driver {
             Some(StateChange { grain, old, new: NewState::Nothing }) => {
                 storage.replace(grain, *old, None).await.map(|()| Vec::new())
             }
+            _ if self.is_movable => {
+                let commit = &commit;
+                let attempt = |caller| async move { self.storage.on_behalf_of(caller).commit_and_locate(commit).await };
+                Box::pin(self.retry_until_drain(attempt)).await
+            }
             _ => storage.commit_and_locate(&commit).await,
         };
         stored.map_err(|error| self.commit_error(error, &commit.sql))
+    }
+
+    /// Waits for the end of an outage in short attempts. One long attempt could outlast the grace period of a move, and
+    /// its outcome would then be unknown.
+    async fn retry_until_drain<T, F>(&self, attempt: impl Fn(StorageCaller) -> F) -> Result<T, StorageError>
+    where
+        F: Future<Output = Result<T, StorageError>>,
+    {
+        let caller = self.caller_of_commit();
+        let waits = caller.is_last_attempt && caller.deadline.is_none() && !self.lock().is_arriving;
+        let began = Instant::now();
+        let may_retry = || waits && began.elapsed() < OUTAGE_TIMEOUT && self.lock().machine.is_serving();
+        loop {
+            let result = attempt(StorageCaller { is_last_attempt: false, ..caller.clone() }).await;
+            if !matches!(result, Err(StorageError::Unavailable(_))) || !may_retry() {
+                return result;
+            }
+            sleep(OUTAGE_BACKOFF).await;
+            if !may_retry() {
+                return result;
+            }
+        }
     }
 
     /// Classifies the error of a commit with these statements.

@@ -2,10 +2,11 @@
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains recover"))]
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gristmill_core::transaction::recovery::{self, Durability, Effect, Event, Resolution, Stage};
-use gristmill_core::transaction::{Appended, CommitError, Verdict, Write};
+use gristmill_core::transaction::{Appended, CommitError, Snapshot, Verdict, Write};
 use gristmill_storage::{Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
@@ -98,9 +99,35 @@ impl Recovery<'_> {
         self.0.lock().holds_memory = false;
     }
 
+    /// Whether the end of the activation would lose a change.
+    pub(crate) fn holds_memory(self) -> bool {
+        self.0.lock().holds_memory
+    }
+
+    /// Like [`holds_memory`](Self::holds_memory). The caller then has to move that memory, or to report its loss.
+    pub(crate) fn take_memory(self) -> bool {
+        std::mem::take(&mut self.0.lock().holds_memory)
+    }
+
+    /// Records that the memory comes from a parcel, which outlives a failed activation.
+    pub(crate) fn begin_arrival(self) {
+        self.0.lock().is_arriving = true;
+    }
+
+    /// Records that this activation has the only copy of its memory.
+    pub(crate) fn end_arrival(self) {
+        self.0.lock().is_arriving = false;
+    }
+
+    /// See [`Machine::exact_snapshot`](super::Machine::exact_snapshot).
+    pub(crate) fn exact_snapshot(self) -> Option<Snapshot> {
+        self.0.lock().machine.exact_snapshot().cloned()
+    }
+
     /// Whether a forced stop must not end the activation before [`finish_after_stop`](Self::finish_after_stop).
     pub(crate) fn has_last_commit(self) -> bool {
-        self.0.flusher().is_some() || self.0.lock().machine.is_saving_last_turn()
+        let may_move = self.0.is_movable && !self.0.is_discarded.load(Ordering::SeqCst);
+        may_move || self.0.flusher().is_some() || self.0.lock().machine.is_saving_last_turn()
     }
 
     /// Stores the flush or the last turn of an activation that was stopped by force, unless it has been given up. It
@@ -132,7 +159,7 @@ impl Recovery<'_> {
             }
         }
         let is_stored = has_last_turn && !self.0.lock().machine.is_void();
-        if is_stored {
+        if is_stored && !self.0.is_movable {
             self.release_memory();
         }
         is_stored
@@ -143,7 +170,7 @@ impl Recovery<'_> {
         self.advance(Stage::Ended);
         let mut inner = self.0.lock();
         let is_in_memory = inner.machine.durability() != Some(Durability::Stored) && !inner.machine.has_deleted();
-        if std::mem::take(&mut inner.holds_memory) && is_in_memory {
+        if std::mem::take(&mut inner.holds_memory) && is_in_memory && !inner.is_arriving {
             self.0.cluster.instance().telemetry.metrics.lost_memory_states.add_one();
         }
     }

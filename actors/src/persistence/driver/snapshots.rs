@@ -51,6 +51,12 @@ impl Driver {
         Self { struct_grain: Some(Box::new(struct_grain)), is_memory_grain: durability == Durability::Memory, ..self }
     }
 
+    /// Keeps the state of a memory grain exact until its end.
+    pub(crate) fn movable(self) -> Self {
+        self.lock().machine.make_movable();
+        Self { is_movable: true, ..self }
+    }
+
     /// Looks for a late commit if a stream or a job watches the state, since no call may come that would.
     pub(crate) fn check_if_watched(self: &Arc<Self>) {
         if self.is_watched.load(Ordering::Relaxed) {

@@ -15,6 +15,7 @@ use crate::transaction::outcome::Verdict;
 use crate::transaction::recovery::{
     Applied, Durability, Effect, Event, Input, RECEIPT_LIFETIME, Receipt, Resolution, Stage,
 };
+use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{RowChange, Write};
 use crate::transaction::stored::keys;
 
@@ -22,6 +23,23 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Lets a grain with snapshots outlive its failed commits.
     pub const fn enable_recovery(&mut self, durability: Durability) {
         self.recovery.durability = Some(durability);
+    }
+
+    /// Makes a memory grain resolve its commits until its end, so that it has an [exact](Self::exact_snapshot) state.
+    pub const fn make_movable(&mut self) {
+        self.recovery.is_movable = true;
+    }
+
+    /// Whether the activation is at [`Stage::Serving`].
+    #[must_use]
+    pub const fn is_serving(&self) -> bool {
+        matches!(self.recovery.stage, Stage::Serving)
+    }
+
+    /// The state with exactly the turns that have taken effect. `None` while the outcome of one is unknown.
+    #[must_use]
+    pub fn exact_snapshot(&self) -> Option<&Snapshot> {
+        self.snapshot.as_ref().filter(|_| !self.is_broken() && !self.is_void && !self.pipeline.has_turn())
     }
 
     /// `None` if a failed commit ends the activation.
@@ -38,7 +56,8 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         let has_such_changes = match self.recovery.durability {
             None => false,
             Some(Durability::Stored) => self.write_behind.is_some(),
-            Some(Durability::Memory) => self.has_plain_turns,
+            // An outage should not delay a move either.
+            Some(Durability::Memory) => self.has_plain_turns || self.recovery.is_moving(),
             Some(Durability::Local) => true,
         };
         has_such_changes && self.recovery.stage < Stage::Saving
@@ -218,7 +237,9 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// The next activation of a grain that writes behind would lose its changes to a late commit.
     const fn resolves_doubts(&self) -> bool {
-        matches!(self.recovery.stage, Stage::Serving | Stage::Saving) || self.write_behind.is_some()
+        matches!(self.recovery.stage, Stage::Serving | Stage::Saving)
+            || self.write_behind.is_some()
+            || self.recovery.is_moving()
     }
 
     /// A fence would create the record of a grain that has none. Such a grain has acknowledged no change, so only
