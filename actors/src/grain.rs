@@ -440,6 +440,10 @@ impl GrainContext {
         self.interrupt_streams();
         let tasks = lock(&self.background).tasks.take();
         if let Some(mut tasks) = tasks {
+            #[cfg(feature = "serde")]
+            if let Some(timers) = tasks.timers.take() {
+                self.end_timers(timers);
+            }
             tasks.spawned.abort_all();
             while let Some(ended) = tasks.spawned.join_next().await {
                 self.report_task_end(ended);

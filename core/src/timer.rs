@@ -60,6 +60,24 @@ impl Schedule {
         self.due = Some(now + self.period);
     }
 
+    /// Continues a timer from another member, whose next tick is due after `remaining`.
+    pub fn restore(&mut self, now: Timestamp, period: Duration, remaining: Duration) {
+        self.start(now, period);
+        self.due = Some(now + remaining.min(self.period));
+    }
+
+    /// The time between two ticks.
+    #[must_use]
+    pub const fn period(&self) -> Duration {
+        self.period
+    }
+
+    /// The time until the next tick, which is zero if that is overdue. `None` if the timer is stopped.
+    #[must_use]
+    pub fn remaining(&self, now: Timestamp) -> Option<Duration> {
+        Some(self.due?.max(now).since(now))
+    }
+
     /// Stops the timer.
     pub const fn stop(&mut self) {
         self.due = None;
@@ -127,6 +145,16 @@ mod tests {
             schedule.suspend();
             schedule.start(at(50), period);
             assert_eq!(schedule.resume(), wakes);
+        }
+    }
+
+    #[test]
+    fn restored_timer_continues_with_its_remaining_time() {
+        assert_eq!(Schedule::default().remaining(at(0)), None);
+        for (now, step) in [(70, Step::SleepUntil(at(1_030))), (250, Step::Tick)] {
+            let mut moved = Schedule::default();
+            moved.restore(at(1_000), PERIOD, started(PERIOD).remaining(at(now)).unwrap());
+            assert_eq!(moved.poll(at(1_000)), step);
         }
     }
 

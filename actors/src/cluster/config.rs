@@ -536,6 +536,7 @@ fn check_placement(kind: &Kind) -> Result<(), ConfigError> {
     if kind.is_local() {
         let is_stored = kind.needs_storage || !kind.indexes.is_empty();
         check("kind", kind.name(), !is_stored, "a local kind has no stored state and no index: use #[grain(memory)]")?;
+        check("kind", kind.name(), !kind.is_movable, "a local kind never moves: remove `movable` or local()")?;
     }
     for grain in kind.singletons() {
         check("singleton", &grain, !kind.is_local(), "a local kind has no singleton: remove one of the two")?;

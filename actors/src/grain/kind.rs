@@ -40,6 +40,8 @@ pub struct Kind {
     pub(crate) declared_indexes: Option<usize>,
     /// Every activation loads a state.
     pub(crate) needs_storage: bool,
+    /// It is a struct kind whose memory moves.
+    pub(crate) is_movable: bool,
 }
 
 /// The state of an index that [`Kind::index`] adds. This trait exists only to improve the compiler's error message.
@@ -126,6 +128,7 @@ impl Kind {
             indexes: Vec::new(),
             declared_indexes: None,
             needs_storage: false,
+            is_movable: false,
             settings: Arc::new(settings),
             factory,
             singletons: BTreeSet::new(),

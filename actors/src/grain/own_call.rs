@@ -14,7 +14,7 @@ use crate::node::context::ClusterContext;
 pub(crate) struct OwnCall {
     pub(super) method: &'static str,
     pub(super) arguments: Payload,
-    metadata: Values,
+    pub(super) metadata: Values,
 }
 
 /// The mailbox of one activation. A call through it is never forwarded to a later one.

@@ -3,14 +3,20 @@
 //! The task queues a placeholder, at most one at a time and regardless of the mailbox's capacity. The cell exchanges it
 //! for the call only when its turn has come, so a timer that was stopped in the meantime does not tick.
 //!
+//! A movable grain keeps its table after the tasks have ended. Its last commits and `on_deactivate` still change that,
+//! and then it moves with the state.
+//!
 //! Lock order: the driver or the spawned tasks, then the table.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::Timestamp;
 use gristmill_core::timer::{Schedule, Step};
 use gristmill_messages::ClusterIdentity;
+use prost::Message;
 use smol_str::SmolStr;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -18,6 +24,7 @@ use tokio::time::timeout_at;
 
 use super::GrainContext;
 use super::own_call::{OwnCall, OwnMailbox};
+use crate::call::metadata::Values;
 use crate::call::reserved::TICK;
 use crate::call::{Envelope, json};
 use crate::node::Clock;
@@ -59,6 +66,21 @@ pub(super) struct PendingCommand {
     clock: Clock,
 }
 
+/// A running timer in a parcel.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct MovedTimer {
+    #[prost(string, tag = "1")]
+    pub(super) method: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    arguments: Bytes,
+    #[prost(btree_map = "string, string", tag = "3")]
+    metadata: BTreeMap<String, String>,
+    #[prost(uint64, tag = "4")]
+    period_nanos: u64,
+    #[prost(uint64, tag = "5")]
+    remaining_nanos: u64,
+}
+
 struct TimerTask {
     table: Arc<Table>,
     key: Bytes,
@@ -73,8 +95,9 @@ impl GrainContext {
     pub(super) fn prepare_timer(&self, call: OwnCall, command: TimerCommand) -> Option<PendingCommand> {
         let key = key_of(&call);
         let mut background = lock(&self.background);
+        let has_ended = background.ended;
         let timers = match command {
-            _ if background.ended => return None,
+            _ if has_ended && !self.has_movable_timers() => return None,
             TimerCommand::Start { .. } => background.tasks.get_or_insert_default().timers.get_or_insert_default(),
             TimerCommand::Stop => background.tasks.as_mut()?.timers.as_mut()?,
         };
@@ -88,6 +111,9 @@ impl GrainContext {
         timer.schedule.suspend();
         timer.requested = command;
         drop(table);
+        if has_ended {
+            timers.tasks = JoinSet::new();
+        }
         Some(PendingCommand { table: shared, key, call, command, clock: self.cluster.instance().clock })
     }
 
@@ -106,6 +132,36 @@ impl GrainContext {
     /// The latest command for the timer of a call, for unit tests, whose turn is never confirmed.
     pub(super) fn requested_timer(&self, call: &OwnCall) -> Option<TimerCommand> {
         self.with_timer(&key_of(call), |timer| timer.requested)
+    }
+
+    /// Ends the ticks.
+    pub(super) fn end_timers(&self, Timers { table, .. }: Timers) {
+        if self.has_movable_timers() {
+            lock(&self.background).tasks.get_or_insert_default().timers = Some(Timers { table, tasks: JoinSet::new() });
+        }
+    }
+
+    /// Encodes the running timers. Commands that are not confirmed have no effect.
+    pub(super) fn moved_timers(&self) -> Vec<Bytes> {
+        let now = self.cluster.instance().clock.now();
+        let timers = lock(&self.background).tasks.as_mut().and_then(|tasks| tasks.timers.take());
+        let Some(timers) = timers else { return Vec::new() };
+        let table = lock(&timers.table);
+        table.values().filter_map(|timer| Some(timer.to_moved(now)?.encode_to_vec().into())).collect()
+    }
+
+    /// Continues a timer of the previous activation.
+    pub(super) fn restore_timer(&self, method: &'static str, moved: MovedTimer) {
+        let period = Duration::from_nanos(moved.period_nanos);
+        let remaining = Duration::from_nanos(moved.remaining_nanos);
+        let call = OwnCall::new(method, moved.arguments.into(), Values::stored(moved.metadata));
+        if let Some(pending) = self.prepare_timer(call, TimerCommand::Start { period }) {
+            self.with_timer(&pending.key, |timer| timer.schedule.restore(pending.clock.now(), period, remaining));
+        }
+    }
+
+    fn has_movable_timers(&self) -> bool {
+        self.known_driver().is_some_and(|driver| driver.is_movable())
     }
 
     fn with_timer<T>(&self, key: &[u8], access: impl FnOnce(&mut Timer) -> T) -> Option<T> {
@@ -130,6 +186,20 @@ impl Timers {
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn_on(task.run(), &context.cluster.instance().runtime);
         Box::new(Timer { schedule: Schedule::default(), call: call.clone(), changed, requested: TimerCommand::Stop })
+    }
+}
+
+impl Timer {
+    /// `None` if it is stopped.
+    fn to_moved(&self, now: Timestamp) -> Option<MovedTimer> {
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        Some(MovedTimer {
+            method: self.call.method.into(),
+            arguments: (&self.call.arguments).into(),
+            metadata: self.call.metadata.entries(),
+            period_nanos: nanos(self.schedule.period()),
+            remaining_nanos: nanos(self.schedule.remaining(now)?),
+        })
     }
 }
 
@@ -191,4 +261,21 @@ impl TimerTask {
 /// The bytes that equal calls share, however their JSON is ordered.
 fn key_of(call: &OwnCall) -> Bytes {
     [call.method.as_bytes(), &json::canonical(&call.arguments)].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moved_timer_never_changes() {
+        let timer = MovedTimer {
+            method: "t".into(),
+            arguments: "{}".into(),
+            metadata: [("k".into(), "v".into())].into(),
+            period_nanos: 7,
+            remaining_nanos: 5,
+        };
+        assert_eq!(timer.encode_to_vec(), b"\x0a\x01t\x12\x02{}\x1a\x06\x0a\x01k\x12\x01v\x20\x07\x28\x05");
+    }
 }

@@ -20,6 +20,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     }
     let name = name_type.as_ref().map(|of| quote!(__visitor.name::<#of>();));
     let state = (!memory).then(|| quote!(__visitor.state::<#this>(#schema, #reads_schema);));
+    let moved_state = options.movable.then(|| quote!(__visitor.moved_state::<#this>();));
     let collections = collections.iter().map(|it| constant(it, &quote!(collection)));
     let indexes = indexes.iter().map(|it| constant(it, &quote!(index)));
     let methods = methods.iter().filter(|method| method.is_on_client()).map(method);
@@ -33,6 +34,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
             fn describe(__visitor: &mut impl ::gristmill::generated::contract::Visitor) {
                 #name
                 #state
+                #moved_state
                 #(#collections)*
                 #(#indexes)*
                 #(#methods)*

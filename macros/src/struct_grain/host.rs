@@ -17,6 +17,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let name = options.name_type.as_ref().map_or_else(|| quote!(::std::string::String), ToTokens::to_token_stream);
     let services = services(block);
     let format = format(this, options);
+    let movable = options.movable.then(|| movable(this));
     let table = methods.iter().enumerate().filter(|(_, method)| method.hook.is_none()).map(table_entry);
     let hooks = methods.iter().enumerate().filter_map(hook_constant);
     let indexes = indexes.iter().map(|Constant { ident, conditions }| {
@@ -41,6 +42,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
 
             const __FORMAT: ::core::option::Option<#support::Format<Self>> = #format;
             const __METHODS: &'static [#support::Method] = &[#(#table),*];
+            #movable
             #(#hooks)*
 
             fn __indexes() -> ::std::vec::Vec<#support::DeclaredIndex> {
@@ -170,6 +172,13 @@ fn format(this: &Type, Options { memory, schema, reads_schema, prost, .. }: &Opt
             schema: #schema,
             reads_schema: #reads_schema,
         })
+    }
+}
+
+fn movable(this: &Type) -> TokenStream {
+    quote! {
+        const __MOVABLE: ::core::option::Option<::gristmill::generated::structure::Codec<Self>> =
+            ::core::option::Option::Some(::gristmill::generated::structure::movable_codec::<#this>());
     }
 }
 

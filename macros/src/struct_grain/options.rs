@@ -7,8 +7,9 @@ use syn::{Attribute, Error, Ident, LitInt, LitStr, Result, Token, Type};
 
 use super::hook::Hook;
 
-const KNOWN: &str = "#[grain] takes `kind = \"name\"`, `client = Name`, `name_type = Type`, `memory`, `schema = 1`, \
-                     `reads_schema = 2`, `contract`, `writes_prost = Message` and `reads_prost = Message`";
+const KNOWN: &str = "#[grain] takes `kind = \"name\"`, `client = Name`, `name_type = Type`, `memory`, `movable`, \
+                     `schema = 1`, `reads_schema = 2`, `contract`, `writes_prost = Message` and \
+                     `reads_prost = Message`";
 
 /// The options that concern the stored state.
 const OF_STORAGE: [&str; 4] = ["schema", "reads_schema", "writes_prost", "reads_prost"];
@@ -19,6 +20,7 @@ pub(super) struct Options {
     /// `None` for `String`.
     pub(super) name_type: Option<Type>,
     pub(super) memory: bool,
+    pub(super) movable: bool,
     pub(super) schema: u32,
     pub(super) reads_schema: u32,
     /// The span of the option, if it is set.
@@ -34,6 +36,7 @@ impl Default for Options {
             client: None,
             name_type: None,
             memory: false,
+            movable: false,
             schema: 1,
             reads_schema: 1,
             contract: None,
@@ -57,6 +60,7 @@ impl Parse for Options {
                 "client" => options.client = Some(value()?.parse()?),
                 "name_type" => options.name_type = Some(value()?.parse()?),
                 "memory" => options.memory = true,
+                "movable" => options.movable = true,
                 "schema" => options.schema = schema(value()?)?,
                 "reads_schema" => reads_schema = Some((schema(value()?)?, key.span())),
                 "contract" => options.contract = Some(key.span()),
@@ -80,6 +84,10 @@ impl Parse for Options {
 
         if let Some(key) = seen.iter().find(|key| options.memory && OF_STORAGE.iter().any(|name| *key == name)) {
             return Err(Error::new(key.span(), format!("a `memory` grain stores no state: remove `{key}`")));
+        }
+        if let Some(key) = seen.iter().find(|key| *key == "movable" && !options.memory) {
+            let problem = "a stored state already survives a move: remove `movable`, or add `memory` to store nothing";
+            return Err(Error::new(key.span(), problem));
         }
         options.reads_schema = match reads_schema {
             Some((reads, span)) if reads < options.schema => {

@@ -61,6 +61,7 @@ fn errors_point_at_the_mistake() {
         ("name = u64", "name: #[grain] takes `kind = \"name\"`"),
         ("memory, memory", "memory: `memory` is set twice"),
         ("memory, schema = 2", "schema: a `memory` grain stores no state: remove `schema`"),
+        ("movable", "movable: a stored state already survives a move: remove `movable`, or add `memory`"),
         ("schema = 0", "0: a schema is 1 or more"),
         ("schema = 2, reads_schema = 1", "reads_schema: `reads_schema` must be at least `schema`"),
         ("reads_prost = A, writes_prost = A", "writes_prost: `writes_prost` also reads prost"),

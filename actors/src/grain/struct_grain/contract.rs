@@ -31,6 +31,8 @@ pub trait Visitor {
     fn name<T: Described>(&mut self);
     /// The stored state, the schema version that is written, and the highest one that is read.
     fn state<T: Described>(&mut self, schema: u32, reads_schema: u32);
+    /// The state of a movable memory grain.
+    fn moved_state<T: Described>(&mut self) {}
     /// A collection with its key and row types.
     fn collection<K: JsonSchema, V: Described>(&mut self, name: &str);
     /// An index with its key type.

@@ -124,6 +124,23 @@ pub const fn codec<G: GrainState + Persistent>() -> Codec<G> {
     Codec::JSON
 }
 
+/// The bounds of a state that moves. This trait exists only to improve the compiler's error message.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent to another member, as `movable` requires",
+    label = "needs `#[derive(Serialize, Deserialize)]`",
+    note = "put `#[serde(skip)]` on each field that need not move"
+)]
+pub trait Movable: Serialize + DeserializeOwned {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned> Movable for T {}
+
+/// The encoding of a state that moves.
+#[must_use]
+pub const fn movable_codec<G: GrainState + Movable>() -> Codec<G> {
+    Codec::JSON
+}
+
 /// How the calls of a method with the arguments `A` are encoded and decoded. Its functions capture the bounds.
 #[derive(Debug)]
 pub struct Signature<A, T, E> {

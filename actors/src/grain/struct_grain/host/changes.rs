@@ -62,14 +62,22 @@ impl Changes {
 
     async fn start(&self, context: &GrainContext) -> Result<(), GrainError> {
         let Activation { definition, driver, view, .. } = &*self.activation;
-        let loaded = if definition.has_hooks() {
+        let parcel = context.arrived_parcel();
+        // A grain that has moved resumes without a caller.
+        let loaded = if definition.has_hooks() && parcel.is_none() {
             let Some(loaded) = self.load_or_postpone(context).await? else { return Ok(()) };
             loaded
         } else {
             activate(definition, context, driver).await?
         };
+        if let Some(parcel) = &parcel {
+            self.activation.unpack(parcel, loaded.scope());
+        }
         if let Some(hook) = definition.on_activate {
             Box::pin(self.run_on_activate(hook, &*loaded, context)).await?;
+        }
+        if parcel.is_some() {
+            driver.recovery().end_arrival();
         }
         // Reads and jobs wait for this. A struct grain is never reloaded, so it is the only attempt.
         drop(view.set(loaded));
@@ -136,6 +144,10 @@ impl Changes {
     pub(super) fn on_deactivate(&self, reason: DeactivationReason) -> Option<BoxFuture<'_, ()>> {
         let hook = self.activation.definition.on_deactivate;
         if hook.is_none() && matches!(reason, DeactivationReason::Idle | DeactivationReason::Stopped) {
+            if reason == DeactivationReason::Idle && self.activation.definition.movable.is_some() {
+                self.activation
+                    .explain_reset("idleness resets this movable grain: to keep it, set Kind::idle_after(None)");
+            }
             self.activation.driver.recovery().release_memory();
         }
         Some(Box::pin(self.run_on_deactivate(hook?, reason)))
@@ -173,6 +185,10 @@ impl Changes {
         let needs_commit = driver.end_change(next.into_snapshot(), save);
         if needs_commit && self.activation.definition.format.is_none() {
             context.cluster().instance().config.storage.as_ref().ok_or(StorageError::NoStorage)?;
+            if self.activation.moves_memory() {
+                // A commit that stays in doubt would keep the state from moving.
+                driver.recovery().check_backend()?;
+            }
             driver.recovery().probe_backend();
         }
         Ok(())

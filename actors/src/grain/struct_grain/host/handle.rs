@@ -52,7 +52,8 @@ pub(crate) fn create_driver<'a>(definition: &Definition, context: &'a GrainConte
         let storage = Driver::storage_or_none(context.cluster.storage());
         let cluster = context.cluster.clone();
         let driver = Driver::new(storage, cluster, Arc::clone(&context.identity), (context.activation, context.epoch));
-        Arc::new(driver.for_struct_grain(durability, definition.on_deactivate.is_some()))
+        let driver = driver.for_struct_grain(durability, definition.on_deactivate.is_some());
+        Arc::new(if definition.movable.is_some() { driver.movable() } else { driver })
     })
 }
 
@@ -186,7 +187,7 @@ impl ActivationHandle for StructHandle {
         if let Some(flusher) = driver.flusher() {
             flusher.drain();
         }
-        if !driver.saves_at_end() || reason == DeactivationReason::Discarded {
+        if !driver.saves_at_end() || driver.is_movable() || reason == DeactivationReason::Discarded {
             driver.recovery().leave();
         }
         self.cell.drain(reason);
@@ -200,14 +201,20 @@ impl ActivationHandle for StructHandle {
         }
     }
 
+    fn pack(&self) {
+        self.activation.pack();
+    }
+
     fn abandon(&self) {
-        if self.activation.driver.saves_at_end() {
+        self.activation.abandon_move();
+        if self.activation.driver.saves_at_end() || self.activation.driver.is_movable() {
             self.activation.driver.end_reads(Driver::stopping());
         }
     }
 
     fn preempt(&self) -> bool {
-        let is_preempted = self.activation.definition.has_write_behind && !self.activation.driver.is_closed();
+        let needs_time = self.activation.definition.has_write_behind || self.activation.moves_memory();
+        let is_preempted = needs_time && !self.activation.driver.is_closed();
         if is_preempted {
             self.cell.stop();
         }

@@ -75,6 +75,7 @@ impl StructKind {
         kind.accepts_name = accepts_name;
         kind.indexes = indexes().into_iter().map(|index| index.0).collect();
         kind.declared_indexes = Some(kind.indexes.len());
+        kind.is_movable = self.definition.movable.is_some();
         kind.needs_storage = format.is_some();
         Arc::make_mut(&mut kind.settings).has_on_deactivate = self.definition.on_deactivate.is_some();
         kind

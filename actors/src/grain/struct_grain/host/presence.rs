@@ -49,8 +49,8 @@ impl<G: GrainState> View<G> {
     /// the stream, and `left` does not run. A user may have several streams, also briefly while one is
     /// [reopened](crate::calls::StreamRequest::follow), so count them.
     ///
-    /// `left` does not run when the activation ends. Keep presence in a memory grain or a `#[serde(skip)]` field:
-    /// readers join the next activation when they open their streams again.
+    /// `left` does not run when the activation ends. Keep presence in a `#[serde(skip)]` field, or in a memory grain
+    /// that is not `movable`: readers join the next activation when they open their streams again.
     ///
     /// # Panics
     /// In a grain, unless a method that returns a stream calls it before it returns. In a unit test, it does nothing.

@@ -15,8 +15,9 @@ impl<G: GrainState> Turn<G> {
     /// The timer starts only if this change succeeds, and needs no commit. Its ticks do not drift or overlap: a late
     /// one replaces all that it has missed. If a tick fails, that is logged and the timer continues.
     ///
-    /// **It ends with the activation, and does not keep the grain from becoming [idle](crate::Kind::idle_after).** For
-    /// work that must happen, use [`after`](Self::after) or [`every`](Self::every).
+    /// **It ends with the activation, and does not keep the grain from becoming [idle](crate::Kind::idle_after).** Only
+    /// a `movable` grain takes it along to another member. For work that must happen, use [`after`](Self::after) or
+    /// [`every`](Self::every).
     ///
     /// This change fails if the period is zero, or if the call is for another grain or has an idempotency key.
     #[doc(alias("interval", "tick", "timeout"))]

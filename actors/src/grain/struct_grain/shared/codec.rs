@@ -140,12 +140,17 @@ impl<T: Any + Send + Sync> AnyCodec for Codec<T> {
 }
 
 impl dyn AnyCodec + '_ {
-    pub(super) fn type_name(&self) -> &'static str {
+    pub(crate) fn type_name(&self) -> &'static str {
         (self.untyped().of.name)()
     }
 
     pub(super) fn json(&self, state: &AnyState) -> Result<Bytes, String> {
         json_of(self.as_value(state))
+    }
+
+    /// The JSON of a state, if that decodes to the same state.
+    pub(crate) fn checked_json(&self, state: &AnyState) -> Result<Bytes, String> {
+        self.encode(state, self.json(state)?, Encoding::Json, &mut |_, _| {})
     }
 
     pub(super) fn check_round_trip(&self, state: &AnyState, decoded: &AnyState) -> Result<(), String> {
@@ -177,7 +182,7 @@ impl UntypedCodec {
     }
 
     /// Describes the fields and variants that were ignored when `value` was decoded from `json`.
-    pub(super) fn unknown(&self, json: &[u8], value: &dyn AnyValue) -> Vec<String> {
+    pub(crate) fn unknown(&self, json: &[u8], value: &dyn AnyValue) -> Vec<String> {
         unknown::describe(json, &json::encode(value).unwrap_or_default(), &[], &|json| self.of.reencode(json))
     }
 

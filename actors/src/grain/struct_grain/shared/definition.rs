@@ -48,6 +48,10 @@ where
     #[doc(hidden)]
     const __FORMAT: Option<Format<Self>>;
 
+    /// The encoding in which the state of a memory grain moves.
+    #[doc(hidden)]
+    const __MOVABLE: Option<Codec<Self>> = None;
+
     #[doc(hidden)]
     const __METHODS: &'static [Method];
 

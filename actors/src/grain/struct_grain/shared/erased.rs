@@ -40,6 +40,8 @@ pub(crate) struct Definition {
     pub(crate) has_self_only: bool,
     /// `None` for a memory grain.
     pub(crate) format: Option<AnyFormat>,
+    /// `None` unless it is a memory grain whose state moves.
+    pub(crate) movable: Option<&'static dyn AnyCodec>,
     pub(crate) indexes: fn() -> Vec<DeclaredIndex>,
     pub(crate) default_state: fn() -> Arc<AnyState>,
     pub(crate) accepts_name: fn(&str) -> bool,
@@ -118,6 +120,10 @@ impl Definition {
                     Some(Format { codec, schema, reads_schema }) => {
                         Some(AnyFormat { codec, schema: *schema, reads_schema: *reads_schema })
                     }
+                    None => None,
+                },
+                movable: match &G::__MOVABLE {
+                    Some(codec) => Some(codec),
                     None => None,
                 },
                 indexes: G::__indexes,

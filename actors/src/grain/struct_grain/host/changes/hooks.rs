@@ -99,11 +99,15 @@ impl Changes {
 
     pub(super) async fn run_on_deactivate(&self, hook: &Method, reason: DeactivationReason) {
         let Some(view) = self.activation.view.get() else { return };
-        self.activation.driver.recovery().begin_last_turn();
+        // What a failed commit was to save moves with the grain, whereas retries could outlast the grace period.
+        let keeps_memory = self.activation.moves_memory() && self.activation.context.has_successor();
+        if !keeps_memory {
+            self.activation.driver.recovery().begin_last_turn();
+        }
         let reason = Bytes::from_static(reason.as_str().as_bytes());
         if let Err(error) = self.run_hook(hook, reason.into(), &**view).await {
             self.activation.context.report_failed_deactivation(&error);
-        } else {
+        } else if !self.activation.moves_memory() {
             self.activation.driver.recovery().release_memory();
         }
     }

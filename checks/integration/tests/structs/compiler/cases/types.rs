@@ -247,3 +247,10 @@ mod turns {
         }
     }
 }
+
+#[derive(Default, Clone)]
+pub struct Lobby;
+
+#[gristmill::grain(memory, movable)]
+impl Lobby {}
+//^ `Lobby` cannot be sent to another member | #[derive(Serialize, Deserialize)]
