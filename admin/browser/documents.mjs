@@ -31,6 +31,7 @@ export async function testDocuments(served) {
   assert(!requests.some(request => request.includes('/api/events')));
   await shows('#events', '12 times since');
   await chartsShowValues(tab);
+  await axisLabelsNeverOverlap(tab);
   await page.click('#members .more');
   await page.click('#kinds .more');
   await shows('#members', 'shop-99:7711');
@@ -86,6 +87,32 @@ async function chartsShowValues({ page, shows, textOf }) {
   await tap({ x: 5, y: 300 });
   await shows(figure, 'now');
   await page.evaluate(() => scrollTo(0, 0));
+}
+
+/** Each breakpoint of the layout is a multiple of 32 pixels, and the charts are narrowest there. */
+async function axisLabelsNeverOverlap({ page }) {
+  const original = page.viewportSize();
+  const faults = [];
+  for (const width of [1300, ...Array.from({ length: 46 }, (_, step) => 320 + 32 * step)]) {
+    await page.setViewportSize({ ...original, width });
+    const [fault] = await page.evaluate(crowdedLabels);
+    if (fault) faults.push(`${width} pixels: ${fault}`);
+  }
+  assert.deepEqual(faults, []);
+  await page.setViewportSize(original);
+}
+
+/** Runs in the page. Lists the labels that touch each other, and the charts with too little room for a time axis. */
+function crowdedLabels() {
+  const touches = (one, other) =>
+    one.left < other.right + 3 && other.left < one.right + 3 && one.top < other.bottom && other.top < one.bottom;
+  return [...document.querySelectorAll('.figure')].flatMap(figure => {
+    const labels = [...figure.querySelectorAll('span')].filter(label => label.checkVisibility());
+    if (labels.filter(label => label.closest('.times')).length < 2) return 'a time axis lacks its labels';
+    return labels.flatMap((one, index) => labels.slice(index + 1)
+      .filter(other => touches(one.getBoundingClientRect(), other.getBoundingClientRect()))
+      .map(other => `${one.textContent} touches ${other.textContent}`));
+  });
 }
 
 async function searchContinues({ page, shows, showsInEachLayout, focused, tabTo, closePane }, requests) {

@@ -52,7 +52,7 @@ function chart(kind, type, place) {
       (isPast || isPointedAt) && tag('path.cursor', { d: `M${choice.minute + 0.4} 0v31` })),
     tag('div.scale', tag('span', format(scale)), tag('span', '0')),
     isPointedAt || (isPast && choice.chart === null) ? tag('div.times.reading', reading())
-      : tag('div.times', tag('span', minuteText(0)), tag('span.wide', minuteText(30)), tag('span', 'now')));
+      : tag('div.times', tag('span', minuteText(0)), tag('span.midpoint', minuteText(30)), tag('span', 'now')));
 }
 
 /** Says which minute the values are of. Its slider selects one by keyboard, and is visible only with the focus. */
