@@ -6,8 +6,11 @@
 //! A change that starts or stops a timer takes effect when it is confirmed, but later turns begin before that. The
 //! timer is therefore suspended from the request until the change is confirmed or undone.
 
+mod lag;
+
 use core::time::Duration;
 
+pub use self::lag::{Lag, LagDetector};
 use crate::time::Timestamp;
 
 /// The resolution of Tokio's timers.
@@ -94,6 +97,13 @@ impl Schedule {
         }
     }
 
+    /// The number of other ticks that a tick replaces if it begins now.
+    #[must_use]
+    pub fn missed_ticks(&self, now: Timestamp) -> u64 {
+        let Some(due) = self.due.filter(|due| *due < now) else { return 0 };
+        (now.since(due).as_nanos() / self.period.as_nanos()) as u64
+    }
+
     /// Returns whether a tick that has waited in the mailbox may still run. If so, the next one is scheduled.
     pub fn begin_tick(&mut self, now: Timestamp) -> bool {
         let Some(due) = self.due.filter(|due| *due <= now && self.suspensions == 0) else { return false };
@@ -123,6 +133,7 @@ mod tests {
     fn late_tick_replaces_the_missed_ones_and_keeps_the_phase() {
         let mut schedule = started(PERIOD);
         assert_eq!(schedule.poll(at(100)), Step::Tick);
+        assert_eq!([50, 199, 200, 330].map(|now| schedule.missed_ticks(at(now))), [0, 0, 1, 2]);
         assert!(schedule.begin_tick(at(330)));
         assert_eq!(schedule.poll(at(330)), Step::SleepUntil(at(400)));
     }
