@@ -71,6 +71,9 @@ tests:
       - { series: 'gristmill_missed_topic_messages_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_missed_topic_messages_total{job="good"}', values: 4+0x20 0+0x19 }
 
+      - { series: 'gristmill_lagging_timer_methods{job="bad", kind="a"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_lagging_timer_methods{job="good", kind="a"}', values: 0+0x20 1 0+0x18 }
+
       - { series: 'gristmill_diverged_jobs_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_diverged_jobs_total{job="good"}', values: 4+0x20 0+0x19 }
 
@@ -99,6 +102,7 @@ tests:
           - { labels: '{job="bad", alertname="GristmillErrorsAreUnhandled"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDeactivationsFail"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillTopicMessagesAreMissed"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillTicksAreMissed"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillJobsDiverge"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillNodeStandsStill"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillWrongSetting"}', value: 1 }

@@ -8,6 +8,8 @@ pub(crate) mod metrics;
 pub(crate) mod observer;
 pub(crate) mod statistics;
 pub(crate) mod throttle;
+#[cfg(feature = "serde")]
+mod ticks;
 pub(crate) mod unhandled;
 pub(crate) mod wording;
 

@@ -32,6 +32,7 @@ export async function testDocuments(served) {
   await shows('#events', '12 times since');
   await chartsShowValues(tab);
   await axisLabelsNeverOverlap(tab);
+  await shows('#kinds', /1,200 open streams\s+67\s% of ticks missed/);
   await page.click('#members .more');
   await page.click('#kinds .more');
   await shows('#members', 'shop-99:7711');
@@ -52,6 +53,7 @@ export async function testDocuments(served) {
   await tabTo('payment');
   await page.keyboard.press('Enter');
   await shows('#pane', 'Call outcomes');
+  await shows('#pane', /Open streams\s+1,200\s+Ticks\/s\s+400\s+Missed ticks\s+67\s%/);
   await closePane();
   assert.equal(await tab.focused(), 'payment');
   await searchContinues(tab, requests);

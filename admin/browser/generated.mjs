@@ -69,6 +69,7 @@ export function generate() {
     name, hosts: 100, grains: 25_000, calls: 2100 + index, errors: index ? 0 : 0.06, p50: 0.4, p99: 5 + index,
     outcomes: { ok: 1 }, failures: [], methods: [{ name: 'capture', ...rate }, { name: HOSTILE, ...rate }],
   }));
+  Object.assign(kinds[0], { streams: 1200, ticks: 400, missed_ticks: 0.67 });
   const series = index => {
     const wave = size => many(60, minute => size * (1 + Math.sin(minute / 7 + index) / 4));
     const errors = many(60, minute => (index === 0 && minute > 53 ? (minute - 53) / 100 : 0));

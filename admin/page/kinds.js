@@ -7,6 +7,9 @@ const kindFacts = kind => facts({
   'Errors': errorShare(kind.errors),
   'Latency p50': duration(kind.p50),
   'Latency p99': duration(kind.p99),
+  'Open streams': kind.streams > 0 && integer(kind.streams),
+  'Ticks/s': kind.missed_ticks != null && rounded(kind.ticks),
+  'Missed ticks': kind.missed_ticks != null && percent(kind.missed_ticks),
 });
 
 /** A kind without calls in the last hour has no charts in the table. */
@@ -15,11 +18,18 @@ const trend = (kind, type, text) => (kind.calls > 0 || historyOf(kind).calls.som
 const latencies = kind =>
   [tag('span', dim('p99 '), duration(metric(kind, 'p99'))), ' ', dim('p50 ', duration(metric(kind, 'p50')))];
 
+const kindSummary = kind => [
+  kindLink(kind.name),
+  tag('p.dim', count(kind.grains, 'grain'), ' on ', count(kind.hosts, 'host')),
+  kind.streams > 0 && tag('p.dim', count(kind.streams, 'open stream')),
+  kind.missed_ticks != null && tag('p.dim', percent(kind.missed_ticks), ' of ticks missed'),
+];
+
 const KIND_COLUMNS = [{
   label: 'Kind',
   hint: 'Problems first',
   rank: kind => hasProblem('kind', kind),
-  cell: kind => [kindLink(kind.name), tag('p.dim', count(kind.grains, 'grain'), ' on ', count(kind.hosts, 'host'))],
+  cell: kindSummary,
 }, {
   label: 'Calls/s',
   rank: kind => kind.calls,

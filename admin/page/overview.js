@@ -65,7 +65,7 @@ function problemAction(problem) {
   const { about, filter } = problem;
   if (filter) return callsAction(problem);
   const subject = subjectOfProblem(problem);
-  const label = about === 'kind' ? 'See the errors' : `Inspect the ${about}`;
+  const label = about === 'kind' && problem.condition !== 'ticks_missed' ? 'See the errors' : `Inspect the ${about}`;
   return subject && tag('a.action', { href: `#${queryOf(subject)}` }, label);
 }
 

@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: "One {{ $labels.kind }} grain gets most of its kind's calls: {{ $value | humanize }} per second"
 
+      - alert: GristmillTicksAreMissed
+        expr: max by (job, kind) (gristmill_lagging_timer_methods) > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Timers of {{ $labels.kind }} grains keep missing ticks"
+
       - alert: GristmillMethodIsStuck
         expr: gristmill_longest_running_call_seconds > 30
         labels: { severity: ticket }

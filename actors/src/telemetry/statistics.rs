@@ -5,6 +5,7 @@ mod calls;
 mod event_log;
 mod failures;
 mod histogram;
+mod live;
 mod running;
 mod served;
 mod storage;
@@ -25,6 +26,7 @@ pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
 pub(crate) use self::failures::Failures;
 pub use self::histogram::{CallCounts, Minute};
+pub use self::live::{LiveCounts, TickCounts};
 pub use self::running::{BETWEEN_STEPS, RunningCall};
 pub(crate) use self::running::{LONG_RUNNING, LongRunning, Registration, RunningWork};
 pub use self::served::MethodCalls;
@@ -61,6 +63,9 @@ const DIVERGED_JOB_RETENTION: u64 = 60 * 60_000;
 /// state is reported for its age.
 const UNHANDLED_ERROR_RETENTION: u64 = 60_000;
 
+/// The same for a timer that lags. It spans several observations of that timer.
+const LAGGING_TIMER_RETENTION: u64 = 60_000;
+
 /// Shared by all instances of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
@@ -83,6 +88,7 @@ pub(crate) struct Statistics {
     pub(crate) failures: Failures,
     pub(crate) diverged_jobs: ByMethod<DIVERGED_JOB_RETENTION>,
     pub(crate) unhandled: ByMethod<UNHANDLED_ERROR_RETENTION>,
+    pub(crate) lagging_timers: ByMethod<LAGGING_TIMER_RETENTION>,
     pub(crate) pauses: Mutex<Pauses>,
     /// The most recent topologies with their start times, oldest first.
     pub(crate) views: Mutex<VecDeque<(u64, Arc<Rendezvous>)>>,

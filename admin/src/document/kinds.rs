@@ -21,6 +21,12 @@ pub(super) struct Kind<'a> {
     rate: f64,
     pub(super) calls: CallCounts,
     methods: BTreeMap<&'a str, Rate>,
+    streams: u64,
+    /// Ticks that ran, per second.
+    tick_rate: f64,
+    missed_tick_rate: f64,
+    /// Each with its member.
+    pub(super) lagging_timers: Vec<(&'a str, &'a Failure)>,
     /// Each error with the node that reported it. Newest first, rejections last.
     pub(super) failures: Vec<(&'a str, &'a Failure)>,
 }
@@ -29,6 +35,7 @@ pub(super) struct Kind<'a> {
 pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
     let mut each = BTreeMap::<&str, Kind<'_>>::new();
     add_counts(&mut each, view);
+    add_streams_and_ticks(&mut each, view);
     add_failures(&mut each, view);
 
     let hosts = view.topology.members().iter().filter(|member| kinds(member).next().is_some()).count();
@@ -39,6 +46,9 @@ pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
         sum.grains += kind.grains;
         sum.rate += kind.rate;
         sum.calls += &kind.calls;
+        sum.streams += kind.streams;
+        sum.tick_rate += kind.tick_rate;
+        sum.missed_tick_rate += kind.missed_tick_rate;
     }
     (each.into_values().collect(), sum)
 }
@@ -67,6 +77,21 @@ fn add_counts<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView)
     }
 }
 
+fn add_streams_and_ticks<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView) {
+    for NodeDiagnostics { name: member, diagnostics, .. } in view.diagnostics() {
+        for counts in &diagnostics.live {
+            // A drained member keeps the counters of kinds that no member may host any more.
+            let Some(kind) = each.get_mut(counts.kind.as_str()) else { continue };
+            kind.streams += counts.streams;
+            kind.tick_rate += diagnostics.rate(counts.recent_ticks.run);
+            kind.missed_tick_rate += diagnostics.rate(counts.recent_ticks.missed);
+        }
+        for timer in &diagnostics.lagging_timers {
+            each.entry(timer.grain.kind.as_str()).or_default().lagging_timers.push((member, timer));
+        }
+    }
+}
+
 fn add_failures<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView) {
     for (seen_by, node) in view.reports() {
         for failure in &node.report.failures {
@@ -83,6 +108,7 @@ impl Kind<'_> {
         methods.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
         let methods = methods.into_iter().map(|(name, rate)| extended(json!({ "name": name }), rate.json()));
         let share = |outcome: &Outcome| (outcome.name(), self.calls.of(*outcome) as f64 / self.calls.total() as f64);
+        let due_tick_rate = self.tick_rate + self.missed_tick_rate;
         json!({
             "name": self.name,
             "hosts": self.hosts,
@@ -91,6 +117,9 @@ impl Kind<'_> {
             "errors": error_rate(&self.calls),
             "p50": milliseconds(&self.calls, 0.5),
             "p99": milliseconds(&self.calls, 0.99),
+            "streams": self.streams,
+            "ticks": self.tick_rate,
+            "missed_ticks": (due_tick_rate > 0.0).then(|| self.missed_tick_rate / due_tick_rate),
             "outcomes": Outcome::ALL.iter().filter(|it| self.calls.of(**it) > 0).map(share).collect::<Value>(),
             "methods": methods.collect::<Value>(),
             "failures": self.failures.iter().take(MAX_FAILURES).map(|it| failure(view, it)).collect::<Value>(),

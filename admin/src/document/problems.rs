@@ -12,6 +12,7 @@ mod storage;
 mod symptom;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod topics;
 mod unhandled;
 mod unsaved;
@@ -47,6 +48,7 @@ impl Facts<'_> {
         all.extend(unhandled::problems(self));
         all.extend(grains::failing_kinds(self));
         all.extend(losses::problems(self));
+        all.extend(timers::problems(self));
         all.extend(grains::hot_grains(self));
         all.extend(members::warnings(self));
 

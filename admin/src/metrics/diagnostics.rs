@@ -1,10 +1,11 @@
-//! The metrics of methods, hot and stuck grains, the storage backend and backlogs. No label has the name of a grain.
+//! The metrics of methods, hot and stuck grains, streams, timers, the storage backend and backlogs. No label has the
+//! name of a grain.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use gristmill::report::internal::{Diagnostics, MethodCalls, StorageReport, TopicBacklog};
+use gristmill::report::internal::{Diagnostics, LiveCounts, MethodCalls, StorageReport, TopicBacklog};
 use gristmill::report::{NodeReport, Outcome};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
@@ -16,6 +17,7 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     let age = |since: Option<u64>| since.map_or(0.0, |since| report.at.saturating_sub(since) as f64 / 1e3);
     served(out, methods)?;
     grains(out, diagnostics)?;
+    streams_and_ticks(out, diagnostics)?;
 
     let calls = &diagnostics.durable_calls;
     let largest = calls.summary.backlogs.iter().map(|backlog| backlog.count).max().unwrap_or_default();
@@ -82,6 +84,31 @@ fn grains(out: &mut DescriptorEncoder<'_>, diagnostics: &Diagnostics) -> fmt::Re
     }
     single(out, "longest_running_call_seconds", Gauge, "Age of the oldest call that is running.", longest_call)?;
     single(out, "longest_running_step_seconds", Gauge, "Age of the oldest job step that is running.", longest_step)
+}
+
+fn streams_and_ticks(out: &mut DescriptorEncoder<'_>, diagnostics: &Diagnostics) -> fmt::Result {
+    let mut open =
+        out.encode_descriptor("open_streams", "Streams that the grains of this member serve.", None, Gauge)?;
+    for LiveCounts { kind, streams, .. } in &diagnostics.live {
+        open.encode_family(&[("kind", &**kind)])?.encode_gauge(&(*streams as f64))?;
+    }
+
+    let mut ticks =
+        out.encode_descriptor("timer_ticks", "Ticks of timers that were due on this member.", None, Counter)?;
+    for LiveCounts { kind, total_ticks, .. } in &diagnostics.live {
+        for (outcome, count) in [("run", total_ticks.run), ("missed", total_ticks.missed)] {
+            let labels = [("kind", &**kind), ("outcome", outcome)];
+            ticks.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
+        }
+    }
+
+    let help = "Methods with a timer that has kept missing ticks in the last minute.";
+    let mut lagging = out.encode_descriptor("lagging_timer_methods", help, None, Gauge)?;
+    for LiveCounts { kind, .. } in &diagnostics.live {
+        let methods = diagnostics.lagging_timers.iter().filter(|timer| timer.grain.kind.as_str() == kind).count();
+        lagging.encode_family(&[("kind", &**kind)])?.encode_gauge(&(methods as f64))?;
+    }
+    Ok(())
 }
 
 fn storage(out: &mut DescriptorEncoder<'_>, report: &StorageReport, age: impl Fn(Option<u64>) -> f64) -> fmt::Result {

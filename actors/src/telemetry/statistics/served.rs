@@ -15,6 +15,7 @@ use smol_str::SmolStr;
 use tokio::time::Instant;
 
 use super::histogram::{AtomicCounts, CallCounts, WindowStarts};
+use super::live::{LiveCounters, LiveCounts};
 use super::top::{HotGrain, SlowCall, TopGrains};
 use crate::call::outcome::Outcome;
 use crate::call::{ErrorCode, GrainError};
@@ -63,6 +64,7 @@ struct KindCounters {
     methods: [OnceLock<Box<MethodCounters>>; METHODS],
     other: OnceLock<Box<MethodCounters>>,
     grains: Mutex<TopGrains>,
+    live: LiveCounters,
 }
 
 #[derive(Debug, Default)]
@@ -115,6 +117,7 @@ impl Served {
                 methods: [const { OnceLock::new() }; METHODS],
                 other: OnceLock::new(),
                 grains: Mutex::default(),
+                live: LiveCounters::default(),
             })
         };
         let index = self.kinds.iter().position(|slot| *slot.get_or_init(new).kind == *kind);
@@ -149,6 +152,11 @@ impl Served {
         }
     }
 
+    /// The counters of a kind's streams and ticks.
+    pub(crate) fn live(&self, slot: KindSlot) -> Option<&LiveCounters> {
+        Some(&self.kinds.get(usize::from(slot.0))?.get()?.live)
+    }
+
     pub(super) fn tick(&self) {
         self.ticks.fetch_add(1, Relaxed);
     }
@@ -157,6 +165,7 @@ impl Served {
     pub(super) fn rotate(&self) {
         for kind in self.kinds() {
             lock(&kind.grains).rotate();
+            kind.live.rotate();
             for method in kind.methods() {
                 lock(&method.windows).rotate(method.totals());
                 for shard in method.shards.iter() {
@@ -184,6 +193,10 @@ impl Served {
     /// The slowest recent calls of each kind.
     pub(crate) fn slowest(&self) -> Vec<SlowCall> {
         self.kinds().flat_map(|kind| lock(&kind.grains).slowest(Instant::now())).collect()
+    }
+
+    pub(crate) fn live_counts(&self) -> Vec<LiveCounts> {
+        self.kinds().map(|kind| kind.live.report(&kind.kind)).collect()
     }
 
     fn kinds(&self) -> impl Iterator<Item = &KindCounters> {

@@ -283,6 +283,13 @@ impl Cases {
         for (age, expected) in [(MINUTE + 1, &[("state_unsaved", "write-behind changes")][..]), (MINUTE, &[])] {
             self.check(expected, |it| it.diagnostics().unsaved_since = Some(NOW - age));
         }
+        self.check(&[("ticks_missed", "step of account/alice ran 1 of 3 ticks, on m0:1")], |it| {
+            let mut entry = Failure::default();
+            entry.grain = account("alice");
+            entry.method = "step".into();
+            entry.text = "ran 1 of 3 ticks".into();
+            it.diagnostics().lagging_timers = vec![entry; 2];
+        });
         let hot = &[("hot_grain", "100 calls per second")][..];
         for (calls, all, grains, expected) in
             [(1_000, 1_300, 2, hot), (999, 999, 2, &[]), (1_000, 1_400, 2, &[]), (1_000, 1_000, 1, &[])]

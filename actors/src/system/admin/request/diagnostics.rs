@@ -9,7 +9,9 @@ use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 use crate::telemetry::incidents::Increase;
-use crate::telemetry::statistics::{Failure, HotGrain, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal};
+use crate::telemetry::statistics::{
+    Failure, HotGrain, LiveCounts, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal,
+};
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
 /// condition itself, so a single report is complete, and does not depend on how often one is requested.
@@ -75,6 +77,12 @@ pub struct Diagnostics {
     /// The recent increase of this metric.
     #[prost(message, optional, tag = "20")]
     pub missed_topic_messages: Option<Increase>,
+    /// The streams and ticks of each kind.
+    #[prost(message, repeated, tag = "21")]
+    pub live: Vec<LiveCounts>,
+    /// By kind and method, the timers that have recently lagged.
+    #[prost(message, repeated, tag = "22")]
+    pub lagging_timers: Vec<Failure>,
 }
 
 impl Diagnostics {
@@ -110,6 +118,8 @@ impl Diagnostics {
             failed_deactivations: statistics.failed_deactivations.recent(),
             lost_messages: statistics.lost_messages.recent(),
             missed_topic_messages: statistics.missed_topic_messages.recent(),
+            live: statistics.served.live_counts(),
+            lagging_timers: statistics.lagging_timers.recent(),
         }
     }
 }

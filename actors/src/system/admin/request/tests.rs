@@ -49,7 +49,7 @@ fn fields_keep_their_numbers() {
         fields::<Wanted>([3]),
         fields::<NodeReport>([21]),
         fields::<Activation>([6]),
-        fields::<internal::Diagnostics>(1..=20),
+        fields::<internal::Diagnostics>(1..=22),
         fields::<internal::MethodCalls>(1..=3),
         fields::<internal::HotGrain>(1..=2),
         fields::<internal::SlowCall>(1..=4),
@@ -77,6 +77,8 @@ fn fields_keep_their_numbers() {
         fields::<internal::Withdrawal>(1..=3),
         fields::<internal::TopicBacklog>(1..=6),
         fields::<internal::Increase>(1..=2),
+        fields::<internal::LiveCounts>(1..=4),
+        fields::<internal::TickCounts>(1..=2),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/system/admin/request/fields.txt");
     if std::env::var_os("BLESS").is_some() {
