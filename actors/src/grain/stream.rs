@@ -28,6 +28,7 @@ use crate::runtime::counts::Counted;
 use crate::runtime::environment::random;
 use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
+use crate::telemetry::statistics::KindSlot;
 use crate::telemetry::unhandled::ErrorSource;
 
 /// The number of streams that a member serves.
@@ -83,6 +84,7 @@ pub struct Outlet {
     streams: Arc<Streams>,
     node: Arc<Node>,
     identity: Arc<ClusterIdentity>,
+    counters: KindSlot,
     _counted: Counted<MemberId>,
 }
 
@@ -103,12 +105,16 @@ impl Outlet {
         let id = random();
         let inbox = Arc::default();
         lock(&streams).insert(id, Arc::clone(&inbox));
+        if let Some(counters) = node.telemetry.statistics.served.live(context.counters) {
+            counters.add_stream();
+        }
         Ok(Self {
             id,
             inbox,
             streams,
             node: Arc::clone(node),
             identity: Arc::clone(&context.identity),
+            counters: context.counters,
             _counted: counted,
         })
     }
@@ -264,6 +270,9 @@ impl Drop for Serving {
 impl Drop for Outlet {
     fn drop(&mut self) {
         lock(&self.streams).remove(&self.id);
+        if let Some(counters) = self.node.telemetry.statistics.served.live(self.counters) {
+            counters.remove_stream();
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::Timestamp;
-use gristmill_core::timer::{Schedule, Step};
+use gristmill_core::timer::{LagDetector, Schedule, Step};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 use smol_str::SmolStr;
@@ -45,6 +45,7 @@ type Table = Mutex<HashMap<Bytes, Box<Timer>>>;
 #[derive(Debug)]
 struct Timer {
     schedule: Schedule,
+    lag: LagDetector,
     call: OwnCall,
     changed: Arc<Notify>,
     /// The latest request, confirmed or not.
@@ -120,7 +121,19 @@ impl GrainContext {
     /// Returns the call for a placeholder, unless its timer was stopped or restarted.
     pub(super) fn begin_tick(&self, placeholder: &Envelope) -> Option<Envelope> {
         let now = self.cluster.instance().clock.now();
-        self.with_timer(&placeholder.data, |timer| timer.schedule.begin_tick(now).then(|| timer.call.envelope()))?
+        let telemetry = &self.cluster.instance().telemetry;
+        let (call, lag) = self.with_timer(&placeholder.data, |timer| {
+            let missed = timer.schedule.missed_ticks(now);
+            if !timer.schedule.begin_tick(now) {
+                return None;
+            }
+            telemetry.count_tick(self.counters, missed);
+            Some((timer.call.envelope(), timer.lag.tick(now, missed)))
+        })??;
+        if let Some(lag) = lag {
+            telemetry.timer_lags(&self.identity, &call.message, lag);
+        }
+        Some(call)
     }
 
     pub(super) fn has_timers(&self) -> bool {
@@ -185,7 +198,13 @@ impl Timers {
         };
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn_on(task.run(), &context.cluster.instance().runtime);
-        Box::new(Timer { schedule: Schedule::default(), call: call.clone(), changed, requested: TimerCommand::Stop })
+        Box::new(Timer {
+            schedule: Schedule::default(),
+            lag: LagDetector::default(),
+            call: call.clone(),
+            changed,
+            requested: TimerCommand::Stop,
+        })
     }
 }
 

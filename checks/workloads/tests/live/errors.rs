@@ -3,6 +3,7 @@
 mod hosted;
 mod losses;
 mod struct_grains;
+mod ticks;
 mod trait_grains;
 
 use std::panic::resume_unwind;

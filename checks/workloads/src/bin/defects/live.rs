@@ -10,6 +10,7 @@ mod moves;
 mod planned_ends;
 mod recovery;
 mod startup;
+mod ticks;
 mod topics;
 mod unsaved;
 mod write_behind;
@@ -28,6 +29,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         planned_ends::DEFECTS,
         recovery::DEFECTS,
         startup::DEFECTS,
+        ticks::DEFECTS,
         topics::DEFECTS,
         unsaved::DEFECTS,
         write_behind::DEFECTS,
