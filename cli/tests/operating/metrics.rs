@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write as _, stderr};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use futures_util::Stream;
 use gristmill::storage::MemoryStorage;
 use gristmill::{
-    ClusterActor, ClusterConfig, ClusterIdentity, Commit, GrainError, GrainStorage, Record, StorageFuture,
+    ClusterActor, ClusterConfig, ClusterIdentity, Commit, GrainError, GrainStorage, Kind, Record, StorageFuture, Turn,
+    View,
 };
 use jiff::Timestamp;
 use serde_json::Value;
@@ -24,6 +27,25 @@ struct Oddity;
 impl Odd for Oddity {
     async fn touch(&mut self) -> Result<(), GrainError> {
         Ok(())
+    }
+}
+
+#[derive(Default, Clone)]
+struct Room;
+
+#[gristmill::grain(memory)]
+impl Room {
+    #[call(on_activate)]
+    fn start(&mut self, turn: &Turn<Self>) {
+        turn.start_timer(Duration::from_millis(1), turn.me().step());
+    }
+
+    async fn step(&mut self) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    fn watch(&self, _view: &View<Self>) -> impl Stream<Item = u32> {
+        futures_util::stream::pending()
     }
 }
 
@@ -71,6 +93,20 @@ async fn member_counts_each_client_call_once() {
         assert_eq!(sum, calls);
         last = at;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_and_ticks_are_exported_by_kind() {
+    let node = Node::start(member().kind(Kind::of::<Room>())).await;
+    let _stream = RoomClient::new(&node.context, "one").watch().await.unwrap();
+    node.server.get("/metrics").assert_text(200, r#"gristmill_open_streams{kind="room"} 1"#);
+
+    let ticks = |outcome: &str| -> u64 {
+        let series = format!(r#"gristmill_timer_ticks_total{{kind="room",outcome="{outcome}"}} "#);
+        let scrape = node.server.get("/metrics").text;
+        scrape.lines().find_map(|line| line.strip_prefix(&series)).unwrap().parse().unwrap()
+    };
+    WAIT.value_blocking(|| (ticks("run"), ticks("missed")), |(run, missed)| *run > 0 && *missed > 5 * run);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
