@@ -42,6 +42,8 @@ mod guide {
     struct Metadata;
     #[doc = include_str!("../docs/guide/http.md")]
     struct Http;
+    #[doc = include_str!("../docs/guide/websockets.md")]
+    struct WebSockets;
     #[doc = include_str!("../docs/guide/nodes.md")]
     struct Nodes;
     #[doc = include_str!("../docs/guide/testing.md")]
