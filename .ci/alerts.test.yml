@@ -62,6 +62,9 @@ tests:
       - { series: 'gristmill_lost_unsaved_states_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_lost_unsaved_states_total{job="good"}', values: 4+0x20 0+0x19 }
 
+      - { series: 'gristmill_lost_moved_states_total{job="bad"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_lost_moved_states_total{job="good"}', values: 4+0x20 0+0x19 }
+
       - { series: 'gristmill_unhandled_errors_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_unhandled_errors_total{job="good"}', values: 4+0x20 0+0x19 }
 
@@ -99,6 +102,7 @@ tests:
           - { labels: '{job="bad", alertname="GristmillMessagesAreLost"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillStateIsUnsaved"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillUnsavedStateIsLost"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillMovedStateIsLost"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillErrorsAreUnhandled"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDeactivationsFail"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillTopicMessagesAreMissed"}', value: 1 }

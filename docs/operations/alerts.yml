@@ -210,6 +210,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} may have lost acknowledged write-behind changes"
 
+      - alert: GristmillMovedStateIsLost
+        expr: increase(gristmill_lost_moved_states_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped the memory of moving grains"
+
       - alert: GristmillErrorsAreUnhandled
         expr: increase(gristmill_unhandled_errors_total[15m]) > 0
         labels: { severity: ticket }

@@ -15,13 +15,20 @@ struct Loss {
     effect: &'static str,
 }
 
-const LOSSES: [Loss; 4] = [
+const LOSSES: [Loss; 5] = [
     Loss {
         condition: "state_lost",
         increase: |it| it.lost_unsaved_states,
         predicate: "may have lost the write-behind changes of",
         unit: "grain",
         effect: "Those changes were acknowledged. Its log names each grain and the cause.",
+    },
+    Loss {
+        condition: "moved_state_lost",
+        increase: |it| it.lost_moved_states,
+        predicate: "has dropped the memory of",
+        unit: "moving grain",
+        effect: "Such a grain starts from its default. Pause any deployment, and find the cause in the member's log.",
     },
     Loss {
         condition: "deactivation_failed",

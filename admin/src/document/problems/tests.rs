@@ -311,6 +311,7 @@ impl Cases {
         });
         let two = Some(Increase { count: 2, since: NOW });
         self.check(&[("state_lost", "2 grains")], |it| it.diagnostics().lost_unsaved_states = two);
+        self.check(&[("moved_state_lost", "2 moving grains")], |it| it.diagnostics().lost_moved_states = two);
         self.check(&[("deactivation_failed", "2 grains")], |it| it.diagnostics().failed_deactivations = two);
         self.check(&[("messages_lost", "2 one-way messages")], |it| it.diagnostics().lost_messages = two);
         self.check(&[("topic_messages_missed", "2 topic messages")], |it| it.diagnostics().missed_topic_messages = two);

@@ -83,6 +83,9 @@ pub struct Diagnostics {
     /// By kind and method, the timers that have recently lagged.
     #[prost(message, repeated, tag = "22")]
     pub lagging_timers: Vec<Failure>,
+    /// The recent increase of this metric.
+    #[prost(message, optional, tag = "23")]
+    pub lost_moved_states: Option<Increase>,
 }
 
 impl Diagnostics {
@@ -120,6 +123,7 @@ impl Diagnostics {
             missed_topic_messages: statistics.missed_topic_messages.recent(),
             live: statistics.served.live_counts(),
             lagging_timers: statistics.lagging_timers.recent(),
+            lost_moved_states: statistics.lost_moved_states.recent(),
         }
     }
 }
