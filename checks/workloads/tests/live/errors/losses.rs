@@ -6,6 +6,29 @@ use super::trait_grains::{notify, worker};
 use super::*;
 use crate::harness::MINUTE;
 
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Canvas {
+    pixels: String,
+}
+
+#[gristmill::grain(memory, movable)]
+impl Canvas {
+    fn fill(&mut self, len: usize) {
+        self.pixels = "x".repeat(len);
+    }
+}
+
+#[test]
+fn memory_that_cannot_move_is_a_problem() {
+    run(async |world| {
+        let context = world.start(2, [Kind::of::<Canvas>()]).await;
+        CanvasClient::new(&context, "a").fill(1 << 20).await.unwrap();
+        context.operator("test").drain(context.owner(("canvas", "a")).unwrap().id).await.unwrap();
+        sleep(2 * SECOND).await;
+        assert_eq!(problem(world, "moved_state_lost").await["text"], "has dropped the memory of 1 moving grain");
+    });
+}
+
 #[test]
 fn lost_message_is_a_problem_for_five_minutes() {
     run(async |world| {

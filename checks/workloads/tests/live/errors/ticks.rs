@@ -6,7 +6,8 @@ use futures_util::{Stream, StreamExt as _};
 use gristmill::{Kind, Turn, View};
 use gristmill_support::log::take_log;
 use gristmill_testkit::World;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{assert_healthy, dashboard, problem, start};
@@ -14,12 +15,12 @@ use crate::harness::{MINUTE, SECOND, run_with, without_database};
 
 const PERIOD: Duration = Duration::from_millis(250);
 
-#[derive(Default, Clone)]
+#[derive(Default, Clone, Serialize, Deserialize)]
 struct Room {
     work: Duration,
 }
 
-#[gristmill::grain(memory)]
+#[gristmill::grain(memory, movable)]
 impl Room {
     fn play(&mut self, turn: &Turn<Self>, work: Duration) {
         self.work = work;
@@ -77,6 +78,21 @@ fn one_long_gap_is_counted_but_is_no_problem() {
         assert!(rooms(world).await["missed_ticks"].as_f64().unwrap() > 0.9);
         sleep(20 * SECOND).await;
         assert_healthy(world).await;
+    });
+}
+
+#[test]
+fn moves_are_no_lag() {
+    run_with(without_database, async |world| {
+        let context = world.start(3, [Kind::of::<Room>()]).await;
+        RoomClient::new(&context, "a").play(Duration::ZERO).await.unwrap();
+        for _ in 0..2 {
+            context.operator("test").drain(context.owner(("room", "a")).unwrap().id).await.unwrap();
+            sleep(2 * SECOND).await;
+        }
+        sleep(16 * SECOND).await;
+        assert_eq!(dashboard(world).await["problems"], json!([]));
+        assert!(rooms(world).await["ticks"].as_f64().unwrap() > 3.5);
     });
 }
 
