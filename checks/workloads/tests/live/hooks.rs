@@ -300,6 +300,35 @@ fn stop_in_on_activate_lets_the_first_call_run() {
     });
 }
 
+/// A local grain runs its hook during the lookup, so the call is not in its mailbox yet.
+#[test]
+fn stop_in_on_activate_waits_for_a_remote_caller() {
+    #[derive(Default, Clone)]
+    struct OneShot {
+        calls: u32,
+    }
+
+    #[gristmill::grain(memory)]
+    impl OneShot {
+        #[call(on_activate)]
+        fn start(&mut self, turn: &Turn<Self>) {
+            turn.stop();
+        }
+
+        fn count(&mut self) -> u32 {
+            self.calls += 1;
+            self.calls
+        }
+    }
+
+    run(async |world| {
+        let context = world.start(1, [Kind::of::<OneShot>().local()]).await;
+        for _ in 0..2 {
+            assert_eq!(OneShotClient::new(&context, "a").count().await.unwrap(), 1);
+        }
+    });
+}
+
 #[test]
 fn either_hook_can_delete_its_grain() {
     for (on_activate, on_deactivate) in [(Work::Delete, Work::Nothing), (Work::Nothing, Work::Delete)] {

@@ -1,10 +1,9 @@
 //! The streams of typed topics.
 
-use gristmill::monitoring::ClusterEvent;
 use gristmill::network::TransportConfig;
 
 use super::*;
-use crate::harness::run_with;
+use crate::harness::{metrics_of, run_with};
 
 #[test]
 fn deploy_neither_loses_nor_delays_a_message() {
@@ -154,23 +153,32 @@ fn streams_of_many_topics_leave_room_for_calls() {
 
 #[test]
 fn slow_handover_loses_nothing() {
-    run(async |world| {
+    let builder = || {
+        World::builder().configure(|config| {
+            let mut transport = TransportConfig::lan();
+            transport.frame_limit = 4_096;
+            config.transport(transport)
+        })
+    };
+    run_with(builder, async |world| {
         let (context, _) = start(world, 2).await;
-        let mut stream = LIVE.subscribe(&context).await.unwrap();
         sleep(20 * SECOND).await;
-        let owner = owner_of(world, &context, live_grain()).await;
-        let mut events = world.spawn_on(owner, async |context| context.events()).await.unwrap();
+        // A new topic keeps these messages, so its state takes a hundred round trips.
+        let text = "x".repeat(1_000);
+        try_join_all((0..200).map(|_| TEXTS.publish(&context, &text))).await.unwrap();
+        let mut stream = TEXTS.subscribe(&context).await.unwrap();
+
+        let owner = owner_of(world, &context, ("topic", "gristmill/typed/texts")).await;
         world.inject(Fault::new(Action::Restart, owner, SECOND));
-        let has_ended =
-            |event| matches!(event, ClusterEvent::ActivationTerminated { identity, .. } if identity.kind == "topic");
-        while !has_ended(events.next().await.unwrap()) {}
-        // By then the next owner may activate the topic, but has not yet asked for its state.
-        sleep(Duration::from_millis(30)).await;
+        eventually(world, SECOND, "the topic has ended", async || metrics_of(world, owner).await.activations == 0)
+            .await;
+        sleep(SECOND / 5).await;
+        assert_eq!(metrics_of(world, 1 - owner).await.activations, 0, "the handover is already over");
         world.inject(Fault { action: Action::CutLink, member: 1 - owner, peer: owner, duration: 2 * SECOND });
 
         world.await_recovery().await;
-        LIVE.publish(&context, &0).await.unwrap();
-        expect(&mut stream, 0..1).await;
+        TEXTS.publish(&context, &"next".into()).await.unwrap();
+        assert_eq!(timeout(SECOND, stream.receive()).await, Ok(Some(Ok("next".into()))));
     });
 }
 

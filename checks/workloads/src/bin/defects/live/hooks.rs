@@ -46,7 +46,7 @@ pub(super) const DEFECTS: &[Defect] = &[
     // `stop` takes effect during `on_activate`.
     Defect {
         name: "EarlyStop",
-        rule: "hooks::stop_in_on_activate_lets_the_first_call_run",
+        rule: "hooks::stop_in_on_activate_waits_for_a_remote_caller",
         file: "actors/src/grain.rs",
         text: "turn.phase.store(ACTIVATING, Ordering::Release);",
         replacement: "if !$ON { $0 }",
