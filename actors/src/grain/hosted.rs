@@ -1,5 +1,7 @@
 //! Ractor actors that are hosted as grains.
 
+mod activity;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
@@ -19,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::span::EnteredSpan;
 
+use self::activity::Activity;
 use crate::call::outcome::Outcome;
 use crate::call::request_error::RequestError;
 use crate::call::trace::CallSpan;
@@ -59,8 +62,8 @@ pub struct Answer {
     span: Option<Box<CallSpan>>,
 }
 
-/// The shared state of an actor's mailbox. Each unopened call and each [`Answer`] holds a reference. The actor is idle
-/// when only the reference of the [`HostedHandle`] remains.
+/// The shared state of an actor's mailbox. Each unopened call and each [`Answer`] holds a reference. The actor has no
+/// call when only the reference of the [`HostedHandle`] remains.
 type Mailbox = Arc<MailboxState>;
 
 #[derive(Debug)]
@@ -176,7 +179,8 @@ pub(super) struct HostedHandle {
     cast: Cast,
     settings: Arc<KindSettings>,
     mailbox: Mailbox,
-    idle_sweeps: AtomicU32,
+    activity: Arc<Activity>,
+    sweeps_without_call: AtomicU32,
 }
 
 /// Sends a call as a message of the actor's type.
@@ -228,6 +232,7 @@ impl HostedHandle {
     {
         let context = Arc::new(context);
         let ending = Arc::<StopState>::default();
+        let activity = Arc::<Activity>::default();
         // The caller may be on another runtime.
         let _on_the_nodes_runtime = context.cluster.node().runtime.enter();
         let watched = GuardedActor {
@@ -235,13 +240,14 @@ impl HostedHandle {
             context: Arc::clone(&context),
             settings: Arc::clone(&settings),
             ending: ending.clone(),
+            activity: Arc::clone(&activity),
         };
         let (actor, started) = match ActorRuntime::spawn_instant(None, watched, Arc::clone(&context)) {
             Ok(spawned) => spawned,
             // This fails only if the name is already registered.
             Err(error) => unreachable!("failed to spawn an unnamed actor: {error}"),
         };
-        Self::new(actor.get_cell(), Self::cast_as::<A::Msg>, started, settings, Arc::clone(&context), ending)
+        Self::new(actor.get_cell(), Self::cast_as::<A::Msg>, started, settings, Arc::clone(&context), ending, activity)
     }
 
     fn new(
@@ -251,13 +257,21 @@ impl HostedHandle {
         settings: Arc<KindSettings>,
         context: Arc<GrainContext>,
         ending: Arc<StopState>,
+        activity: Arc<Activity>,
     ) -> Arc<Self> {
         let unhandled = Unhandled { actor: actor.clone(), messages: BTreeMap::new() };
         let left = Arc::new(Mutex::new(Some(unhandled)));
         spawn_boxed(report_lifecycle(started, Arc::clone(&context), Arc::clone(&ending), Arc::clone(&left)));
 
         let mailbox = MailboxState { waiting: AtomicUsize::new(0), taken: AtomicU64::new(0), ending, left, context };
-        Arc::new(Self { actor, cast, settings, mailbox: Arc::new(mailbox), idle_sweeps: AtomicU32::new(0) })
+        Arc::new(Self {
+            actor,
+            cast,
+            settings,
+            mailbox: Arc::new(mailbox),
+            activity,
+            sweeps_without_call: AtomicU32::new(0),
+        })
     }
 
     /// Enqueues a message unless the mailbox has reached the limit.
@@ -276,7 +290,7 @@ impl HostedHandle {
         if waiting >= limit {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
-        self.idle_sweeps.store(0, Ordering::Relaxed);
+        self.sweeps_without_call.store(0, Ordering::Relaxed);
         (self.cast)(self, HostedCall(Some((envelope, slot))));
         Ok(())
     }
@@ -347,14 +361,15 @@ impl ActivationHandle for HostedHandle {
 
     fn sweep(&self, every: Duration) -> bool {
         if Arc::strong_count(&self.mailbox) > 1 {
-            self.idle_sweeps.store(0, Ordering::Relaxed);
+            self.sweeps_without_call.store(0, Ordering::Relaxed);
             return false;
         }
-        let idle_sweeps = self.idle_sweeps.fetch_add(1, Ordering::Relaxed).saturating_add(1);
-        if idle_sweeps > 1 && self.actor.get_status() == ActorStatus::Running {
+        let without_call = self.sweeps_without_call.fetch_add(1, Ordering::Relaxed).saturating_add(1);
+        if without_call > 1 && self.actor.get_status() == ActorStatus::Running {
             self.mailbox.context.apply_deferred_stop();
         }
-        self.settings.is_idle(idle_sweeps, every) && !self.mailbox.context.has_tasks()
+        let Some(without_handler) = self.activity.sweep() else { return false };
+        self.settings.is_idle(without_call.min(without_handler), every) && !self.mailbox.context.has_tasks()
     }
 }
 
@@ -415,6 +430,7 @@ struct GuardedActor<A> {
     context: Arc<GrainContext>,
     settings: Arc<KindSettings>,
     ending: Arc<StopState>,
+    activity: Arc<Activity>,
 }
 
 async fn with_timeout<T>(
@@ -525,6 +541,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
         message: A::Msg,
         state: &mut A::State,
     ) -> Result<(), ActorProcessingErr> {
+        let _running = self.activity.begin_handler();
         let turn = self.actor.handle(myself, message, state);
         self.watch("handle", with_timeout(self.settings.turn_timeout, turn)).await
     }
@@ -535,6 +552,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
         event: SupervisionEvent,
         state: &mut A::State,
     ) -> Result<(), ActorProcessingErr> {
+        let _running = self.activity.begin_handler();
         // By default, ractor stops the parent and drops the error.
         if let SupervisionEvent::ActorFailed(_, error) = &event {
             self.context.report_unhandled(ErrorSource::Actor, "(child)", error);

@@ -188,8 +188,9 @@ impl Kind {
     /// default is 60 s; `None` disables it.
     ///
     /// A grain with a [timer](GrainContext::timer) or a [spawned](GrainContext::spawn) task is not idle, nor is a
-    /// hosted actor that holds a [`HostedCall`] or an [`Answer`](crate::Answer). The ticks of `Turn::start_timer` do
-    /// not count as messages. A grain that may have data to save does not become idle in a database outage.
+    /// hosted actor that holds a [`HostedCall`] or an [`Answer`](crate::Answer). Each ractor message of a hosted actor
+    /// counts as a message, but the ticks of `Turn::start_timer` do not. A grain that may have data to save does not
+    /// become idle in a database outage.
     #[doc(alias("idle timeout", "passivation"))]
     #[must_use]
     pub fn idle_after(mut self, idle: impl Into<Option<Duration>>) -> Self {

@@ -7,6 +7,7 @@ mod following;
 mod handover;
 mod harness;
 mod hooks;
+mod idle_actors;
 mod local_kinds;
 mod memory_budget;
 mod message_types;

@@ -4,6 +4,7 @@ mod errors;
 mod handover;
 mod hooks;
 mod hosting;
+mod idle_actors;
 mod jobs;
 mod limits;
 mod moves;
@@ -23,6 +24,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         handover::DEFECTS,
         hooks::DEFECTS,
         hosting::DEFECTS,
+        idle_actors::DEFECTS,
         jobs::DEFECTS,
         limits::DEFECTS,
         moves::DEFECTS,
