@@ -44,7 +44,7 @@ use self::tables::in_flight::InFlight;
 pub(crate) use self::tables::jobs::JobPhase;
 use self::tables::jobs::JobSupervisors;
 pub(crate) use self::tables::lease::Lease;
-pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache};
+pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache, RemoteEntry};
 use self::tables::memory::MemoryActivity;
 use self::tables::permits::Permits;
 pub(crate) use self::tables::permits::{Limited, Permit};
@@ -119,6 +119,8 @@ pub(crate) struct Node {
     pub(crate) in_flight: InFlight,
     /// The streams that this node reads from each member, and those that it serves under its own id.
     pub(crate) streams: Counts<MemberId>,
+    /// The streams that this node reads from kinds that it does not host, by the hash of their grain.
+    pub(crate) streamed_grains: Counts<u64>,
     pub(crate) stream_readers: StreamPeers<ReaderNode>,
     pub(crate) stream_sources: StreamPeers<SourceNode>,
     /// Interrupts the streams that this node reads, whose idle pulls its shutdown would otherwise wait for.
@@ -281,6 +283,7 @@ impl Node {
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
             streams: Counts::default(),
+            streamed_grains: Counts::default(),
             stream_readers: StreamPeers::default(),
             stream_sources: StreamPeers::default(),
             end_of_streams: CancellationToken::new(),

@@ -46,7 +46,7 @@ pub(crate) const START: &str = "+start";
 pub(crate) const DELETE: &str = "+delete";
 /// Retries or discards calls that the grain has scheduled, for an operator.
 pub(crate) const CHANGE: &str = "+change";
-/// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog.
+/// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog or a mailbox.
 pub(crate) const FLUSH: &str = "+flush";
 
 /// The reply of a method that was called by its message, if the type of that reply has no name on the host.

@@ -22,6 +22,7 @@ use crate::cluster::{ClusterMessage, NodeSignal, ShutdownError, StartError};
 use crate::node::context::ClusterContext;
 use crate::node::peers::Peers;
 use crate::node::{self, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, Role};
+use crate::request::redirect_to_owners;
 use crate::runtime::clock::system_time;
 use crate::runtime::environment::random;
 use crate::runtime::tasks::Tasks;
@@ -209,6 +210,7 @@ impl Instance {
     ) -> Result<Arc<Directory>, StartError> {
         let node = Arc::clone(&self.node);
         self.tasks.spawn("PID cache cleanup", sweep_pids(Arc::clone(&node)), monitor, TaskFailure);
+        self.tasks.spawn("PID cache redirection", redirect_to_owners(Arc::clone(&node)), monitor, TaskFailure);
         self.tasks.spawn("telemetry", run_telemetry(Arc::clone(&node)), monitor, TaskFailure);
 
         let gossip = self.spawn("gossip", GossipActor, Arc::clone(&node), root).await?;

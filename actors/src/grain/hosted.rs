@@ -18,12 +18,13 @@ use gristmill_storage::StorageError;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, SpawnErr, SupervisionEvent};
 use smol_str::SmolStr;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::span::EnteredSpan;
 
 use self::activity::Activity;
 use crate::call::outcome::Outcome;
 use crate::call::request_error::RequestError;
+use crate::call::reserved::FLUSH;
 use crate::call::trace::CallSpan;
 use crate::call::{
     ActivationHandle, ActivationStatus, Call, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo,
@@ -39,6 +40,8 @@ use crate::runtime::tasks::{panic_message, spawn_boxed};
 use crate::telemetry::observer;
 use crate::telemetry::statistics::Begun;
 use crate::telemetry::unhandled::ErrorSource;
+
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A message to a ractor actor that is hosted as a grain. If it is dropped without being opened, the caller learns that
 /// it was not handled.
@@ -69,7 +72,7 @@ type Mailbox = Arc<MailboxState>;
 #[derive(Debug)]
 struct MailboxState {
     waiting: AtomicUsize,
-    /// The total number of messages received.
+    /// The total number of messages admitted.
     taken: AtomicU64,
     ending: Arc<StopState>,
     left: SharedUnhandled,
@@ -285,11 +288,12 @@ impl HostedHandle {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         };
         let waiting = self.mailbox.waiting.fetch_add(1, Ordering::Relaxed);
-        let sequence = self.mailbox.taken.fetch_add(1, Ordering::Relaxed);
-        let slot = MailboxSlot { mailbox: Arc::clone(&self.mailbox), sequence };
         if waiting >= limit {
+            self.mailbox.waiting.fetch_sub(1, Ordering::Relaxed);
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
+        let sequence = self.mailbox.taken.fetch_add(1, Ordering::Relaxed);
+        let slot = MailboxSlot { mailbox: Arc::clone(&self.mailbox), sequence };
         self.sweeps_without_call.store(0, Ordering::Relaxed);
         (self.cast)(self, HostedCall(Some((envelope, slot))));
         Ok(())
@@ -335,6 +339,10 @@ impl ActivationHandle for HostedHandle {
     }
 
     fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused> {
+        if envelope.message == FLUSH && envelope.reply.is_local() {
+            spawn_boxed(hold_marker(envelope, Arc::clone(&self.mailbox), Arc::clone(&self.activity)));
+            return Ok(());
+        }
         self.enqueue(envelope, usize::MAX)
     }
 
@@ -370,6 +378,20 @@ impl ActivationHandle for HostedHandle {
         }
         let Some(without_handler) = self.activity.sweep() else { return false };
         self.settings.is_idle(without_call.min(without_handler), every) && !self.mailbox.context.has_tasks()
+    }
+}
+
+/// Drops the marker of a flush once the earlier calls are handled. In the mailbox, the actor would see it.
+async fn hold_marker(marker: Envelope, mailbox: Mailbox, activity: Arc<Activity>) {
+    let received = || mailbox.taken.load(Ordering::Relaxed);
+    let opened = || received().saturating_sub(mailbox.waiting.load(Ordering::Relaxed) as u64);
+    let earlier = received();
+    while opened() < earlier && !marker.reply.is_cancelled() {
+        sleep(FLUSH_POLL_INTERVAL).await;
+    }
+    let Some(last) = activity.running_handler() else { return };
+    while activity.running_handler() == Some(last) && !marker.reply.is_cancelled() {
+        sleep(FLUSH_POLL_INTERVAL).await;
     }
 }
 

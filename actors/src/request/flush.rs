@@ -13,9 +13,13 @@
 //! A flush is a call to an activation id that is never assigned. Every version rejects such a call as soon as it has
 //! dispatched the frames before it. This version first waits for its backlog of the grain, and flushes the members to
 //! which it has sent one-way messages itself. Forwarding never waits for a flush, so flushes cannot deadlock.
+//!
+//! The activation of a local grain forwards nothing, and may run alongside the next one. Its member therefore also
+//! waits until it has handled the messages in its mailbox.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill_core::request::NotDeliveredReason;
@@ -24,12 +28,12 @@ use gristmill_transport::{IncomingRequest, Lane, Request, Target};
 use prost::Message;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::GrainRef;
 use super::redeliver::serve_backlog;
 use crate::call::reserved::FLUSH;
-use crate::call::{Envelope, ReplyTo};
+use crate::call::{Answered, Envelope, ReplyTo};
 use crate::node::{Node, Pid, not_delivered};
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
@@ -39,6 +43,8 @@ pub(super) const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(No
 /// The maximum number of forwarding members through which a flush follows the messages. The limit breaks cycles.
 const MAX_HOPS: u32 = 3;
 
+const END_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 #[derive(Clone, PartialEq, Message)]
 struct Flush {
     /// None flushes only the connection.
@@ -47,6 +53,9 @@ struct Flush {
     /// The number of further members to which the flush may be forwarded.
     #[prost(uint32, tag = "2")]
     hops: u32,
+    /// The activation to which the messages were sent. Zero if it is not known.
+    #[prost(uint64, tag = "3")]
+    activation: u64,
 }
 
 /// Waits until a message to `next` can no longer overtake this node's earlier one-way messages to the grain.
@@ -66,8 +75,8 @@ pub(super) async fn before_sending(grain: &GrainRef, next: &Pid) {
         // After an early answer the activation waits for its first message, and the former member waits for it.
         handle.begin();
     }
-    let flush = Flush { grain: Some((**identity).clone()), hops: MAX_HOPS };
     for recipient in &former {
+        let flush = Flush { grain: Some((**identity).clone()), hops: MAX_HOPS, activation: recipient.activation.get() };
         send(node, recipient.member, &flush, recipient.flush_deadline.unwrap_or_else(Instant::now)).await;
     }
     node.pids.end_flush(*hash, identity, &former, next);
@@ -89,7 +98,7 @@ pub(crate) fn reject_or_flush(node: &Arc<Node>, request: IncomingRequest) {
     let IncomingRequest { target, message, data, timeout, responder, .. } = request;
     let reject = || responder.respond(not_delivered(NotDeliveredReason::NoSuchActivation, ""));
     let flush = (target == NO_ACTIVATION && message == FLUSH).then(|| data.decode::<Flush>());
-    let (Some(Ok(Flush { grain: Some(grain), hops })), Some(timeout)) = (flush, timeout) else {
+    let (Some(Ok(Flush { grain: Some(grain), hops, activation })), Some(timeout)) = (flush, timeout) else {
         reject();
         return;
     };
@@ -99,9 +108,14 @@ pub(crate) fn reject_or_flush(node: &Arc<Node>, request: IncomingRequest) {
     let node = Arc::clone(node);
     let grain = Arc::new(grain);
     spawn_boxed_on(runtime, async move {
+        if let Some(activation) = NonZeroU64::new(activation)
+            && node.hosts_locally(&grain.kind)
+        {
+            drop(timeout_at(deadline, await_mailbox(&node, ActivationId::new(activation))).await);
+        }
         drop(timeout_at(deadline, await_backlog(&node, &grain)).await);
         if let Some(hops) = hops.min(MAX_HOPS).checked_sub(1) {
-            let flush = Flush { grain: Some((*grain).clone()), hops };
+            let flush = Flush { grain: Some((*grain).clone()), hops, activation: 0 };
             for member in node.pids.recipients(&grain) {
                 send(&node, member, &flush, deadline).await;
             }
@@ -118,13 +132,31 @@ fn flush_deadline(node: &Node) -> Instant {
 /// Waits until the messages that are now in the grain's backlog have been delivered, forwarded or dropped.
 async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
     if node.backlog.has(grain) {
-        let (marker, reached) = oneshot::channel();
-        let mut envelope = Envelope::new(SmolStr::new_static(FLUSH), Payload::default());
-        envelope.reply = ReplyTo::local(marker);
+        let (envelope, reached) = marker();
         node.backlog.add(grain, envelope);
         serve_backlog(node, grain);
         drop(reached.await);
     }
+}
+
+/// Waits until an activation has handled the messages that are now in its mailbox, or has ended.
+async fn await_mailbox(node: &Node, activation: ActivationId) {
+    while let Some(handle) = node.activation_handle(activation) {
+        let (envelope, reached) = marker();
+        if handle.deliver_late(envelope).is_ok() {
+            drop(reached.await);
+            return;
+        }
+        sleep(END_POLL_INTERVAL).await;
+    }
+}
+
+/// A call that is rejected or dropped when it reaches the front of its queue.
+fn marker() -> (Envelope, oneshot::Receiver<Answered>) {
+    let (caller, reached) = oneshot::channel();
+    let mut envelope = Envelope::new(SmolStr::new_static(FLUSH), Payload::default());
+    envelope.reply = ReplyTo::local(caller);
+    (envelope, reached)
 }
 
 /// Sends a flush and waits for any outcome. It does not dial, because ordering holds only within a connection.
@@ -146,7 +178,8 @@ mod tests {
 
     #[test]
     fn flush_keeps_its_bytes() {
-        let flush = Flush { grain: Some(ClusterIdentity::new("k", "a")), hops: 3 };
+        let flush = Flush { grain: Some(ClusterIdentity::new("k", "a")), hops: 3, activation: 0 };
         assert_eq!((FLUSH, &*flush.encode_to_vec()), ("+flush", &b"\x0a\x06\x0a\x01a\x12\x01k\x10\x03"[..]));
+        assert_eq!(Flush { activation: 7, ..Flush::default() }.encode_to_vec(), b"\x18\x07");
     }
 }

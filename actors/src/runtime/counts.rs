@@ -31,6 +31,16 @@ impl<K: Ord + Clone> Counts<K> {
         lock(&self.0).contains_key(key)
     }
 
+    /// Returns whether `action` has run. No work can enter meanwhile.
+    pub(crate) fn run_unless_counted(&self, key: &K, action: impl FnOnce()) -> bool {
+        let counts = lock(&self.0);
+        if counts.contains_key(key) {
+            return false;
+        }
+        action();
+        true
+    }
+
     /// Whether a key that is counted meets the condition.
     pub(crate) fn any(&self, condition: impl FnMut(&K) -> bool) -> bool {
         lock(&self.0).keys().any(condition)

@@ -31,6 +31,13 @@ impl Pid {
             Self::Local { activation, .. } | Self::Remote { activation, .. } => *activation,
         }
     }
+
+    fn remote_member(&self) -> Option<MemberId> {
+        match self {
+            Self::Local { .. } => None,
+            Self::Remote { endpoint, .. } => Some(endpoint.peer()),
+        }
+    }
 }
 
 /// A cached activation. Grain references share it, and check its state to detect that it was invalidated.
@@ -65,7 +72,7 @@ impl CachedPid {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Recipient {
     pub(crate) member: MemberId,
-    activation: ActivationId,
+    pub(crate) activation: ActivationId,
     /// Renewed by each recorded message, which a flush that began earlier does not cover.
     sequence: u64,
     /// Set by the first flush. All flushes end then, so an unreachable member delays the grain only once.
@@ -74,9 +81,14 @@ pub(crate) struct Recipient {
 
 impl Recipient {
     fn is(&self, pid: &Pid) -> bool {
-        matches!(pid, Pid::Remote { endpoint, .. } if endpoint.peer() == self.member)
-            && pid.activation() == self.activation
+        pid.remote_member() == Some(self.member) && pid.activation() == self.activation
     }
+}
+
+/// A grain whose cached activation is on another member.
+pub(crate) struct RemoteEntry {
+    pub(crate) grain: Arc<ClusterIdentity>,
+    pub(crate) member: MemberId,
 }
 
 /// Activations by the 64-bit hash of their identity, which callers have precomputed. On a collision, the later identity
@@ -266,6 +278,24 @@ impl PidCache {
         members
     }
 
+    pub(crate) fn remote_entries(&self, condition: impl Fn(&ClusterIdentity) -> bool) -> Vec<RemoteEntry> {
+        let remote = |entry: &CacheEntry| {
+            let member = entry.cached.as_ref()?.pid.remote_member()?;
+            Some(RemoteEntry { grain: Arc::clone(&entry.identity), member })
+        };
+        self.entries.iter().filter(|entry| condition(&entry.identity)).filter_map(|entry| remote(&entry)).collect()
+    }
+
+    /// Invalidates an activation that may still be active. It becomes a [`Recipient`], because the next one does not
+    /// wait for the calls in its mailbox either.
+    pub(crate) fn retire(&self, remote: &RemoteEntry) {
+        if let Some(mut entry) = self.entries.get_mut(&self.key(remote.grain.stable_hash()))
+            && let Some(retired) = entry.invalidate_if(|pid| pid.remote_member() == Some(remote.member))
+        {
+            entry.add_recipient(&retired.pid, self.sequence());
+        }
+    }
+
     /// Removes the entries that have had no cached PID since the previous sweep.
     pub(crate) fn sweep(&self) {
         self.retain(|entry| {
@@ -278,7 +308,7 @@ impl PidCache {
 
     /// Invalidates all activations on a member. Their memory is freed with the result.
     pub(crate) fn forget_member(&self, member: MemberId) -> Forgotten {
-        let is_there = |pid: &Pid| matches!(pid, Pid::Remote { endpoint, .. } if endpoint.peer() == member);
+        let is_there = |pid: &Pid| pid.remote_member() == Some(member);
         let placeholder = Arc::new(ClusterIdentity::default());
         let mut forgotten = Vec::new();
         self.retain(|entry| {

@@ -33,12 +33,14 @@ pub(super) struct Puller {
     /// A failed renewal ends the stream at once, and drops the batch that waits for the reader.
     pub(super) is_followed: bool,
     _counted: Option<Counted<MemberId>>,
+    _pinned: Option<Counted<u64>>,
 }
 
 impl Puller {
     /// Calls the method that returns the stream.
     pub(super) async fn open(grain: &GrainRef, message: &dyn Outgoing) -> Result<Self, RequestError> {
         let counted = count_stream(grain)?;
+        let pinned = pin_activation(grain);
         let grain = grain.without_key();
         let reply = grain.call_method(message, message.is_read()).await?;
         let Some(opened) = reply.data.decode::<Pull>().ok().filter(|_| reply.message == STREAM) else {
@@ -56,6 +58,7 @@ impl Puller {
             is_open: true,
             is_followed: false,
             _counted: counted,
+            _pinned: pinned,
         })
     }
 
@@ -137,6 +140,15 @@ fn count_stream(grain: &GrainRef) -> Result<Option<Counted<MemberId>>, RequestEr
     let limit = node.peers.local().config().window.div_ceil(4) * 3;
     let owner = node.owner(&grain.identity).map(|owner| owner.id).filter(|owner| *owner != node.me.id);
     owner.map(|owner| node.streams.enter(owner, limit).ok_or(RequestError::Overloaded)).transpose()
+}
+
+/// Postpones the [`redirect`](crate::request::redirect) of the grain.
+fn pin_activation(grain: &GrainRef) -> Option<Counted<u64>> {
+    let node = grain.cluster.node();
+    if node.me.kinds.contains(grain.identity.kind.as_str()) {
+        return None;
+    }
+    node.streamed_grains.enter(grain.hash, usize::MAX)
 }
 
 pub(super) fn interrupted(cause: RequestError) -> RequestError {

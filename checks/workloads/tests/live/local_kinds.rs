@@ -1,6 +1,7 @@
 //! Each host of a local kind has its own activations.
 
 mod grains;
+mod spreading;
 
 use std::time::Duration;
 

@@ -10,6 +10,7 @@ mod limits;
 mod moves;
 mod planned_ends;
 mod recovery;
+mod spreading;
 mod startup;
 mod ticks;
 mod topics;
@@ -30,6 +31,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         moves::DEFECTS,
         planned_ends::DEFECTS,
         recovery::DEFECTS,
+        spreading::DEFECTS,
         startup::DEFECTS,
         ticks::DEFECTS,
         topics::DEFECTS,
