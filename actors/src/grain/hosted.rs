@@ -347,7 +347,10 @@ impl ActivationHandle for HostedHandle {
     }
 
     fn drain(&self, reason: DeactivationReason) {
-        self.mailbox.ending.begin(reason);
+        let reason = self.mailbox.ending.begin(reason);
+        if !self.settings.is_local {
+            self.mailbox.context.begin_departure(reason);
+        }
         if self.actor.drain().is_err() {
             logging::debug!("a hosted actor had already stopped when it was drained");
         }
@@ -360,6 +363,10 @@ impl ActivationHandle for HostedHandle {
 
     fn retire(&self) {
         self.mailbox.ending.begin(DeactivationReason::Idle);
+    }
+
+    fn cancel_move(&self) {
+        self.mailbox.context.cancel_move();
     }
 
     fn discard(&self) {
@@ -404,6 +411,7 @@ async fn report_lifecycle(
 ) {
     let cluster = &context.cluster;
     let started = started.await.map_err(|error| Unresolved::ActivationFailed(error.to_string()));
+    let has_timed_out = matches!(&started, Ok(Err(SpawnErr::StartupFailed(error))) if error.is::<HandlerTimeout>());
     let ended = match started.and_then(|started| started.map_err(activation_error)) {
         Ok(running) => {
             context.activated();
@@ -412,6 +420,10 @@ async fn report_lifecycle(
             Ended::Deactivated(context.activation, ending.begin(DeactivationReason::Stopped))
         }
         Err(refusal) => {
+            // An actor also fails to start if it is drained or killed meanwhile.
+            if matches!(refusal, Unresolved::ActivationFailed(_)) && !has_timed_out && !ending.has_begun() {
+                context.drop_arrived_memory(&refusal);
+            }
             ending.begin(DeactivationReason::Stopped);
             Ended::NotActivated(context.activation, refusal)
         }
@@ -426,7 +438,7 @@ async fn report_lifecycle(
     let messages = lock(&left).take().map(|left| left.messages).unwrap_or_default();
     cluster.instance().backlog.give_back(&context.identity, messages.into_values());
     observer::activation_ended(&context.identity, &ended);
-    cluster.ended(ended);
+    context.ended(ended);
     serve_backlog(cluster.instance(), &context.identity);
 }
 
@@ -529,7 +541,10 @@ impl<A: Actor> Actor for GuardedActor<A> {
             *lock(&self.ending.post_stop) = HookProgress::Due;
         }
         let start = InternalCaller::HostedActor.scope(self.actor.pre_start(myself, arguments));
-        with_timeout(self.settings.activation_timeout, start).await
+        let state = with_timeout(self.settings.activation_timeout, start).await?;
+        // The actor may reach `post_stop` before its start is reported.
+        self.context.finish_arrival();
+        Ok(state)
     }
 
     async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
@@ -545,6 +560,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
             if let progress @ HookProgress::Due = &mut *lock(&self.ending.post_stop) {
                 *progress = HookProgress::Running;
             }
+            self.context.allow_hand_over();
             let done = AssertUnwindSafe(self.actor.post_stop(myself, state)).catch_unwind().await;
             *lock(&self.ending.post_stop) = HookProgress::NotDue;
             match &done {

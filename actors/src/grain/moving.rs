@@ -47,7 +47,7 @@ impl GrainContext {
     ///
     /// This does nothing unless the grain moves because a member joins, leaves or is drained. A message above 1 MiB is
     /// dropped, which is logged and counted in `lost_moved_states`. A struct grain uses `#[grain(memory, movable)]`
-    /// instead.
+    /// instead. A hosted actor calls these two methods in `post_stop` and `pre_start`.
     ///
     /// ```
     /// use gristmill::{Call, DeactivationReason, Grain, GrainContext, GrainError, Reply};

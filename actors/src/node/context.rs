@@ -11,10 +11,10 @@ use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use crate::call::ActivationHandle;
 use crate::call::Running;
 use crate::call::request_error::NotRunning;
 use crate::call::trace::{CallSpan, Relation, Side};
-use crate::call::{ActivationHandle, Ended};
 use crate::node::store::Store;
 use crate::node::{Inbox, Lease, MemberInfo, MemberListMessage, Node, Parts, PlacementMessage};
 use crate::telemetry::event::{EventStream, FenceReason};
@@ -251,12 +251,6 @@ impl ClusterContext {
     pub(crate) fn expire_at(&self, activation: ActivationId, deadline: Instant) {
         if let Some(parts) = self.node.parts() {
             parts.placement.send(PlacementMessage::ExpireAt(activation, deadline));
-        }
-    }
-
-    pub(crate) fn ended(&self, ended: Ended) {
-        if let Some(parts) = self.node.parts() {
-            parts.directory.ended(&self.node, ended);
         }
     }
 
