@@ -3,7 +3,7 @@
 //! A topic is a grain. Its [`TopicActor`](actor::TopicActor) drives [`gristmill_core::topic`] and tracks the nodes and
 //! grains that subscribe. The [`DeliveryActor`] of each node tracks the local streams. It renews the node's
 //! subscriptions periodically and after each topology change, so that a topic recovers them after it was deactivated,
-//! moved or lost with its member. The subscriptions of [`grains`] are stored instead.
+//! moved or lost with its member. The subscriptions of [`grains`] are stored or handed over instead.
 
 mod actor;
 mod batch;
@@ -85,7 +85,8 @@ impl ClusterContext {
     /// Subscribes a grain to a topic. The grain receives each message as a call whose reply is ignored.
     ///
     /// The subscription is stored, and lasts until the grain is [unsubscribed](Self::unsubscribe_grain). If no member
-    /// has a storage backend with transactions, it ends when the topic moves, and this method logs a warning.
+    /// has a storage backend with transactions, this method logs a warning. The subscription then survives planned
+    /// moves, but ends when the topic's member crashes.
     ///
     /// # Errors
     /// Fails if the topic or the storage backend cannot be reached; see [`RequestError`].
@@ -109,7 +110,7 @@ impl ClusterContext {
                     self.node(),
                     topic,
                     %grain,
-                    "this subscription will end when the topic moves: to store it, give the members a storage backend"
+                    "this subscription will end if the topic's member crashes: to store it, add a storage backend"
                 );
             }
             self.add_subscriber(&topic, grain_subscriber(grain)).await.map(drop)

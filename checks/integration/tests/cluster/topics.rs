@@ -414,7 +414,7 @@ async fn one_member_with_storage_keeps_the_subscriptions() {
     };
     let (_first, context) = ClusterActor::start_member(config("a").build().unwrap()).await.unwrap();
     context.subscribe_grain("room", ("test", "a")).await.unwrap();
-    assert!(take_log().contains("this subscription will end when the topic moves"));
+    assert!(take_log().contains("this subscription will end if the topic's member crashes"));
     assert_eq!(publish(&context, "room", "").await, delivered(1));
 
     let second = config("b").seeds(["a:1"]).storage(MemoryStorage::new());

@@ -3,6 +3,7 @@
 mod backlog;
 mod crashes;
 mod grains;
+mod moves;
 mod publishing;
 mod streams;
 mod untyped;

@@ -53,7 +53,7 @@ pub(super) enum TopicMessage {
     Delivered,
     Timer(TimerEpoch),
     /// The stored subscribers, which could not be read in time for the activation.
-    Loaded(Vec<Subscriber>),
+    Loaded(Option<Vec<Subscriber>>),
     /// Stop if there are no subscribers.
     StopIfIdle,
 }
@@ -89,11 +89,22 @@ pub(super) struct TopicState {
     is_owner: bool,
     /// Until the stored subscribers are loaded: the grains that have unsubscribed, and may still be among them.
     unsubscribed: Option<BTreeSet<Subscriber>>,
+    /// Whether subscriptions of grains would end with this activation.
+    has_unstored_grains: bool,
     sessions: NodeSessions,
     /// Until then, deliveries wait for the clients of the previous activation.
     reconnect_by: Instant,
     timer: Timer,
     _idle_check: Timer,
+}
+
+impl Drop for TopicState {
+    /// A discard or a forced stop skips `post_stop`.
+    fn drop(&mut self) {
+        if self.has_unstored_grains {
+            grains::report_loss(&self.context, &self.topic);
+        }
+    }
 }
 
 /// An unanswered request.
@@ -137,6 +148,7 @@ impl Actor for TopicActor {
         if let Err(error) = &grains {
             load_later(&context, &myself, error);
         }
+        let moved_grains = grains::take_over(&context);
 
         let (reporter, reports) = mpsc::unbounded_channel();
         let mut state = TopicState {
@@ -152,12 +164,14 @@ impl Actor for TopicActor {
             seen: TopologyVersion::default(),
             is_owner: true,
             unsubscribed: grains.is_err().then(BTreeSet::new),
+            has_unstored_grains: moved_grains.is_some() || matches!(grains, Ok(None)),
             sessions,
             reconnect_by,
             timer: Timer::default(),
             _idle_check: idle_check,
         };
-        state.restore(&myself, nodes.into_iter().chain(grains.into_iter().flatten()));
+        let stored_grains = grains.ok().flatten().unwrap_or_default();
+        state.restore(&myself, nodes.into_iter().chain(stored_grains).chain(moved_grains.unwrap_or_default()));
         Ok(state)
     }
 
@@ -180,6 +194,10 @@ impl Actor for TopicActor {
             }
         }
         state.sessions.hand_over(&state.context);
+        if state.has_unstored_grains && state.context.is_moving() {
+            grains::hand_over(&state.context, &state.topic);
+            state.has_unstored_grains = false;
+        }
         Ok(())
     }
 
@@ -207,8 +225,9 @@ impl Actor for TopicActor {
             }
             TopicMessage::Timer(epoch) => state.step(&myself, Input::TimerFired(epoch)),
             TopicMessage::Loaded(grains) => {
+                state.has_unstored_grains |= grains.is_none();
                 let unsubscribed = state.unsubscribed.take().unwrap_or_default();
-                state.restore(&myself, grains.into_iter().filter(|grain| !unsubscribed.contains(grain)));
+                state.restore(&myself, grains.into_iter().flatten().filter(|grain| !unsubscribed.contains(grain)));
             }
             // Not left to `idle_after`, which would also stop a quiet topic that has subscribers.
             TopicMessage::StopIfIdle if state.topic.is_idle() => state.context.stop(),

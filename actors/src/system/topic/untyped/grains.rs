@@ -2,10 +2,12 @@
 //!
 //! A subscriber first changes the stored list, and then tells the topic. So each activation of the topic either loads
 //! the change or is told of it.
+//!
+//! If the cluster cannot store the list, only the topic has it, and hands it over when it moves.
 
 use bytes::Bytes;
-use gristmill_core::topic::Subscriber;
 use gristmill_core::topic::log::{MAX_SUBSCRIBERS, Subscription, subscriber_rows};
+use gristmill_core::topic::{Subscriber, Topic};
 use gristmill_messages::ClusterIdentity;
 use gristmill_messages::cluster::Subscribers;
 use gristmill_storage::StorageError;
@@ -14,9 +16,11 @@ use prost::Message as _;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ErrorCode, GrainError};
+use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
 use crate::system::topic::protocol::{self, FULL, SUBSCRIBERS, SubscriptionChange};
+use crate::telemetry::warn_throttled;
 
 /// The grain that stores the list. `None` if no member could host it.
 fn list_of(cluster: &ClusterContext, topic: &str) -> Option<GrainRef> {
@@ -43,21 +47,51 @@ pub(super) async fn store(
     }
 }
 
-/// Reads the stored list. It is empty if the cluster cannot store one.
-pub(super) async fn load(cluster: &ClusterContext, topic: &str) -> Result<Vec<Subscriber>, GrainError> {
+/// Reads the stored list. `None` if the cluster cannot store one.
+pub(super) async fn load(cluster: &ClusterContext, topic: &str) -> Result<Option<Vec<Subscriber>>, GrainError> {
+    if protocol::untyped(topic).validate().is_err() {
+        return Ok(None);
+    }
     // Most topics have no list, so a member with a storage backend does not activate its grain.
     if let Some(storage) = cluster.storage() {
         let rows = match storage.first_rows(subscriber_rows(&protocol::untyped(topic)), MAX_SUBSCRIBERS).await {
-            Err(StorageError::NoTurns) => Vec::new(),
+            Err(StorageError::NoTurns) => return Ok(None),
             rows => rows?,
         };
         let subscriber = |(_, row)| Subscription::decode(row).map(|row| Subscriber::Grain(row.grain.into()));
-        return rows.into_iter().map(subscriber).collect::<Result<_, _>>().map_err(GrainError::internal);
+        return rows.into_iter().map(subscriber).collect::<Result<_, _>>().map(Some).map_err(GrainError::internal);
     }
-    let Some(list) = list_of(cluster, topic) else { return Ok(Vec::new()) };
+    let Some(list) = list_of(cluster, topic) else { return Ok(None) };
     let Subscribers { subscribers } = match list.request_encoded(SUBSCRIBERS, Bytes::new()).await {
-        Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => return Ok(Vec::new()),
+        Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => return Ok(None),
         reply => reply?.data.decode().map_err(GrainError::internal)?,
     };
-    subscribers.into_iter().map(Subscriber::try_from).collect::<Result<_, _>>().map_err(GrainError::internal)
+    subscribers.into_iter().map(Subscriber::try_from).collect::<Result<_, _>>().map(Some).map_err(GrainError::internal)
+}
+
+/// The list that the previous activation has handed over.
+pub(super) fn take_over(context: &GrainContext) -> Option<Vec<Subscriber>> {
+    let Subscribers { subscribers } = context.handed_over()?;
+    Some(subscribers.into_iter().filter_map(|grain| grain.try_into().ok()).collect())
+}
+
+pub(super) fn hand_over(context: &GrainContext, topic: &Topic) {
+    let subscribers: Vec<_> = subscribed_to(topic).map(Into::into).collect();
+    if !subscribers.is_empty() {
+        context.hand_over(&Subscribers { subscribers });
+    }
+}
+
+pub(super) fn report_loss(context: &GrainContext, topic: &Topic) {
+    let grains = subscribed_to(topic).count();
+    if grains > 0 {
+        let node = context.cluster().instance();
+        let topic = &context.identity().identity;
+        node.telemetry.metrics.lost_memory_states.add_one();
+        warn_throttled!(node, topic, grains, "a topic has stopped, which ends the subscriptions that are not stored");
+    }
+}
+
+fn subscribed_to(topic: &Topic) -> impl Iterator<Item = &Subscriber> {
+    topic.subscribers().filter(|subscriber| matches!(subscriber, Subscriber::Grain(_)))
 }

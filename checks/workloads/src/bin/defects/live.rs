@@ -12,6 +12,7 @@ mod planned_ends;
 mod recovery;
 mod spreading;
 mod startup;
+mod subscriptions;
 mod ticks;
 mod topics;
 mod unsaved;
@@ -33,6 +34,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         recovery::DEFECTS,
         spreading::DEFECTS,
         startup::DEFECTS,
+        subscriptions::DEFECTS,
         ticks::DEFECTS,
         topics::DEFECTS,
         unsaved::DEFECTS,

@@ -1,0 +1,22 @@
+//! Defects of the subscriptions that are not stored.
+
+use crate::table::Defect;
+
+pub(super) const DEFECTS: &[Defect] = &[
+    // A topic moves without its grains.
+    Defect {
+        name: "SubscribersLeftBehind",
+        rule: "topics::moves::grains_miss_nothing_in_a_rolling_restart",
+        file: "actors/src/system/topic/untyped/actor.rs",
+        text: "grains::hand_over(&state.context, &state.topic);",
+        replacement: "if !$ON { $0 }",
+    },
+    // A topic that stops does not report the subscriptions that it ends.
+    Defect {
+        name: "SilentlyEndedSubscriptions",
+        rule: "topics::moves::deactivated_topic_counts_the_loss_of_unstored_grains",
+        file: "actors/src/system/topic/untyped/actor.rs",
+        text: "grains::report_loss(&self.context, &self.topic);",
+        replacement: "if !$ON { $0 }",
+    },
+];
