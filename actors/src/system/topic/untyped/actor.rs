@@ -87,6 +87,8 @@ pub(super) struct TopicState {
     /// The version of the last topology that was applied.
     seen: TopologyVersion,
     is_owner: bool,
+    /// It has stopped as idle, so a new subscription would end with it.
+    is_stopping: bool,
     /// Until the stored subscribers are loaded: the grains that have unsubscribed, and may still be among them.
     unsubscribed: Option<BTreeSet<Subscriber>>,
     /// Whether subscriptions of grains would end with this activation.
@@ -163,6 +165,7 @@ impl Actor for TopicActor {
             queues: BTreeMap::new(),
             seen: TopologyVersion::default(),
             is_owner: true,
+            is_stopping: false,
             unsubscribed: grains.is_err().then(BTreeSet::new),
             has_unstored_grains: moved_grains.is_some() || matches!(grains, Ok(None)),
             sessions,
@@ -209,8 +212,8 @@ impl Actor for TopicActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             TopicMessage::Call(call) => {
-                if !state.follow_topology(&myself) {
-                    // A dropped call is resent to the new owner.
+                if state.is_stopping || !state.follow_topology(&myself) {
+                    // A dropped call is resent to the next activation.
                     return Ok(());
                 }
                 call.open(|call, answer| match TopicRequest::read(&call) {
@@ -230,7 +233,10 @@ impl Actor for TopicActor {
                 state.restore(&myself, grains.into_iter().flatten().filter(|grain| !unsubscribed.contains(grain)));
             }
             // Not left to `idle_after`, which would also stop a quiet topic that has subscribers.
-            TopicMessage::StopIfIdle if state.topic.is_idle() => state.context.stop(),
+            TopicMessage::StopIfIdle if state.topic.is_idle() => {
+                state.is_stopping = true;
+                state.context.stop();
+            }
             TopicMessage::StopIfIdle => {}
         }
         Ok(())

@@ -98,6 +98,30 @@ fn deactivated_topic_counts_the_loss_of_unstored_grains() {
 }
 
 #[test]
+fn subscription_is_kept_if_its_topic_is_just_stopping() {
+    const IDLE_CHECK: Duration = Duration::from_secs(30);
+
+    async fn subscribe_at_idle_check(context: ClusterContext, yields: u32) -> u32 {
+        let topic = yields.to_string();
+        let check = sleep(IDLE_CHECK);
+        context.publish(&topic, 0_u32).await.unwrap();
+        check.await;
+        for _ in 0..yields {
+            tokio::task::yield_now().await;
+        }
+        context.subscribe_grain(&topic, ("player", "a")).await.unwrap();
+        sleep(SECOND).await;
+        context.publish(&topic, 1_u32).await.unwrap().delivered
+    }
+
+    run_with(without_database, async |world| {
+        world.start(1, [Kind::new("player", || Player(Received::default()))]).await;
+        let subscribe = |yields| world.spawn_on(0, move |context| subscribe_at_idle_check(context, yields));
+        assert_eq!(try_join_all((0..64).map(subscribe)).await.unwrap(), [1; 64]);
+    });
+}
+
+#[test]
 fn typed_subscription_fails_without_a_database() {
     #[derive(Default, Clone)]
     struct Screen;

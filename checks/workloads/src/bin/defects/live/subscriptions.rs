@@ -19,4 +19,12 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "grains::report_loss(&self.context, &self.topic);",
         replacement: "if !$ON { $0 }",
     },
+    // An idle topic accepts a subscription after it has decided to stop.
+    Defect {
+        name: "SubscribedWhileStopping",
+        rule: "topics::moves::subscription_is_kept_if_its_topic_is_just_stopping",
+        file: "actors/src/system/topic/untyped/actor.rs",
+        text: "state.is_stopping = true;",
+        replacement: "if !$ON { $0 }",
+    },
 ];
