@@ -236,6 +236,22 @@ impl Peers {
         answer(connection.call(system_request(actor, request), deadline).await)
     }
 
+    /// Like [`ask_peer`](Self::ask_peer), but returns `None` if the actor is known not to have received the request.
+    pub(crate) async fn try_ask_peer<Q: Message + Name, A: Message + Name + Default>(
+        &self,
+        endpoint: &Arc<Endpoint>,
+        lane: Lane,
+        actor: SystemActor,
+        request: &Q,
+        deadline: Instant,
+    ) -> Option<Result<A, ContactError>> {
+        let connection = endpoint.connection(lane, deadline).await.ok()?;
+        match connection.call(system_request(actor, request), deadline).await {
+            Ok(Outcome::NotDelivered { .. }) | Err(CallError::NotSent { .. }) => None,
+            outcome => Some(answer(outcome)),
+        }
+    }
+
     /// Sends a one-way message to a system actor of a peer.
     pub(crate) async fn tell<Q: Message + Name>(
         &self,

@@ -334,18 +334,24 @@ async fn deliver_to_grain(
     let is_intercepted = cluster.node().config.intercepted.iter().any(|kind| kind.as_str() == grain.kind);
     let grain = if is_intercepted { cluster.grain(&*grain).own() } else { cluster.grain(&*grain) };
     let mut taken = 0;
+    let mut is_partial = false;
     let all = async {
         for &messages in publications {
             for message in messages {
                 grain.notify_encoded(&message.name, message.data.clone()).await?;
+                is_partial = true;
             }
+            is_partial = false;
             taken += 1;
         }
         Ok(())
     };
-    let status = match timeout(CAPACITY_TIMEOUT, InternalCaller::Topic.scope(all)).await {
+    let sent = timeout(CAPACITY_TIMEOUT, InternalCaller::Topic.scope(all)).await;
+    let status = match sent {
         Ok(Ok(())) => DeliveryStatus::Delivered,
         Err(_) | Ok(Err(RequestError::Overloaded)) => DeliveryStatus::Overloaded,
+        // The topic sends the rest to the next owner.
+        Ok(Err(RequestError::NotRunning)) if !is_partial => DeliveryStatus::SubscriberNoLongerReachable,
         Ok(Err(_)) => DeliveryStatus::OtherError,
     };
     AcceptedCount { count: taken, status }

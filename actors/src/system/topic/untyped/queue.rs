@@ -4,12 +4,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::RequestId;
 use gristmill_core::topic::{DeliveryStatus, Subscriber};
-use gristmill_messages::MemberId;
 use gristmill_messages::cluster::{self, DeliverBatchRequestTransport, DeliverBatchResponse, Subscribers};
 use gristmill_messages::remote::SystemActor;
+use gristmill_messages::{ClusterIdentity, MemberId};
 use gristmill_transport::Lane;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
@@ -21,6 +21,9 @@ const BATCH: usize = 1_024;
 
 /// The size limit of a delivery. A single publication may exceed it.
 const BATCH_BYTES: usize = 256 * 1024;
+
+/// How long this member may take to learn that another has left. Publishers also wait this long for one that is dead.
+const NEXT_OWNER_TIMEOUT: Duration = Duration::from_millis(250);
 
 const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -179,15 +182,37 @@ pub(crate) async fn deliver(
     batch: Vec<Bytes>,
 ) -> Accepted {
     let here = cluster.node();
-    let (node, subscribers) = match subscriber {
-        Subscriber::Member(node) => (*node, None),
-        Subscriber::Grain(grain) => match here.owner(grain) {
-            Some(owner) => (owner.id, Some(Subscribers { subscribers: vec![subscriber.into()] })),
-            None => return Accepted::none(DeliveryStatus::Failed),
-        },
-    };
-    let request = DeliverBatchRequestTransport { subscribers, batch, topic: topic.into() };
+    let request = |subscribers| DeliverBatchRequestTransport { subscribers, batch, topic: topic.into() };
+    match subscriber {
+        Subscriber::Member(node) => deliver_to_node(here, *node, request(None)).await,
+        Subscriber::Grain(grain) => {
+            deliver_to_owner(here, grain, request(Some(Subscribers { subscribers: vec![subscriber.into()] }))).await
+        }
+    }
+}
 
+/// What a stopping owner is known not to have delivered goes to the next owner.
+async fn deliver_to_owner(here: &Node, grain: &ClusterIdentity, mut request: DeliverBatchRequestTransport) -> Accepted {
+    let owner = || here.owner(grain).map(|owner| owner.id);
+    let mut count = 0;
+    while let Some(asked) = owner() {
+        let accepted = deliver_to_node(here, asked, request.clone()).await;
+        count += accepted.count;
+        if accepted.status != DeliveryStatus::NoLongerReachable {
+            return Accepted { count, ..accepted };
+        }
+        request.batch.drain(..accepted.count.min(request.batch.len()));
+
+        let mut view = here.view_applied.subscribe();
+        drop(timeout(NEXT_OWNER_TIMEOUT, view.wait_for(|()| owner() != Some(asked))).await);
+        if owner() == Some(asked) {
+            break;
+        }
+    }
+    Accepted { count, status: DeliveryStatus::Failed }
+}
+
+async fn deliver_to_node(here: &Node, node: MemberId, request: DeliverBatchRequestTransport) -> Accepted {
     let response =
         if node == here.me.id { ask_locally(here, request).await } else { ask_peer(here, node, &request).await };
     match response {
@@ -222,9 +247,11 @@ async fn ask_peer(
     let endpoint = endpoint.ok_or(DeliveryStatus::NoLongerReachable)?;
 
     let deadline = Instant::now() + CONFIG.delivery_timeout;
-    match here.peers.ask_peer(&endpoint, Lane::Data, SystemActor::Delivery, request, deadline).await {
-        Ok(response) => Ok(response),
-        Err(_) if Instant::now() >= deadline => Err(DeliveryStatus::Timeout),
-        Err(_) => Err(DeliveryStatus::Failed),
+    match here.peers.try_ask_peer(&endpoint, Lane::Data, SystemActor::Delivery, request, deadline).await {
+        Some(Ok(response)) => Ok(response),
+        _ if Instant::now() >= deadline => Err(DeliveryStatus::Timeout),
+        // For streams, this status would end the subscription.
+        None if request.subscribers.is_some() => Err(DeliveryStatus::NoLongerReachable),
+        _ => Err(DeliveryStatus::Failed),
     }
 }

@@ -60,6 +60,30 @@ fn grains_miss_nothing_in_a_rolling_restart() {
 }
 
 #[test]
+fn late_delivery_follows_its_grain_to_the_next_owner() {
+    run_with(without_database, async |world| {
+        let (context, received) = start_players(world).await;
+        let name = names().find(|name| context.owner(("topic", name)) != context.owner(("player", name))).unwrap();
+        for other in names().filter(|other| *other != name) {
+            context.unsubscribe_grain(&other, ("player", &other)).await.unwrap();
+        }
+        context.publish(&name, 0_u32).await.unwrap();
+
+        let member = owner_of(world, &context, ("topic", &name)).await;
+        let peer = owner_of(world, &context, ("player", &name)).await;
+        world.inject(Fault { action: Action::CutLink, member, peer, duration: SECOND / 2 });
+        let restart = async {
+            sleep(SECOND / 20).await;
+            inject(world, Action::Restart, peer, 2 * SECOND).await;
+        };
+        let (receipt, ()) = tokio::join!(context.publish(&name, 1_u32), restart);
+        assert_eq!(receipt.unwrap().failed, []);
+        world.settle().await;
+        assert_eq!(received.lock().unwrap()[&name], [0, 1]);
+    });
+}
+
+#[test]
 fn quiet_topic_keeps_its_grains_in_a_drain_and_a_join() {
     run_with(without_database, async |world| {
         let (context, _) = start_players(world).await;

@@ -27,4 +27,12 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "state.is_stopping = true;",
         replacement: "if !$ON { $0 }",
     },
+    // A message is lost if it reaches the previous owner of its grain at the end of a shutdown.
+    Defect {
+        name: "DeliveryToStoppedOwner",
+        rule: "topics::moves::late_delivery_follows_its_grain_to_the_next_owner",
+        file: "actors/src/system/topic/untyped/queue.rs",
+        text: "if owner() == Some(asked)",
+        replacement: "$0 || $ON",
+    },
 ];
