@@ -41,6 +41,7 @@ impl Describer {
                 kind: kind.to_owned(),
                 name: Shape::STRING,
                 state: None,
+                moved_state: None,
                 collections: BTreeMap::new(),
                 indexes: BTreeMap::new(),
                 methods: BTreeMap::new(),
@@ -124,6 +125,10 @@ impl Visitor for Describer {
         let shape = self.probed::<T>(STATE);
         let keeps_unknown_fields = is_plain_struct::<T>();
         self.version.state = Some(State { shape, schema, reads_schema, keeps_unknown_fields });
+    }
+
+    fn moved_state<T: Described>(&mut self) {
+        self.version.moved_state = Some(self.probed::<T>(STATE));
     }
 
     fn collection<K: JsonSchema, V: Described>(&mut self, name: &str) {

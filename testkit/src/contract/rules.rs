@@ -29,6 +29,7 @@ pub(super) fn check(grain: &str, new: &Version, recorded: &[(u32, &Version)]) ->
         check.declared_types(Direction::Backward);
         if index == 0 {
             check.rolling_upgrade();
+            check.moved_state();
             check.concurrent_calls();
             check.declared_types(Direction::Forward);
             check.declared_names();
@@ -143,6 +144,21 @@ impl<'a> Check<'a> {
                 let remedy = format!("Give the index a new name, such as \"{name}-2\"");
                 self.report(&path, self.type_change(before, now), remedy);
             }
+        }
+    }
+
+    /// A grain may move between the two versions several times, and neither keeps the fields that it does not know.
+    fn moved_state(&mut self) {
+        match (&self.old.moved_state, &self.new.moved_state) {
+            (Some(_), None) => {
+                let problem = "the kind is no longer movable, so the upgrade resets its grains";
+                self.report(STATE, problem, "Keep `memory, movable`, or accept this change");
+            }
+            (Some(old), Some(new)) => {
+                self.flow(STATE, old, new, Direction::Backward, Tolerate::Nothing);
+                self.flow(STATE, old, new, Direction::Forward, Tolerate::Nothing);
+            }
+            (None, _) => {}
         }
     }
 

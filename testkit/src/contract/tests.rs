@@ -3,6 +3,7 @@
 mod data;
 mod declarations;
 mod grains;
+mod moves;
 mod reality;
 mod recording;
 

@@ -19,6 +19,9 @@ pub(super) struct Version {
     /// `None` for `#[grain(memory)]`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) state: Option<State>,
+    /// The state of a `#[grain(memory, movable)]`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) moved_state: Option<Shape>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) collections: BTreeMap<String, Collection>,
     /// The key type of each index.
@@ -147,6 +150,9 @@ impl Version {
         let mut roots = vec![stored(NAME.to_owned(), &self.name)];
         if let Some(state) = &self.state {
             roots.push(stored(STATE.to_owned(), &state.shape));
+        }
+        if let Some(shape) = &self.moved_state {
+            roots.push(Root { path: STATE.to_owned(), shape, is_stored: false });
         }
         roots.extend(self.collections.iter().map(|(name, it)| stored(collection_path(name), &it.row)));
         for (name, method) in &self.methods {
