@@ -11,6 +11,7 @@ mod idle_actors;
 mod local_kinds;
 mod memory_budget;
 mod message_types;
+mod movable;
 mod moves;
 mod planned_ends;
 mod presence;

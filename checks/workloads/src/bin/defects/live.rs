@@ -7,6 +7,7 @@ mod hosting;
 mod idle_actors;
 mod jobs;
 mod limits;
+mod movable;
 mod moves;
 mod planned_ends;
 mod recovery;
@@ -29,6 +30,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         idle_actors::DEFECTS,
         jobs::DEFECTS,
         limits::DEFECTS,
+        movable::DEFECTS,
         moves::DEFECTS,
         planned_ends::DEFECTS,
         recovery::DEFECTS,
