@@ -54,6 +54,9 @@ impl Cell {
                     let progress = task.cell.lock().on_deactivate;
                     task.cell.context.report_unfinished_hook(progress, reason);
                 }
+                if matches!(task.end, TaskExit::Deactivated(DeactivationReason::Panicked)) {
+                    task.cell.context.cancel_move();
+                }
                 task.cell.pack_parcel();
                 Box::pin(task.cell.await_publications()).await;
             }
