@@ -22,7 +22,7 @@ pub(crate) type CommandResult = Result<Json<Value>, ApiError>;
 
 /// The side effects of the commands that make a member rejoin.
 const REJOIN_EFFECTS: &str = "Calls continue, but it reports not ready until it has rejoined. Its subscriptions and \
-                              shared values are dropped, and grains that move lose unsaved state.";
+                              shared values are dropped, and so is the memory of grains that are not movable.";
 
 /// The body of a `POST`, which may be empty.
 #[derive(Default, Deserialize)]

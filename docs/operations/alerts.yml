@@ -202,7 +202,7 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} cannot store write-behind changes: do not restart it"
+          summary: "{{ $labels.instance }} cannot store write-behind changes: do not kill it"
 
       - alert: GristmillUnsavedStateIsLost
         expr: increase(gristmill_lost_unsaved_states_total[15m]) > 0

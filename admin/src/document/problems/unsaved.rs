@@ -15,6 +15,6 @@ fn problem(member: &str, report: &NodeReport) -> Option<Problem> {
         return None;
     }
     let text = "has write-behind changes that were not stored for over a minute";
-    let effect = "They exist only in its memory. Do not restart or drain it until they are stored.";
+    let effect = "They exist only in its memory. Do not kill it, and keep a host of their kind running.";
     Some(Problem::new(Level::Warning, "state_unsaved", About::Member(member), text).since(Some(since)).effect(effect))
 }
