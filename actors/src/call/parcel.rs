@@ -18,6 +18,9 @@ pub(crate) struct Parcel {
     /// The message that `on_deactivate` has [handed over](crate::GrainContext::hand_over).
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) handed_over: Option<Bytes>,
+    /// Why a member that exits has dropped the memory.
+    #[prost(string, optional, tag = "5")]
+    pub(crate) drop_cause: Option<String>,
 }
 
 impl Parcel {

@@ -4,6 +4,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
@@ -15,6 +16,7 @@ use crate::runtime::sync::lock;
 use crate::telemetry::warn_throttled;
 
 const MAX_PARCEL_LEN: usize = 1 << 20;
+const MAX_CAUSE_CHARS: usize = 400;
 
 /// How an activation ends.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +115,15 @@ impl GrainContext {
         self.report_lost_parcel(false, cause);
     }
 
+    /// Reports memory that cannot be packed. The metrics and problems of a member that exits vanish with it, so this
+    /// returns a [`Parcel::drop_cause`] for its successor.
+    pub(crate) fn report_unpackable(&self, cause: &dyn Display) -> Option<String> {
+        self.report_lost_move(cause);
+        let node = self.cluster.instance();
+        let exits = node.is_stopping() && !node.is_restarting.load(Ordering::SeqCst);
+        (exits && self.has_successor()).then(|| cause.to_string().chars().take(MAX_CAUSE_CHARS).collect())
+    }
+
     fn report_lost_parcel(&self, has_flushes: bool, cause: &dyn Display) {
         self.cluster.instance().telemetry.lost_parcel(&self.identity, has_flushes, cause);
     }
@@ -121,10 +132,14 @@ impl GrainContext {
 /// The start.
 impl GrainContext {
     pub(crate) fn start_from(&self, sealed: &SealedParcel) {
-        let parcel = match Parcel::decode(sealed.contents.clone()) {
-            Ok(parcel) => Arc::new(parcel),
+        let mut parcel = match Parcel::decode(sealed.contents.clone()) {
+            Ok(parcel) => parcel,
             Err(error) => return self.report_lost_parcel(sealed.has_flushes, &error),
         };
+        if let Some(cause) = parcel.drop_cause.take() {
+            self.report_lost_move(&cause);
+        }
+        let parcel = Arc::new(parcel);
         let arrived = Arrived { parcel, failed_starts: sealed.failed_starts, is_opened: false, is_message_read: false };
         lock(&self.background).parcels.get_or_insert_default().arrived = Some(arrived);
     }
@@ -237,13 +252,12 @@ impl GrainContext {
         let limit = self.max_parcel_len();
         if len > limit {
             let cause = format_args!("it has {len} bytes, and at most {limit} can move");
-            if parcel.clear_memory() {
-                self.report_lost_move(&cause);
-            }
+            let drop_cause = if parcel.clear_memory() { self.report_unpackable(&cause) } else { None };
             if parcel.encoded_len() > limit {
                 self.report_lost_parcel(true, &cause);
                 return None;
             }
+            parcel.drop_cause = drop_cause;
         }
         (!parcel.is_empty()).then(|| parcel.seal(failed_starts))
     }

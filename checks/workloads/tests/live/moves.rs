@@ -203,6 +203,17 @@ async fn each_dropped_state_is_logged_and_counted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn successor_reports_the_drop_of_a_member_that_exits() {
+    let site = Site::default();
+    let first = site.first().await;
+    let second = site.join(1).await;
+    add(&first.context, 0).await;
+    site.script.set(Hooks::SendTooMuch);
+    second.leave().await;
+    assert_eq!(first.lost(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn last_host_reports_the_loss_and_does_not_wait() {
     capture_log();
     let site = Site::default();

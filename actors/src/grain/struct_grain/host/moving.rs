@@ -40,7 +40,8 @@ impl Activation {
         if self.driver.recovery().take_memory()
             && let Err(cause) = contained(|| self.pack_with(codec))
         {
-            self.context.report_lost_move(&cause);
+            let cause = self.context.report_unpackable(&cause);
+            self.context.pack(|parcel| parcel.drop_cause = cause);
         }
     }
 

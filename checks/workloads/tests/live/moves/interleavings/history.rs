@@ -322,9 +322,9 @@ impl History {
         let mut delay = self.delay();
         // Some histories need several particular messages to be slow.
         let is_often_slow = match message {
-            Message::Fetch(..) | Message::News(_, Status::Gone) => self.seed % 3 == 1,
+            Message::Fetch(..) | Message::News(_, Status::Gone) => self.seed % 2 == 1,
             Message::Fetched(..) | Message::Input(InternalInput::Public(Input::EndedElsewhere(..))) => {
-                self.seed % 3 == 2
+                self.seed % 4 == 2
             }
             _ => false,
         };
