@@ -103,6 +103,19 @@ fn state_moves_again_without_a_change_in_between() {
 }
 
 #[test]
+fn interceptor_does_not_affect_a_move() {
+    for (last_step, count) in [(Step::Add(1), 2), (Step::Hang, 1), (Step::Stop, 0)] {
+        run_with(without_database, async |world| {
+            let site = Site::start(world, |events| hooked(events).intercept(|_| Ok(()))).await;
+            site.enqueue([Step::Sleep(2 * SECOND), last_step.clone()]).await;
+            site.begin_move().await;
+            sleep(3 * SECOND).await;
+            site.assert_kept(count).await;
+        });
+    }
+}
+
+#[test]
 fn singleton_keeps_its_state() {
     run_with(without_database, async |world| {
         let site = Site::start(world, |events| hooked(events).singleton("a")).await;
