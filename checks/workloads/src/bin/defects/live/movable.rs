@@ -40,8 +40,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "SilentPackFailure",
         rule: "movable::state_that_cannot_be_sent_is_reported_once",
         file: "actors/src/grain/struct_grain/host/moving.rs",
-        text: "self.context.report_lost_move(&cause);",
-        replacement: "if !$ON { $0 }",
+        text: "self.context.report_unpackable(&cause)",
+        replacement: "if $ON { None } else { $0 }",
     },
     // A moved grain waits for a caller.
     Defect {

@@ -111,7 +111,8 @@ impl History {
 
     fn change_membership(&mut self) {
         let alive = self.alive();
-        let member = alive[self.random(alive.len())];
+        // The newest member is the likeliest, because a topology recurs when it goes.
+        let member = alive[self.random(2 * alive.len()).min(alive.len() - 1)];
         let serves = |it: &usize| self.nodes[*it].status == Status::Up && self.nodes[*it].directory.serves();
         let serving: Vec<_> = alive.iter().copied().filter(serves).collect();
         // The handover does not cover a new member that knows none of the serving ones.
