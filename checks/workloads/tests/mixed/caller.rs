@@ -111,7 +111,7 @@ impl Caller {
     /// One that accepts durable calls and idempotency keys.
     pub(crate) fn any_grain(&mut self) -> Grain {
         if self.random.one_in(2) {
-            self.random.pick(&[Grain::Profile, Grain::Tally, Grain::Relay, Grain::Tracker, Grain::Session])
+            self.random.pick(&[Grain::Profile, Grain::Tally, Grain::Relay, Grain::Tracker, Grain::Session, Grain::Room])
         } else {
             self.any_ledger()
         }

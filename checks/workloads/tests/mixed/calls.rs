@@ -64,5 +64,5 @@ async fn send_burst(mut caller: Caller) {
 }
 
 fn grain_or_actor(caller: &mut Caller) -> Grain {
-    if caller.random.one_in(6) { Grain::Till } else { caller.any_grain() }
+    if caller.random.one_in(4) { caller.random.pick(&[Grain::Till, Grain::Lobby]) } else { caller.any_grain() }
 }

@@ -29,6 +29,10 @@ pub(crate) enum Grain {
     Batcher,
     /// A hosted actor.
     Till,
+    /// A movable struct grain with timers and hooks.
+    Room,
+    /// A trait grain that hands its memory over.
+    Lobby,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +94,7 @@ pub(crate) enum Effect {
     Unsubscribe(Delivery),
     /// Only for a ledger.
     Job(JobEffect),
-    /// Only for the tracker, which starts a timer with this period.
+    /// Only for the tracker and the room, which start a timer with this period.
     StartTimer(Duration),
     /// Inserts a row with this primary key into an SQL table.
     TakeSeat(u32),
@@ -128,6 +132,7 @@ impl Grain {
     /// The other ledgers are never deleted, so their logs and subscriptions last.
     pub(crate) const DELETABLE_LEDGER: Self = Self::Ledger(2);
     pub(crate) const LEDGERS: [Self; 3] = [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2)];
+    pub(crate) const MOVABLE: [Self; 2] = [Self::Room, Self::Lobby];
     pub(crate) const STORED: [Self; 7] =
         [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2), Self::Profile, Self::Tally, Self::Tracker, Self::Session];
     pub(crate) const SUBSCRIBERS: [Self; 5] =
@@ -144,6 +149,8 @@ impl Grain {
             "session" => Some(Self::Session),
             "batcher" => Some(Self::Batcher),
             "till" => Some(Self::Till),
+            "room" => Some(Self::Room),
+            "lobby" => Some(Self::Lobby),
             _ => None,
         }
     }
@@ -158,6 +165,8 @@ impl Grain {
             Self::Session => "session",
             Self::Batcher => "batcher",
             Self::Till => "till",
+            Self::Room => "room",
+            Self::Lobby => "lobby",
         };
         (kind, self.name()).into()
     }

@@ -5,9 +5,12 @@ mod batcher;
 mod client;
 mod execution;
 mod ledger;
+mod lobby;
 pub(crate) mod meter;
+pub(crate) mod movable;
 pub(crate) mod profile;
 mod relay;
+pub(crate) mod room;
 pub(crate) mod session;
 mod tally;
 mod till;
@@ -22,14 +25,17 @@ use self::batcher::Batcher;
 pub(crate) use self::client::{CallOptions, TAG, call, notify, topic};
 pub(crate) use self::execution::{Execution, Refused};
 pub(crate) use self::ledger::{Ledger, LedgerClient, job};
+use self::lobby::Lobby;
 use self::meter::Meter;
 pub(crate) use self::relay::Receipt;
 use self::relay::Relay;
+use self::room::Room;
 use self::session::Session;
 use self::tally::{StoredTally, Tally as _};
 pub(crate) use self::tally::{TallyClient, TallyLog};
 use self::till::Till;
 use self::tracker::Tracker;
+use crate::metrics::record_metrics_at_exit;
 use crate::recorder::Recorder;
 use crate::setup::Setup;
 
@@ -63,6 +69,8 @@ fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) ->
         Kind::with::<Session>(recorder.clone()).idle_after(IDLE_TIMEOUT),
         Kind::with::<Batcher>(recorder.clone()).local().idle_after(IDLE_TIMEOUT),
         Kind::actor("till", move || till.clone()).idle_after(IDLE_TIMEOUT),
+        room(recorder),
+        lobby(recorder).idle_after(2 * IDLE_TIMEOUT),
     ];
     common.into_iter().chain(versioned).map(|kind| setup.configure(kind)).collect()
 }
@@ -70,6 +78,20 @@ fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) ->
 fn tally(recorder: &Recorder) -> Kind {
     let recorder = recorder.clone();
     StoredTally::kind(move || StoredTally::new(recorder.clone()))
+}
+
+/// Each member builds its services, also one that only passes a state on.
+fn room(recorder: &Recorder) -> Kind {
+    let recorder = recorder.clone();
+    Kind::with_context::<Room>(move |context| {
+        record_metrics_at_exit(&recorder, context);
+        recorder.clone()
+    })
+}
+
+fn lobby(recorder: &Recorder) -> Kind {
+    let recorder = recorder.clone();
+    Kind::new("lobby", move || Lobby::new(recorder.clone()))
 }
 
 fn check_tag(call: &IncomingCall<'_>) -> Result<(), GrainError> {

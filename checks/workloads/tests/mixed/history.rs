@@ -7,6 +7,7 @@ mod events;
 mod faults;
 pub(crate) mod jobs;
 mod rows;
+mod successions;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ pub(crate) use self::calls::StoredChange;
 pub(crate) use self::commits::{AppliedCommit, CommonState, StoredState};
 use self::jobs::StoredJob;
 pub(crate) use self::rows::RowVersion;
+pub(crate) use self::successions::Succession;
 use crate::caller::{Deactivated, Deactivating, Deleting, Mode, Returned, Sent};
 use crate::change::{ChangeId, ExecutionId, Grain};
 use crate::counts::Counts;
@@ -191,7 +193,7 @@ impl History {
 
     /// Whether it handles a direct call that needs no commit.
     pub(crate) fn may_stay_in_memory(&self, execution: &Execution) -> bool {
-        matches!(execution.grain, Grain::Tracker | Grain::Batcher | Grain::Till)
+        matches!(execution.grain, Grain::Tracker | Grain::Batcher | Grain::Till | Grain::Room | Grain::Lobby)
             && !execution.change.has_durable_effect()
             && self.observed::<Sent>().any(|sent| sent.change == execution.change.id && sent.mode != Mode::Keyed)
     }

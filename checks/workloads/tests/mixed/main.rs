@@ -30,6 +30,7 @@ mod jobs;
 mod liveness;
 mod memory;
 mod metadata;
+mod moves;
 mod operator;
 mod queries;
 mod reads;

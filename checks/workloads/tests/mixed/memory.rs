@@ -2,10 +2,12 @@
 
 mod causes;
 mod rules;
+mod transit;
 
 use gristmill_testkit::internal::Internals as _;
 use tokio::time::sleep;
 
+pub(crate) use self::transit::MAX_TRANSIT;
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::Grain;
 use crate::feature::{Feature, operation};
@@ -20,7 +22,12 @@ pub(crate) const FEATURE: Feature = Feature {
         "loss: Batcher, Crash",
         "loss: Relay, Move",
         "loss: Session, Eviction",
+        "loss: Room, Crash",
+        "loss: Room, InTransit(NoSuccessor)",
+        "loss: Lobby, InTransit(NoSuccessor)",
         "loss: counted",
+        "loss: counted in transit",
+        "memory: flushed by a successor",
         "memory: survives a failed commit",
         "memory: reclaimed for the budget",
     ],

@@ -1,4 +1,4 @@
-//! The last metrics of each process that has executed a change.
+//! The last metrics of each process that has joined.
 
 use std::future::pending;
 
@@ -21,18 +21,12 @@ pub(crate) struct Probe {
     process: ProcessId,
 }
 
-struct Probed(ProcessId);
-
-pub(crate) fn record_metrics_at_exit(recorder: &Recorder, context: &ClusterContext) {
-    let process = recorder.world.process().unwrap();
-    if recorder.recorded(|probed: &Probed| probed.0 == process) == 0 {
-        recorder.record(Probed(process));
-        let probe = Probe::new(recorder.clone(), context.clone());
-        tokio::spawn(async move {
-            let _probe = probe;
-            pending::<()>().await;
-        });
-    }
+pub(crate) fn record_metrics_at_exit(recorder: &Recorder, context: ClusterContext) {
+    let probe = Probe::new(recorder.clone(), context);
+    tokio::spawn(async move {
+        let _probe = probe;
+        pending::<()>().await;
+    });
 }
 
 impl Probe {

@@ -72,7 +72,7 @@ pub(crate) fn is_commanded(history: &History, command: Command, change: ChangeId
 }
 
 /// If either command fails, the member may stay drained.
-async fn drain_and_host(mut caller: Caller) {
+pub(crate) async fn drain_and_host(mut caller: Caller) {
     let members: Vec<_> = caller.context.topology().members().iter().map(|member| member.id).collect();
     if members.is_empty() {
         return;

@@ -18,7 +18,7 @@ const SMALL_BUDGET: Option<usize> = Some(14_000);
 /// A seed selects one by its remainder.
 pub(crate) const SETUPS: [Setup; 9] = [
     Setup { singleton: Some(Grain::Session), ..Setup::new(3, Witness, Stop) },
-    Setup { database: Sqlite, ..Setup::new(2, Witness, Rejoin) },
+    Setup { database: Sqlite, singleton: Some(Grain::Room), ..Setup::new(2, Witness, Rejoin) },
     Setup { limit: NonZeroUsize::new(2), has_long_faults: true, ..Setup::new(3, Majority, Rejoin) },
     Setup { limit: NonZeroUsize::new(1), has_long_faults: true, ..Setup::new(2, Witness, Stop) },
     Setup { has_long_faults: true, ..Setup::new(3, Witness, Rejoin) },

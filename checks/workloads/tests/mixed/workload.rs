@@ -42,6 +42,7 @@ const FEATURES: &[Feature] = &[
     crate::hooks::FEATURE,
     crate::timers::FEATURE,
     crate::activations::FEATURE,
+    crate::moves::FEATURE,
     crate::memory::FEATURE,
 ];
 

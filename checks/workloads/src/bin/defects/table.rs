@@ -339,4 +339,60 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "self.singletons.insert(name.to_string());",
         replacement: "if !$ON { $0 }",
     },
+    // A grain passes on the parcel from which it has started.
+    Defect {
+        name: "ReusedParcel",
+        rule: "grain_never_starts_from_an_older_state",
+        file: "actors/src/grain/moving.rs",
+        text: "parcels.arrived.is_some()",
+        replacement: "$0 && !$ON",
+    },
+    // An idle grain leaves a parcel.
+    Defect {
+        name: "IdlenessMoves",
+        rule: "only_a_move_keeps_memory",
+        file: "actors/src/grain/moving.rs",
+        text: "let is_move =",
+        replacement: "$0 $ON ||",
+    },
+    // A parked grain waits for a call.
+    Defect {
+        name: "PassiveArrival",
+        rule: "moved_grain_resumes_without_a_caller",
+        file: "core/src/placement/activations/parking.rs",
+        text: "!is_wanted",
+        replacement: "$0 || $ON",
+    },
+    // A state moves without its timers.
+    Defect {
+        name: "TimersStayBehind",
+        rule: "timers_move_with_their_state",
+        file: "actors/src/grain/struct_grain/host/moving.rs",
+        text: "parcel.timers = timers;",
+        replacement: "if !$ON { $0 }",
+    },
+    // A transient error of `on_activate` drops the state that has arrived.
+    Defect {
+        name: "FailedStartResets",
+        rule: "planned_move_resets_no_grain",
+        file: "actors/src/grain/moving.rs",
+        text: "if !keeps_memory",
+        replacement: "$0 || $ON && failed_starts > 0",
+    },
+    // The new owner drops the unsaved changes that it has fetched.
+    Defect {
+        name: "RefusedFlush",
+        rule: "unsaved_change_reaches_a_successor",
+        file: "core/src/placement/activations/parking.rs",
+        text: "self.table.len() >= self.config.max_activations",
+        replacement: "$0 || $ON && parcel.has_flushes",
+    },
+    // The directory drops a parcel without reporting it.
+    Defect {
+        name: "SilentDrop",
+        rule: "loss_in_transit_is_counted",
+        file: "core/src/placement/activations/parking.rs",
+        text: "if let Some(identity) = self.unpark(activation, out)",
+        replacement: "$0 && !$ON",
+    },
 ];

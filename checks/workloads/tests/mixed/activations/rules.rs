@@ -108,7 +108,7 @@ fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
 
 /// Whether their members are in separate clusters, of which one gives up. Nodes that replace all members, or that take
 /// over the backend of a stalled cluster, report no eviction.
-fn is_split_brain(history: &History, first: &Activation, second: &Activation) -> bool {
+pub(crate) fn is_split_brain(history: &History, first: &Activation, second: &Activation) -> bool {
     let is_one_cluster = history.events_during(&(..second.began)).any(|event| {
         let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
         let is_listed = |id| update.topology.members().iter().any(|member| Some(member.id) == id);

@@ -94,8 +94,10 @@ fn durable_calls_stay_in_order(history: &History) -> Verdict {
         ensure!(
             is_run_now
                 || history.permits("Later calls overtake a call only if its method has failed", has_failed)
-                || history
-                    .permits("Grains without a saved state […] may be reordered", first.sender.grain == Grain::Relay),
+                || history.permits(
+                    "Grains without a saved state […] may be reordered",
+                    !Grain::STORED.contains(&first.sender.grain)
+                ),
             "{second:?} has overtaken {first:?}"
         );
     }
@@ -150,7 +152,8 @@ fn cancelled_call_has_no_effect(history: &History) -> Verdict {
             commit.is_before(&cancellation)
                 || has_moved_to(Table::Inbox)
                 || has_moved_to(Table::DeadLetters)
-                || history.permits("such a commit may undo the cancellation", cancellation.grain == Grain::Relay),
+                || history
+                    .permits("such a commit may undo the cancellation", !Grain::STORED.contains(&cancellation.grain)),
             "{outgoing:?} is committed after its cancellation by {:?}",
             cancellation.id
         );

@@ -12,6 +12,7 @@ use super::execution::Refused;
 use super::ledger::LedgerClient;
 use super::profile::first::ProfileClient;
 use super::relay::RelayClient;
+use super::room::RoomClient;
 use super::session::SessionClient;
 use super::tally::{REFUSAL, TallyClient};
 use super::tracker::TrackerClient;
@@ -40,9 +41,9 @@ pub(crate) async fn call(
     if target == Grain::Tally {
         return call_tally(context, change, options).await;
     }
-    if target == Grain::Till {
-        let till = tagged_grain(context, target, change).deadline(options.timeout);
-        return till.request(json(change)).await.map(ExecutionId).map_err(CallError::Failed);
+    if matches!(target, Grain::Till | Grain::Lobby) {
+        let grain = tagged_grain(context, target, change).deadline(options.timeout);
+        return grain.request(json(change)).await.map(ExecutionId).map_err(CallError::Failed);
     }
     let mut request = tagged_request(context, target, change).deadline(options.timeout);
     if let Some(key) = options.key {
@@ -55,7 +56,7 @@ pub(crate) async fn notify(context: &ClusterContext, target: Grain, change: &Cha
     if target == Grain::Tally {
         return tagged_tally(context, change).apply_one_way(json(change)).await.map_err(CallError::Failed);
     }
-    if target == Grain::Till {
+    if matches!(target, Grain::Till | Grain::Lobby) {
         return tagged_grain(context, target, change).notify(json(change)).await.map_err(CallError::Failed);
     }
     tagged_request(context, target, change).one_way().await
@@ -90,7 +91,8 @@ pub(super) fn request(context: &ClusterContext, target: Grain, change: &Change) 
         Grain::Tracker => TrackerClient::new(context, target.name()).apply(change.clone()),
         Grain::Session => SessionClient::new(context, target.name()).apply(change.clone()),
         Grain::Batcher => BatcherClient::new(context, target.name()).apply(change.clone()),
-        Grain::Tally | Grain::Till => unreachable!("it has another type of request"),
+        Grain::Room => RoomClient::new(context, target.name()).apply(change.clone()),
+        Grain::Tally | Grain::Till | Grain::Lobby => unreachable!("it has another type of request"),
     }
 }
 

@@ -12,7 +12,6 @@ use tokio::time::sleep;
 use super::client::{TAG, send, topic};
 use super::relay::RelayClient;
 use crate::change::{Change, Effect, ErrorKind, ExecutionId, Grain};
-use crate::metrics::record_metrics_at_exit;
 use crate::recorder::Recorder;
 
 /// A grain has begun to execute a change.
@@ -40,7 +39,6 @@ pub(crate) struct Refused(pub(crate) ExecutionId);
 /// and then calls [`Execution::finish`].
 pub(super) fn execute<G>(turn: &Turn<G>, recorder: &Recorder, log: &mut Vec<ExecutionId>, change: Change) -> Execution {
     let execution = Execution { turn_id: turn.id(), due: turn.due(), ..Execution::new(turn, recorder, log, change) };
-    record_metrics_at_exit(recorder, turn.cluster());
     recorder.record_and_note(execution.clone());
     log.push(execution.id);
     execution.perform_effects(turn);

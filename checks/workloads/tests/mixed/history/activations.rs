@@ -62,6 +62,14 @@ impl Activation {
         self.began < moment && self.ended.is_none_or(|ended| moment < ended)
     }
 
+    pub(crate) fn has_moved(&self) -> bool {
+        matches!(self.reason.as_deref(), Some("moves to another member" | "its member shuts down"))
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.reason.as_deref() == Some("aborted")
+    }
+
     pub(crate) fn overlaps(&self, later: &Self) -> bool {
         let is_exclusive = self.grain != Grain::Batcher || self.process == later.process;
         self.grain == later.grain && is_exclusive && self.ended.is_none_or(|ended| ended > later.began)

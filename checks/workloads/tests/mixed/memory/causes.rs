@@ -8,6 +8,7 @@ use gristmill::storage::{NewState, StorageError};
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{CommitOutcome, Event};
 
+use super::transit::{self, TransitCause};
 use crate::change::Grain;
 use crate::history::{Activation, History};
 use crate::recorder::Moment;
@@ -22,12 +23,17 @@ pub(super) enum Cause {
     Discard,
     Deletion,
     OtherWriter,
-    /// The end of a deactivation timeout, or of the grace period of a shutdown, drain or withdrawal.
+    /// The end of a deactivation timeout, or of the grace period of a shutdown, drain or withdrawal. Not for
+    /// unsaved changes, which move on.
     Timeout,
     /// Only for a memory grain without `on_deactivate`.
     Move,
-    /// Only for a memory grain without `on_deactivate`.
+    /// Only for a grain that does not save its memory.
     IdleOrStopped,
+    /// Only for a trait grain.
+    Panic,
+    /// The activation has left a parcel.
+    InTransit(TransitCause),
 }
 
 struct End<'a> {
@@ -40,17 +46,26 @@ struct End<'a> {
 pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause> {
     let end = End { history, activation, life: activation.began..activation.ended? };
     let is_relay = activation.grain == Grain::Relay;
+    let is_movable = Grain::MOVABLE.contains(&activation.grain);
     let cause = match activation.reason.as_deref() {
         None if !end.has_exited() => Cause::Crash,
         _ if end.is_deleted() => Cause::Deletion,
         Some("discarded") => Cause::Discard,
         Some("stopped") if end.is_discarded() => Cause::Discard,
-        Some("idle") if is_relay => Cause::IdleOrStopped,
-        Some("stopped") if is_relay && end.is_requested() => Cause::IdleOrStopped,
-        Some("moves to another member" | "its member shuts down") if is_relay => Cause::Move,
+        Some("idle") if is_relay || is_movable => Cause::IdleOrStopped,
+        Some("stopped") if (is_relay || is_movable) && end.is_requested() => Cause::IdleOrStopped,
+        Some("panicked") if activation.grain == Grain::Lobby => Cause::Panic,
+        _ if is_relay && activation.has_moved() => Cause::Move,
+        _ if is_movable && activation.has_moved() => return end.cause_in_transit(),
         _ if end.is_evicted() => Cause::Eviction,
         Some("stopped") if is_relay && end.moves_during_a_failure() => Cause::Move,
         _ if end.has_other_writer() => Cause::OtherWriter,
+        _ if activation.grain == Grain::Tracker => return end.cause_in_transit(),
+        Some("aborted") if activation.grain == Grain::Room => {
+            let is_in_doubt =
+                end.may_time_out() && history.executions_in(activation).any(|it| !history.may_stay_in_memory(it));
+            return end.cause_in_transit().or(is_in_doubt.then_some(Cause::Timeout));
+        }
         None | Some("aborted") if end.may_time_out() => Cause::Timeout,
         _ => return None,
     };
@@ -58,6 +73,18 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
 }
 
 impl End<'_> {
+    fn cause_in_transit(&self) -> Option<Cause> {
+        let period = transit::period_after(self.history, self.activation, self.life.end);
+        let whole = End { life: self.life.start..period.end, ..*self };
+        let is_tracker = self.activation.grain == Grain::Tracker;
+        if !is_tracker && whole.is_requested() {
+            return Some(Cause::IdleOrStopped);
+        }
+        let is_overwritten = is_tracker && whole.has_other_writer() && self.history.has_conflict(&period);
+        let cause = transit::cause(self.history, &period);
+        cause.or(is_overwritten.then_some(TransitCause::OtherWriter)).map(Cause::InTransit)
+    }
+
     fn own_events(&self) -> impl Iterator<Item = &Event> {
         let period = self.life.start..self.history.moment_at(self.life.end.time + EVENT_LAG);
         let events = self.history.events.iter().filter(move |event| period.contains(&event.at));

@@ -7,15 +7,19 @@ use gristmill::monitoring::MetricsSnapshot;
 use gristmill_core::transaction::keys::Table;
 
 use super::causes::{Cause, cause};
+use super::transit::{TransitCause, lacks_a_host, period_after};
 use crate::change::{ExecutionId, Grain, Hook};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Receipt;
-use crate::history::{Activation, History};
+use crate::history::{Activation, History, Succession};
 use crate::metrics::LastMetrics;
 
 pub(super) const RULES: &[Rule] = rules![
+    planned_move_resets_no_grain,
+    unsaved_change_reaches_a_successor,
     acknowledged_change_is_lost_only_with_a_cause,
     loss_on_a_running_member_is_counted,
+    loss_in_transit_is_counted,
     no_loss_is_counted_without_a_failure,
     memory_agrees_with_its_commits,
     batch_is_stored_once,
@@ -33,7 +37,36 @@ struct Loss<'a> {
 enum Counter {
     LostUnsavedStates,
     LostMemoryStates,
+    LostMovedStates,
+    /// An activation of the room counts in the second if it was about to move.
+    LostMemoryOrMovedStates,
     FailedDeactivations,
+}
+
+/// A restart, a deploy or a drain. Without a failure, even an eviction or a timeout is no excuse.
+fn planned_move_resets_no_grain(history: &History) -> Verdict {
+    for loss in resets(history) {
+        let Some(ended) = loss.activation.ended else { continue };
+        let is_expected = matches!(
+            loss.cause,
+            Some(Cause::IdleOrStopped | Cause::Panic | Cause::InTransit(TransitCause::NoSuccessor))
+        );
+        ensure!(is_expected || history.has_failures(&period_after(history, loss.activation, ended)), "{loss:?}");
+    }
+    Ok(())
+}
+
+/// A fault of the database is no cause, whichever timeout it outlasts.
+fn unsaved_change_reaches_a_successor(history: &History) -> Verdict {
+    for loss in losses(history).iter().filter(|loss| loss.activation.grain == Grain::Tracker) {
+        ensure!(loss.cause.is_some(), "{loss:?}");
+    }
+    for commit in history.committed().filter(|commit| commit.grain == Grain::Tracker) {
+        if history.events.iter().any(|event| event.at == commit.at && event.process != commit.execution.process) {
+            history.count("memory: flushed by a successor");
+        }
+    }
+    Ok(())
 }
 
 fn acknowledged_change_is_lost_only_with_a_cause(history: &History) -> Verdict {
@@ -51,7 +84,12 @@ fn acknowledged_change_is_lost_only_with_a_cause(history: &History) -> Verdict {
 fn loss_on_a_running_member_is_counted(history: &History) -> Verdict {
     let losses = losses(history);
     for last in history.observed::<LastMetrics>() {
-        for counter in [Counter::LostUnsavedStates, Counter::LostMemoryStates, Counter::FailedDeactivations] {
+        for counter in [
+            Counter::LostUnsavedStates,
+            Counter::LostMemoryStates,
+            Counter::LostMemoryOrMovedStates,
+            Counter::FailedDeactivations,
+        ] {
             let own = losses.iter().filter(|loss| loss.activation.process == last.of);
             let expected: Vec<_> = own.filter(|loss| counter.includes(loss)).collect();
             let counted = counter.read(&last.metrics);
@@ -59,6 +97,21 @@ fn loss_on_a_running_member_is_counted(history: &History) -> Verdict {
             if !expected.is_empty() {
                 history.count("loss: counted");
             }
+        }
+    }
+    Ok(())
+}
+
+/// Any member may have held the state last.
+fn loss_in_transit_is_counted(history: &History) -> Verdict {
+    let mut losses = losses(history);
+    losses.retain(|loss| matches!(loss.cause, Some(Cause::InTransit(cause)) if cause != TransitCause::Crash));
+    for counter in [Counter::LostUnsavedStates, Counter::LostMovedStates] {
+        let expected: Vec<_> = losses.iter().filter(|loss| counter.grains().contains(&loss.activation.grain)).collect();
+        let counted: u64 = history.observed::<LastMetrics>().map(|last| counter.read(&last.metrics)).sum();
+        ensure!(counted >= expected.len() as u64, "{counter:?} is {counted} in all, despite {expected:?}");
+        if !expected.is_empty() {
+            history.count("loss: counted in transit");
         }
     }
     Ok(())
@@ -76,6 +129,9 @@ fn no_loss_is_counted_without_a_failure(history: &History) -> Verdict {
             let counted = counter.read(&last.metrics);
             ensure!(counted <= limit as u64, "{counter:?} is {counted} on {:?}, for {ended:?}", last.of);
         }
+        let dropped = last.metrics.lost_moved_states;
+        let since_the_first_grain = history.activations[0].began..last.at;
+        ensure!(dropped == 0 || lacks_a_host(history, &since_the_first_grain), "{:?} has dropped a state", last.of);
     }
     Ok(())
 }
@@ -128,7 +184,16 @@ fn losses(history: &History) -> Vec<Loss<'_>> {
         let changes = lost_changes(history, activation);
         (!changes.is_empty()).then(|| Loss { activation, changes, cause: cause(history, activation) })
     };
-    history.activations.iter().filter_map(loss).collect()
+    history.activations.iter().filter_map(loss).chain(resets(history)).collect()
+}
+
+/// The activations of movable grains whose successor has started from the default.
+fn resets(history: &History) -> impl Iterator<Item = Loss<'_>> {
+    history.successions().into_iter().filter(Succession::is_reset).map(|Succession { old, .. }| {
+        let own = history.executions_in(old.activation).filter(|it| it.error.is_none()).map(|it| it.id);
+        let changes = old.opened.found.log.iter().copied().chain(own).collect();
+        Loss { activation: old.activation, changes, cause: cause(history, old.activation) }
+    })
 }
 
 fn lost_changes(history: &History, activation: &Activation) -> Vec<ExecutionId> {
@@ -148,20 +213,29 @@ fn lost_changes(history: &History, activation: &Activation) -> Vec<ExecutionId> 
 }
 
 impl Counter {
+    /// Whether the member of the activation must count it.
     fn includes(self, loss: &Loss<'_>) -> bool {
-        let grains: &[Grain] = match self {
+        self.grains().contains(&loss.activation.grain)
+            && !loss.changes.is_empty()
+            && !matches!(loss.cause, Some(Cause::Crash | Cause::Deletion | Cause::IdleOrStopped | Cause::InTransit(_)))
+    }
+
+    const fn grains(self) -> &'static [Grain] {
+        match self {
             Self::LostUnsavedStates => &[Grain::Tracker],
             Self::LostMemoryStates => &[Grain::Relay, Grain::Batcher],
-            Self::FailedDeactivations => &[Grain::Session, Grain::Batcher],
-        };
-        grains.contains(&loss.activation.grain)
-            && !matches!(loss.cause, Some(Cause::Crash | Cause::Deletion | Cause::IdleOrStopped))
+            Self::LostMemoryOrMovedStates => &[Grain::Relay, Grain::Batcher, Grain::Room],
+            Self::LostMovedStates => &Grain::MOVABLE,
+            Self::FailedDeactivations => &[Grain::Session, Grain::Batcher, Grain::Lobby],
+        }
     }
 
     const fn read(self, metrics: &MetricsSnapshot) -> u64 {
         match self {
             Self::LostUnsavedStates => metrics.lost_unsaved_states,
             Self::LostMemoryStates => metrics.lost_memory_states,
+            Self::LostMovedStates => metrics.lost_moved_states,
+            Self::LostMemoryOrMovedStates => metrics.lost_memory_states + metrics.lost_moved_states,
             Self::FailedDeactivations => metrics.failed_deactivations,
         }
     }

@@ -1,0 +1,55 @@
+//! The state of the room and the lobby, and what their hooks do with it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::change::{ExecutionId, Grain};
+use crate::recorder::Recorder;
+
+/// Long enough for a fault or a further move to interrupt a hook.
+const HOOK_DURATION: Duration = Duration::from_millis(30);
+
+#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Memory {
+    /// The last [`Opened::number`], so that the states of any two activations differ.
+    pub(crate) opening: Option<usize>,
+    pub(crate) log: Vec<ExecutionId>,
+    pub(crate) timers: Vec<Timer>,
+    pub(crate) closings: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Timer {
+    pub(crate) starter: ExecutionId,
+    pub(crate) period: Duration,
+    pub(crate) ticks: usize,
+}
+
+/// `on_activate` begins.
+#[derive(Debug)]
+pub(crate) struct Opened {
+    pub(crate) grain: Grain,
+    pub(crate) number: usize,
+    pub(crate) found: Memory,
+}
+
+/// `on_deactivate` returns.
+#[derive(Debug)]
+pub(crate) struct Closed(pub(crate) Memory);
+
+impl Memory {
+    pub(super) async fn open(&mut self, grain: Grain, recorder: &Recorder) {
+        let number = recorder.recorded::<Opened>(|_| true);
+        recorder.record_and_note(Opened { grain, number, found: self.clone() });
+        self.opening = Some(number);
+        sleep(HOOK_DURATION).await;
+    }
+
+    pub(super) async fn close(&mut self, recorder: &Recorder) {
+        self.closings += 1;
+        sleep(HOOK_DURATION).await;
+        recorder.record(Closed(self.clone()));
+    }
+}

@@ -1,0 +1,69 @@
+//! The movable struct grain. No hook starts its timers, so they tick after a move only if they have moved.
+
+use gristmill::{CallError, Turn};
+use serde::{Deserialize, Serialize};
+
+use super::execution::{Refused, execute};
+use super::movable::{Memory, Timer};
+use super::relay::RelayClient;
+use crate::caller::{Mode, Sent};
+use crate::change::{Change, Effect, ExecutionId, Grain};
+use crate::recorder::Recorder;
+
+/// The number of the tick that stops its timer.
+const TICKS: usize = 8;
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Room {
+    memory: Memory,
+}
+
+#[derive(Debug)]
+pub(crate) struct RoomTick {
+    pub(crate) starter: ExecutionId,
+    /// Whether the state lists its timer.
+    pub(crate) is_expected: bool,
+}
+
+#[gristmill::grain(memory, movable)]
+impl Room {
+    pub async fn apply(
+        &mut self,
+        turn: &Turn<Self>,
+        recorder: &Recorder,
+        change: Change,
+    ) -> Result<ExecutionId, CallError<Refused>> {
+        let is_plain = recorder.recorded(|sent: &Sent| sent.change == change.id && sent.mode != Mode::Keyed) > 0;
+        let execution = execute(turn, recorder, &mut self.memory.log, change);
+        if !is_plain || execution.change.has_durable_effect() {
+            turn.send(RelayClient::new(turn, Grain::Relay.name()).receipt(execution.id));
+        }
+        if let [Effect::StartTimer(period)] = execution.change.effects[..] {
+            self.memory.timers.push(Timer { starter: execution.id, period, ticks: 0 });
+            turn.start_timer(period, turn.me().tick(execution.id));
+        }
+        execution.finish().await
+    }
+
+    fn tick(&mut self, turn: &Turn<Self>, recorder: &Recorder, starter: ExecutionId) {
+        let timer = self.memory.timers.iter_mut().find(|timer| timer.starter == starter);
+        recorder.record(RoomTick { starter, is_expected: timer.is_some() });
+        match timer {
+            Some(timer) if timer.ticks + 1 < TICKS => timer.ticks += 1,
+            _ => {
+                self.memory.timers.retain(|timer| timer.starter != starter);
+                turn.stop_timer(turn.me().tick(starter));
+            }
+        }
+    }
+
+    #[call(on_activate)]
+    async fn open(&mut self, recorder: &Recorder) {
+        self.memory.open(Grain::Room, recorder).await;
+    }
+
+    #[call(on_deactivate)]
+    async fn close(&mut self, recorder: &Recorder) {
+        self.memory.close(recorder).await;
+    }
+}

@@ -1,0 +1,48 @@
+//! What each activation of a movable grain has passed on to the next.
+
+use super::{Activation, History};
+use crate::change::Grain;
+use crate::grains::movable::Opened;
+use crate::recorder::Observed;
+
+/// An activation with its run of `on_activate`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stay<'a> {
+    pub(crate) activation: &'a Activation,
+    pub(crate) opened: &'a Observed<Opened>,
+}
+
+/// Two consecutive stays of a grain.
+pub(crate) struct Succession<'a> {
+    pub(crate) old: Stay<'a>,
+    pub(crate) new: Stay<'a>,
+}
+
+impl History {
+    pub(crate) fn successions(&self) -> Vec<Succession<'_>> {
+        let mut successions = Vec::new();
+        for grain in Grain::MOVABLE {
+            let activations = self.activations.iter().filter(|activation| activation.grain == grain);
+            let mut stays: Vec<_> = activations.filter_map(|activation| self.stay(activation)).collect();
+            stays.sort_by_key(|stay| stay.opened.at);
+            successions.extend(stays.windows(2).map(|pair| Succession { old: pair[0], new: pair[1] }));
+        }
+        successions
+    }
+
+    /// The hook precedes the start of the activation, unless it waits for work. `None` if it has never run.
+    fn stay<'a>(&'a self, activation: &'a Activation) -> Option<Stay<'a>> {
+        let Activation { grain, process, began, .. } = *activation;
+        let mut own = self.observed::<Opened>().filter(|it| it.grain == grain && it.process == Some(process));
+        let opened = own.rfind(|opened| opened.at < began || activation.contains(opened.at))?;
+        let mut others = self.activations.iter().filter(|it| it.grain == grain && it.process == process);
+        let is_of_another = others.any(|other| other.began < began && other.ended > Some(opened.at));
+        (!is_of_another).then_some(Stay { activation, opened })
+    }
+}
+
+impl Succession<'_> {
+    pub(crate) fn is_reset(&self) -> bool {
+        self.new.opened.found.opening.is_none()
+    }
+}

@@ -1,0 +1,66 @@
+//! Memory and timers that move with their grain. The rules of [`memory`](crate::memory) judge each reset.
+
+mod rules;
+
+use std::time::Duration;
+
+use gristmill_testkit::internal::{Action, Fault, Internals as _};
+use tokio::time::sleep;
+
+use crate::caller::{Caller, Mode, TIMEOUT};
+use crate::change::{Effect, Grain};
+use crate::feature::{Feature, operation};
+use crate::operator::drain_and_host;
+
+pub(crate) const FEATURE: Feature = Feature {
+    operations: &[
+        operation!(play).weight(2).rarity(1),
+        operation!(play_during_a_drain).rarity(4),
+        operation!(move_during_an_outage).rarity(6),
+    ],
+    final_operations: &[operation!(call_movable_grains)],
+    rules: rules::RULES,
+    expected_counts: &["move: Room", "move: Lobby", "move: repeats on_activate", "move: timer continues"],
+};
+
+async fn play(mut caller: Caller) {
+    change_all(&mut caller).await;
+}
+
+async fn play_during_a_drain(mut caller: Caller) {
+    change_all(&mut caller).await;
+    sleep(caller.random.milliseconds(0..300)).await;
+    drain_and_host(caller).await;
+}
+
+/// Random faults rarely combine an outage, an unsaved change and a move.
+async fn move_during_an_outage(mut caller: Caller) {
+    change_all(&mut caller).await;
+    let member = caller.random.range(0..caller.setup.members);
+    let outage = caller.random.pick(&[Action::Outage, Action::LoseDatabase]);
+    caller.recorder.world.inject(Fault::new(outage, member, caller.random.milliseconds(2_000..10_000)));
+    match caller.random.range(0..3) {
+        0 => drain_and_host(caller).await,
+        1 => caller.recorder.world.inject(Fault::new(Action::Restart, member, Duration::ZERO)),
+        // The member may withdraw.
+        _ => {}
+    }
+}
+
+/// Gives each grain that can move something to lose.
+async fn change_all(caller: &mut Caller) {
+    let start = caller.unreliable_change().with(Effect::StartTimer(caller.random.milliseconds(50..600)));
+    caller.submit(Grain::Room, &start).await;
+    for target in [Grain::Lobby, Grain::Tracker] {
+        let change = caller.change();
+        caller.call(target, &change, Mode::Plain, TIMEOUT).await;
+    }
+}
+
+/// Shows what has become of their last states.
+async fn call_movable_grains(mut caller: Caller) {
+    for target in Grain::MOVABLE {
+        let change = caller.change();
+        caller.call(target, &change, Mode::Plain, TIMEOUT).await;
+    }
+}

@@ -1,0 +1,97 @@
+//! What `docs/semantics/activations.md` promises for a state that has moved.
+
+use std::time::Duration;
+
+use crate::activations::is_split_brain;
+use crate::feature::{Rule, Verdict, ensure, rules};
+use crate::grains::movable::Closed;
+use crate::grains::room::RoomTick;
+use crate::history::{History, Succession};
+use crate::memory::MAX_TRANSIT;
+
+pub(super) const RULES: &[Rule] = rules![
+    grain_never_starts_from_an_older_state,
+    only_a_move_keeps_memory,
+    moved_grain_resumes_without_a_caller,
+    timers_move_with_their_state,
+];
+
+/// A tick waits for the turns ahead of it.
+const MAX_TICK_DELAY: Duration = Duration::from_secs(1);
+
+fn grain_never_starts_from_an_older_state(history: &History) -> Verdict {
+    for Succession { old, new } in history.successions().into_iter().filter(|it| !it.is_reset()) {
+        let found = &new.opened.found;
+        if found.opening != Some(old.opened.number) {
+            let is_split = is_split_brain(history, old.activation, new.activation);
+            ensure!(history.permits("Split brain", is_split), "{:?} follows {:?}", new.opened, old.opened);
+            continue;
+        }
+
+        let closed = history.observed::<Closed>().find(|closed| closed.0.opening == found.opening);
+        let is_last = closed.map_or(old.activation.is_cut_off(), |closed| closed.0 == *found);
+        ensure!(is_last, "{:?} follows {closed:?}", new.opened);
+        for execution in history.executions_in(old.activation) {
+            let is_kept = found.log.contains(&execution.id);
+            let is_committed = history.committed_at(execution.id).is_some();
+            if is_committed || history.is_acknowledged(execution.id) {
+                ensure!(is_kept, "{:?} lacks {execution:?}", new.opened);
+            } else if !history.may_stay_in_memory(execution) {
+                ensure!(!is_kept, "{:?} has {execution:?}, whose commit has failed", new.opened);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn only_a_move_keeps_memory(history: &History) -> Verdict {
+    for Succession { old, new } in moves(history) {
+        let is_cut_off = old.activation.is_cut_off() && history.may_move_grains(&(old.opened.at..new.opened.at));
+        ensure!(
+            old.activation.has_moved() || history.permits("the state before it moves", is_cut_off),
+            "{:?} follows {:?}",
+            new.opened,
+            old.activation
+        );
+    }
+    Ok(())
+}
+
+fn moved_grain_resumes_without_a_caller(history: &History) -> Verdict {
+    for Succession { old, new } in moves(history) {
+        let Some(ended) = old.activation.ended else { continue };
+        let transit = ended..new.opened.at;
+        let is_prompt = transit.end.time <= ended.time + MAX_TRANSIT;
+        let is_recovering = history.has_faults(&transit) && transit.end < history.settled_at();
+        ensure!(is_prompt || is_recovering, "{:?} is late for a move at {ended:?}", new.opened);
+
+        history.count(format!("move: {:?}", new.opened.grain));
+        if history.fails_to_activate(new.opened.grain, &transit) {
+            history.count("move: repeats on_activate");
+        }
+    }
+    Ok(())
+}
+
+fn timers_move_with_their_state(history: &History) -> Verdict {
+    for tick in history.observed::<RoomTick>() {
+        ensure!(tick.is_expected, "{tick:?} belongs to another state");
+    }
+    for Succession { new, .. } in moves(history) {
+        let began = new.activation.began;
+        for timer in &new.opened.found.timers {
+            let period = began..history.moment_at(began.time + timer.period + MAX_TICK_DELAY);
+            if history.observed::<RoomTick>().any(|tick| tick.starter == timer.starter && period.contains(&tick.at)) {
+                history.count("move: timer continues");
+                continue;
+            }
+            let is_disturbed = !new.activation.contains(period.end) || history.has_failures(&period);
+            ensure!(is_disturbed, "{timer:?} does not tick after {:?}", new.opened);
+        }
+    }
+    Ok(())
+}
+
+fn moves(history: &History) -> impl Iterator<Item = Succession<'_>> {
+    history.successions().into_iter().filter(|it| it.new.opened.found.opening == Some(it.old.opened.number))
+}
