@@ -20,7 +20,8 @@
 //! program, too, so code that needs more than 0.1.0 belongs in [`version`].
 //!
 //! If all builds have struct grains, the clients also start jobs, which publish to a durable topic: see [`structs`].
-//! From 0.1.3 on, the run also checks write-behind, live topics, singletons and recurring calls: see [`live`].
+//! From 0.1.3 on, the run also checks write-behind, live topics, singletons, recurring calls, and a kind that the
+//! upgrade makes movable: see [`live`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -95,6 +96,7 @@ impl Members {
         self.ended.push(now());
         if self.directory.join(LIVE).exists() {
             live::await_singletons(&self.directory);
+            live::await_rooms(&self.directory);
         }
     }
 
@@ -184,6 +186,9 @@ fn calls_during<T>(
         audit_errors += audit_live(case, &directory, &report, programs.len());
     }
     audit_errors += url.map_or(0, |url| members.audit(case, url));
+    if directory.join(LIVE).exists() {
+        audit_errors += live::audit_rooms(case, &directory);
+    }
     let excused = [(OLD, OLD), (OLD, PROTOCOL), (PROTOCOL, OLD)];
     let is_excused = |call: &Unanswered| members.between(call).is_some_and(|pair| excused.contains(&pair));
     report.failed.extend(report.unanswered.extract_if(.., |call| !is_excused(call)).map(|call| call.what));

@@ -163,4 +163,7 @@ pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&st
         end_of_input().await;
     }
     cluster.shutdown(Shutdown::graceful(Duration::from_secs(10))).await.unwrap();
+    if directory.join(LIVE).exists() {
+        live::record_dropped_states(directory, &context);
+    }
 }

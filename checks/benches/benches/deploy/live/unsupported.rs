@@ -26,3 +26,15 @@ pub(crate) fn await_singletons(_: &Path) {
 pub(crate) fn audit_singletons(_: &str, _: &Path, _: usize) -> u64 {
     unreachable!("this build has no singletons")
 }
+
+pub(crate) fn await_rooms(_: &Path) {
+    unreachable!("this build has no rooms")
+}
+
+pub(crate) fn record_dropped_states(_: &Path, _: &ClusterContext) {
+    unreachable!("this build has no rooms")
+}
+
+pub(crate) fn audit_rooms(_: &str, _: &Path) -> u64 {
+    unreachable!("this build has no rooms")
+}

@@ -1,0 +1,147 @@
+//! A memory kind that an upgrade makes movable. For 0.1.3, `.ci/update` removes the option from this file.
+//!
+//! Each room has a file with a line for every activation and deactivation.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use gristmill::{ClusterContext, Kind, Turn};
+use serde::{Deserialize, Serialize};
+
+use crate::files::append;
+use crate::node::{TIMEOUT, now};
+use crate::report::{Report, row};
+
+const IS_MOVABLE: bool = true;
+
+const ROOMS: u64 = 32;
+const CALL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The file in which each member with movable rooms leaves its count of dropped states.
+const DROPPED: &str = "dropped-states";
+
+pub(super) fn kind(directory: &Path) -> Kind {
+    Kind::with::<Room>(Histories(directory.to_owned())).idle_after(None)
+}
+
+/// Calls all rooms until it is stopped.
+pub(super) async fn run(context: ClusterContext, stopped: Arc<AtomicBool>) -> Report {
+    let mut report = Report::default();
+    for room in (0..ROOMS).cycle().take_while(|_| !stopped.load(Ordering::Relaxed)) {
+        if let Err(error) = RoomClient::new(&context, room).visit().await {
+            report.failed.push(format!("room {room}: {error}"));
+        }
+        tokio::time::sleep(CALL_INTERVAL).await;
+    }
+    report
+}
+
+/// Waits until all rooms are active. Otherwise an old member could own a room, and leave no line in its file.
+pub(crate) fn await_rooms(directory: &Path) {
+    let histories = Histories(directory.to_owned());
+    let deadline = Instant::now() + TIMEOUT;
+    for room in 0..ROOMS {
+        while !histories.read(room).last().is_some_and(|line| line.hook == Hook::OnActivate) {
+            assert!(Instant::now() < deadline, "the room {room} was not activated");
+            std::thread::sleep(CALL_INTERVAL);
+        }
+    }
+}
+
+/// For a member that has shut down.
+pub(crate) fn record_dropped_states(directory: &Path, context: &ClusterContext) {
+    if IS_MOVABLE {
+        append(&directory.join(DROPPED), context.metrics().unwrap().lost_moved_states);
+    }
+}
+
+/// Prints the results of the rooms, and returns the number of errors. Requires that all members have stopped.
+pub(crate) fn audit_rooms(case: &str, directory: &Path) -> u64 {
+    let histories = Histories(directory.to_owned());
+    let mut kept = 0;
+    let mut from_old = 0;
+    let mut to_old = 0;
+    let mut wrong = 0;
+    for room in 0..ROOMS {
+        let history = histories.read(room);
+        for (old, new) in history.iter().zip(&history[1..]).filter(|(_, new)| new.hook == Hook::OnActivate) {
+            let is_kept = old.is_movable && new.is_movable;
+            kept += u64::from(is_kept);
+            from_old += u64::from(!old.is_movable);
+            to_old += u64::from(old.is_movable && !new.is_movable);
+            let expected = if is_kept { old.state } else { Room::default() };
+            if old.hook != Hook::OnDeactivate || new.state != expected {
+                println!("room {room}: {new:?} follows {old:?}");
+                wrong += 1;
+            }
+        }
+    }
+    let counts = std::fs::read_to_string(directory.join(DROPPED)).unwrap();
+    let dropped: u64 = counts.lines().map(|count| count.parse::<u64>().unwrap()).sum();
+    row(case, "moves of rooms between new members", kept, "");
+    row(case, "moves of rooms from a new member to an old one", to_old, "");
+    row(case, "states that new members counted as dropped", dropped, format_args!("at least {to_old}"));
+    row(case, "rooms that started from a wrong state", wrong, "0");
+    assert!(kept > 0 && (to_old > 0 || from_old == 0), "{case}: too few rooms have moved");
+    wrong + to_old.saturating_sub(dropped)
+}
+
+/// The directory with the files.
+struct Histories(PathBuf);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Line {
+    hook: Hook,
+    is_movable: bool,
+    state: Room,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Hook {
+    OnActivate,
+    OnDeactivate,
+}
+
+impl Histories {
+    fn file(&self, room: u64) -> PathBuf {
+        self.0.join(format!("room-{room}"))
+    }
+
+    fn write(&self, room: u64, hook: Hook, state: Room) {
+        append(&self.file(room), serde_json::to_string(&Line { hook, is_movable: IS_MOVABLE, state }).unwrap());
+    }
+
+    /// Omits a line that is being written.
+    fn read(&self, room: u64) -> Vec<Line> {
+        let text = std::fs::read_to_string(self.file(room)).unwrap_or_default();
+        let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        lines.map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Room {
+    visits: u64,
+    /// Distinguishes the states of any two activations.
+    activated_at: u64,
+}
+
+#[gristmill::grain(memory, movable, name_type = u64)]
+impl Room {
+    fn visit(&mut self) {
+        self.visits += 1;
+    }
+
+    #[call(on_activate)]
+    fn open(&mut self, turn: &Turn<Self>, histories: &Histories) {
+        histories.write(*turn.name(), Hook::OnActivate, *self);
+        self.activated_at = now();
+    }
+
+    #[call(on_deactivate)]
+    fn close(&mut self, turn: &Turn<Self>, histories: &Histories) {
+        histories.write(*turn.name(), Hook::OnDeactivate, *self);
+    }
+}
