@@ -65,6 +65,13 @@ impl WorldBuilder {
         self
     }
 
+    /// Injects only graceful restarts, upgrades and rollbacks of one member at a time, and adds a restart after each
+    /// turn. With two or more members, a test can then assert that a movable grain keeps its state.
+    pub const fn only_rolling_restarts(mut self) -> Self {
+        self.0.has_only_rolling_restarts = true;
+        self
+    }
+
     /// Gives the members no storage backend, and therefore no witness.
     pub const fn without_database(mut self) -> Self {
         self.0.has_database = false;

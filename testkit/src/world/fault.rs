@@ -137,6 +137,14 @@ impl Action {
             || matches!(self, Self::Outage | Self::StaggeredOutage | Self::LoseDatabase)
     }
 
+    /// Whether it only replaces members gracefully, one at a time.
+    pub(super) const fn is_rolling(self) -> bool {
+        matches!(
+            self,
+            Self::Restart | Self::RollingRestart | Self::Canary | Self::RollingUpgrade | Self::RollingRollback
+        )
+    }
+
     pub(super) const fn needs_database(self) -> bool {
         self.needs_commit() || matches!(self.kind(), Some(FaultKind::Commit | FaultKind::Outage))
     }

@@ -12,7 +12,9 @@ use super::injector::{FaultSpace, Injector, Numbering};
 use super::plan::{Plan, ReachedPoint};
 use super::report::{Divergence, Failure};
 use super::settings::Settings;
-use super::systematic::{self, LONG_PASSES, PASSES, PASSES_AFTER_UPGRADE, Pass};
+use super::systematic::{
+    self, LONG_PASSES, PASSES, PASSES_AFTER_UPGRADE, Pass, ROLLING_PASSES, ROLLING_PASSES_AFTER_UPGRADE,
+};
 
 /// The simulated time after which shrinking gives up. Only a test that hangs reaches it.
 const SHRINK_BUDGET: Duration = Duration::from_secs(60 * 60);
@@ -60,9 +62,14 @@ impl<'a> Search<'a> {
     pub fn check_all(&mut self, seeds: Range<u64>) -> Result<(), Box<Failure>> {
         self.check_without_faults()?;
         self.check_passes(PASSES, &Plan::default(), &self.space.points.clone())?;
+        let is_rolling = self.settings.has_only_rolling_restarts;
+        if is_rolling {
+            self.check_passes(ROLLING_PASSES, &Plan::default(), &self.space.points.clone())?;
+        }
         if self.space.actions.contains(&Action::RollingUpgrade) {
             let upgraded = self.check_plan(&systematic::upgrade())?;
-            self.check_passes(PASSES_AFTER_UPGRADE, &upgraded.plan, &upgraded.points)?;
+            let passes = if is_rolling { ROLLING_PASSES_AFTER_UPGRADE } else { PASSES_AFTER_UPGRADE };
+            self.check_passes(passes, &upgraded.plan, &upgraded.points)?;
         }
         if self.settings.has_long_faults {
             self.check_passes(LONG_PASSES, &Plan::default(), &self.space.points.clone())?;
@@ -154,6 +161,7 @@ impl<'a> Search<'a> {
     fn allows(&self, action: Action, run: &Run) -> bool {
         let is_included = |kind| !self.settings.excluded.contains(&kind);
         action.kind().is_none_or(is_included)
+            && (action.is_rolling() || !self.settings.has_only_rolling_restarts)
             && (action != Action::Disconnect || is_included(FaultKind::Outage))
             && (action != Action::StaggeredOutage || self.settings.has_long_faults)
             && (self.settings.has_database || !action.needs_database())

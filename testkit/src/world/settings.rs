@@ -14,6 +14,7 @@ pub(super) struct Settings {
     pub(super) seeds: u64,
     pub(super) excluded: Vec<FaultKind>,
     pub(super) has_long_faults: bool,
+    pub(super) has_only_rolling_restarts: bool,
     pub(super) has_database: bool,
     pub(super) has_witness: bool,
     #[cfg(feature = "sqlite")]
@@ -40,6 +41,7 @@ impl Default for Settings {
             seeds: 20,
             excluded: Vec::new(),
             has_long_faults: false,
+            has_only_rolling_restarts: false,
             has_database: true,
             has_witness: true,
             #[cfg(feature = "sqlite")]

@@ -40,6 +40,11 @@ pub(super) const PASSES_AFTER_UPGRADE: &[Pass] = &[
 pub(super) const LONG_PASSES: &[Pass] =
     &[Pass::new(Action::GrainOutage, Selection::Each(PointKind::Commit), MAX_LONG_FAULT)];
 
+/// These replace the crashes and the rollbacks of all members at once, in a test that has only rolling restarts.
+pub(super) const ROLLING_PASSES: &[Pass] = &[Pass::new(Action::Restart, Selection::EachEffect, Duration::ZERO)];
+pub(super) const ROLLING_PASSES_AFTER_UPGRADE: &[Pass] =
+    &[Pass::new(Action::RollingRollback, Selection::EachEffect, Duration::ZERO)];
+
 /// One run for each selected point, with the same fault.
 #[derive(Debug)]
 pub(super) struct Pass {

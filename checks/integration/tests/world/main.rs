@@ -7,6 +7,7 @@ mod hangs;
 mod history;
 mod long_faults;
 mod mistakes;
+mod moves;
 mod nonces;
 mod reports;
 mod search;
