@@ -13,7 +13,7 @@ use prost::Message;
 use super::{DeactivationReason, GrainContext};
 use crate::call::parcel::Parcel;
 use crate::runtime::sync::lock;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::{observer, warn_throttled};
 
 const MAX_PARCEL_LEN: usize = 1 << 20;
 const MAX_CAUSE_CHARS: usize = 400;
@@ -138,6 +138,9 @@ impl GrainContext {
         };
         if let Some(cause) = parcel.drop_cause.take() {
             self.report_lost_move(&cause);
+        }
+        if !parcel.is_empty() {
+            observer::state_arrived(&self.identity);
         }
         let parcel = Arc::new(parcel);
         let arrived = Arrived { parcel, failed_starts: sealed.failed_starts, is_opened: false, is_message_read: false };

@@ -26,6 +26,10 @@ pub enum ActivityKind {
     ActivationFailed { error: String },
     /// The activation has ended, with its turn if one was running.
     Deactivated { reason: String },
+    /// An activation is about to start from what the previous one has left.
+    StateArrived,
+    /// A running member has given up a state that was moving, or unsaved changes.
+    StateLost { problem: String },
     /// A method is about to run. `arguments` is truncated JSON, or empty.
     TurnBegan { method: String, arguments: String, source: Source },
     /// The method has returned. Neither its commit nor its reply has been sent.
@@ -85,6 +89,8 @@ impl fmt::Display for Activity {
             ActivityKind::Activated => write!(f, "activated"),
             ActivityKind::ActivationFailed { error } => write!(f, "activation fails: {}", one_line(error)),
             ActivityKind::Deactivated { reason } => write!(f, "deactivated ({reason})"),
+            ActivityKind::StateArrived => write!(f, "receives its moved state"),
+            ActivityKind::StateLost { problem } => f.write_str(&one_line(problem)),
             ActivityKind::TurnBegan { method, arguments, source } => {
                 let space = if arguments.is_empty() { "" } else { " " };
                 write!(f, "turn {method}{space}{arguments}{}", source.suffix())

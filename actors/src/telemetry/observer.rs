@@ -1,6 +1,7 @@
 //! Reports each [`Activity`] to the simulation that runs on this thread. Without one, a hook only reads a flag.
 
 use std::cell::{Cell, RefCell};
+use std::fmt::Display;
 
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_messages::ClusterIdentity;
@@ -39,6 +40,14 @@ pub(crate) fn activation_ended(grain: &ClusterIdentity, ended: &Ended) {
         }
         Ended::NotActivated(_, other) => ActivityKind::ActivationFailed { error: other.to_string() },
     });
+}
+
+pub(crate) fn state_arrived(grain: &ClusterIdentity) {
+    report(grain, || ActivityKind::StateArrived);
+}
+
+pub(super) fn state_lost(grain: &ClusterIdentity, problem: &str, cause: &dyn Display) {
+    report(grain, || ActivityKind::StateLost { problem: format!("{problem}: {cause}") });
 }
 
 pub(crate) fn aborted(grain: &ClusterIdentity) {

@@ -54,7 +54,10 @@ fn finds_a_field_that_does_not_move() {
 #[test]
 fn history_shows_why_a_state_has_not_moved() {
     let report = failure(deploys().seeds(0), async |world| assert_eq!(hit_once(world, 1).await.score().await, Ok(1)));
-    assert_in_order(&report, &["restarts gracefully", "match/final: loses its state in a move: ", "after 1 fault:"]);
+    assert_in_order(
+        &report,
+        &["restarts gracefully", "match/final: the memory of a moving grain was dropped: ", "after 1 fault:"],
+    );
 }
 
 #[test]

@@ -134,7 +134,11 @@ impl ObservedGrain {
                     self.failures.insert(method.clone(), TurnFailure { error: error.clone(), at, count });
                 }
             }
-            ActivityKind::TurnBegan { .. } | ActivityKind::Read { .. } | ActivityKind::JobDiverged { .. } => {}
+            ActivityKind::StateArrived
+            | ActivityKind::StateLost { .. }
+            | ActivityKind::TurnBegan { .. }
+            | ActivityKind::Read { .. }
+            | ActivityKind::JobDiverged { .. } => {}
         }
     }
 }
