@@ -310,7 +310,7 @@ pub enum ShutdownError {
         by: String,
     },
     /// Grains were still running when the grace period expired, or when an immediate shutdown interrupted a graceful
-    /// one. They were stopped without `on_deactivate`.
+    /// one. They were stopped without `on_deactivate`. It also counts the grains whose moving state was not fetched.
     #[error("{} stopped forcibly", counted(*.grains, "grain was", "grains were"))]
     CutOff {
         /// The number of these grains.

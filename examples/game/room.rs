@@ -61,11 +61,6 @@ impl Room {
         self.players.entry(name).and_modify(|player| player.target = target);
     }
 
-    #[call(on_activate)]
-    fn start(&mut self, turn: &Turn<Self>) {
-        turn.start_timer(TICK, turn.me().tick());
-    }
-
     #[call(self_only)]
     fn tick(&mut self) {
         self.ticks += 1;
@@ -79,7 +74,11 @@ impl Room {
     }
 
     #[call(self_only)]
-    fn joined(&mut self, name: String) {
+    fn joined(&mut self, turn: &Turn<Self>, name: String) {
+        if self.players.is_empty() {
+            // The timer moves with the room.
+            turn.start_timer(TICK, turn.me().tick());
+        }
         let position = Point::random();
         self.players.entry(name).or_insert(Player { position, target: position, ..Player::default() }).streams += 1;
     }

@@ -13,8 +13,9 @@ pub(crate) struct Parcel {
     pub(crate) memory: Option<Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub(crate) timers: Vec<Bytes>,
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    pub(crate) flushes: Vec<Bytes>,
+    /// Unsaved write-behind state.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub(crate) flush: Option<Bytes>,
     /// The message that `on_deactivate` has [handed over](crate::GrainContext::hand_over).
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) handed_over: Option<Bytes>,
@@ -28,18 +29,14 @@ impl Parcel {
         *self == Self::default()
     }
 
-    pub(crate) fn has_flushes(&self) -> bool {
-        !self.flushes.is_empty()
-    }
-
-    /// Removes everything but the flushes, and returns whether there was anything.
+    /// Removes everything but the flush, and returns whether there was anything.
     pub(crate) fn clear_memory(&mut self) -> bool {
-        let flushes = std::mem::take(&mut self.flushes);
-        !std::mem::replace(self, Self { flushes, ..Self::default() }).is_empty()
+        let flush = self.flush.take();
+        !std::mem::replace(self, Self { flush, ..Self::default() }).is_empty()
     }
 
     pub(crate) fn seal(&self, failed_starts: u32) -> SealedParcel {
-        SealedParcel { contents: self.encode_to_vec().into(), has_flushes: self.has_flushes(), failed_starts }
+        SealedParcel { contents: self.encode_to_vec().into(), has_flushes: self.flush.is_some(), failed_starts }
     }
 }
 
@@ -47,5 +44,22 @@ impl Parcel {
 impl std::fmt::Debug for Parcel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Parcel").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parcel_has_its_golden_bytes() {
+        let parcel = Parcel {
+            memory: Some("m".into()),
+            timers: vec!["t".into()],
+            flush: Some("f".into()),
+            handed_over: Some("h".into()),
+            drop_cause: Some("d".into()),
+        };
+        assert_eq!(parcel.encode_to_vec(), b"\x0a\x01m\x12\x01t\x1a\x01f\x22\x01h\x2a\x01d");
     }
 }

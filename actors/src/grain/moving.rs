@@ -147,7 +147,7 @@ impl GrainContext {
         lock(&self.background).parcels.get_or_insert_default().arrived = Some(arrived);
     }
 
-    /// The parcel from which this activation starts, until it is active.
+    /// The parcel from which this activation starts, until it is active. The caller must use or drop its `memory`.
     pub(crate) fn arrived_parcel(&self) -> Option<Arc<Parcel>> {
         self.with_arrived(|arrived| {
             arrived.is_opened = true;
@@ -155,15 +155,15 @@ impl GrainContext {
         })
     }
 
-    /// The flushes in that parcel, if it has any.
-    pub(super) fn arrived_flushes(&self) -> Option<Vec<Bytes>> {
-        self.with_arrived(|arrived| arrived.parcel.flushes.clone()).filter(|flushes| !flushes.is_empty())
+    /// The flush in that parcel.
+    pub(super) fn arrived_flush(&self) -> Option<Bytes> {
+        self.with_arrived(|arrived| arrived.parcel.flush.clone())?
     }
 
-    /// Records that the flushes are stored or reported as lost.
-    pub(crate) fn forget_arrived_flushes(&self) {
-        self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).flushes.clear());
-        // Flushes alone are no reason to run hooks, which could undo a stop or a deletion.
+    /// Records that the flush is stored or reported as lost.
+    pub(crate) fn forget_arrived_flush(&self) {
+        self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).flush = None);
+        // A flush alone is no reason to run hooks, which could undo a stop or a deletion.
         let is_used_up = |parcels: &mut Box<Parcels>| parcels.arrived.as_ref().is_some_and(|it| it.parcel.is_empty());
         lock(&self.background).parcels.take_if(is_used_up);
     }

@@ -98,6 +98,4 @@ pub enum DropCause {
     Halted,
     #[error("another cluster may have run the grain")]
     Outdated,
-    #[error("the member has too many grains")]
-    Overloaded,
 }

@@ -144,8 +144,7 @@ async fn drain_grains(
     check_forced_stops(abandoned.max(cut_off))
 }
 
-/// Stops the grains that would acknowledge write-behind changes until it is too late to store them. Returns their
-/// number.
+/// Stops the grains that would acknowledge changes until it is too late to store or move them. Returns their number.
 fn preempt_grains(node: &Node) -> usize {
     let mut preempted = 0;
     for handle in activation_handles(node) {

@@ -12,13 +12,9 @@ use crate::persistence::store_parked_flush;
 const OWNER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Cell {
-    /// The `activation_timeout` does not apply. It fails only if the flushes are to move on.
-    pub(super) async fn store_arrived_flushes(&self, flushes: Vec<Bytes>) -> Result<(), Unresolved> {
-        let stored = async {
-            for flush in flushes {
-                store_parked_flush(&self.context.cluster, &self.context.identity, flush).await;
-            }
-        };
+    /// The `activation_timeout` does not apply. It fails only if the flush is to move on.
+    pub(super) async fn store_arrived_flush(&self, flush: Bytes) -> Result<(), Unresolved> {
+        let stored = store_parked_flush(&self.context.cluster, &self.context.identity, flush);
         let moved = async {
             while !self.context.has_successor() {
                 sleep(OWNER_POLL_INTERVAL).await;
@@ -39,7 +35,7 @@ impl Cell {
                 self.context.cluster.instance().telemetry.lost_unsaved_state(&self.context.identity, &cause);
             }
         }
-        self.context.forget_arrived_flushes();
+        self.context.forget_arrived_flush();
         Ok(())
     }
 }

@@ -104,8 +104,8 @@ impl Cell {
     }
 
     async fn activate(&self) -> Result<Box<dyn AnyGrain>, Unresolved> {
-        if let Some(flushes) = self.context.arrived_flushes() {
-            Box::pin(self.store_arrived_flushes(flushes)).await?;
+        if let Some(flush) = self.context.arrived_flush() {
+            Box::pin(self.store_arrived_flush(flush)).await?;
         }
         let made = self.make_grain().await;
         let has_timed_out = matches!(made, Err(Interruption::TimedOut(_)));

@@ -165,7 +165,8 @@ mod tests {
     }
 
     #[test]
-    fn reply_has_its_golden_bytes() {
+    fn fetch_has_its_golden_bytes() {
+        assert_eq!(FetchRequest { released: vec![3] }.encode_to_vec(), b"\x0a\x01\x03");
         let golden = b"\x0a\x0d\x0a\x01k\x12\x01n\x18\x03\x22\x01c\x28\x01\x12\x0b\x09\x07\0\0\0\0\0\0\0\x10\x03\x18\x01\x20\x05";
         assert_eq!(FetchResponse::new(reply()).encode_to_vec(), golden);
         assert_eq!(FetchResponse::decode(&golden[..]).unwrap().read(), Some(reply()));

@@ -69,7 +69,8 @@ impl<'a> Site<'a> {
     async fn assert_lost(&self, cause: &str) {
         assert_eq!(self.room.count().deadline(2 * MINUTE).await, Ok(0));
         self.assert_losses(1).await;
-        assert!(count_logged(cause) > 0, "{}", take_log());
+        let log = take_log();
+        assert!(log.lines().any(|line| line.contains("moving grain was dropped") && line.contains(cause)), "{log}");
     }
 
     async fn assert_losses(&self, expected: u64) {

@@ -23,6 +23,7 @@ use crate::harness::{MINUTE, SECOND, inject, run_with, without_database};
 struct Site {
     network: MemoryNetwork,
     script: Script,
+    is_hosted: bool,
 }
 
 struct Host {
@@ -41,7 +42,8 @@ impl Site {
     async fn join(&self, rank: u32) -> Host {
         let name = format!("host{rank}");
         let config = ClusterConfig::builder("test").network(Arc::new(self.network.host(&name)));
-        let config = config.listen(format!("{name}:7")).kind(self.script.kind());
+        let kind = if self.is_hosted { self.script.hosted_kind() } else { self.script.kind() };
+        let config = config.listen(format!("{name}:7")).kind(kind);
         let config = config.weight([NonZeroU32::MIN, NonZeroU32::MAX][rank as usize]);
         let config = if rank == 0 { config } else { config.seeds(["host0:7"]) };
         let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
@@ -157,14 +159,18 @@ async fn only_on_deactivate_hands_over() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_start_is_retried_with_the_same_state() {
-    let site = Site::default();
-    let _first = site.first().await;
-    site.script.set(Hooks::FailToStart(ErrorCode::Unavailable));
-    let _second = site.join(1).await;
-    sleep(10 * MINUTE).await;
-    site.script.set(Hooks::Work);
-    sleep(6 * SECOND).await;
-    assert_eq!(site.script.starts(), [0, 1]);
+    for is_hosted in [false, true] {
+        for hooks in [Hooks::FailToStart(ErrorCode::Unavailable), Hooks::HangAtStart] {
+            let site = Site { is_hosted, ..Site::default() };
+            let _first = site.first().await;
+            site.script.set(hooks.clone());
+            let _second = site.join(1).await;
+            sleep(MINUTE).await;
+            site.script.set(Hooks::Work);
+            sleep(MINUTE).await;
+            assert_eq!(site.script.starts(), [0, 1], "{hooks:?}, hosted: {is_hosted}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

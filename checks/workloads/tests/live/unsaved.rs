@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill::{ClusterContext, GrainClient as _, Kind};
+use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Internals as _};
 use tokio::time::sleep;
@@ -171,6 +172,7 @@ fn chain_of_drains_in_an_outage_loses_nothing() {
 #[test]
 fn discard_on_the_successor_loses_nothing() {
     run_with(without_witness, async |world| {
+        capture_log();
         let mut fleet = Fleet::start(world).await;
         fleet.begin_outage(Action::Outage, MINUTE / 2).await;
         fleet.report(2, SECOND).await;
@@ -180,5 +182,6 @@ fn discard_on_the_successor_loses_nothing() {
             inject(world, Action::Stall, member, 2 * SECOND).await;
         }
         fleet.assert_nothing_is_lost().await;
+        assert!(count_logged("discarding all activations") > 0);
     });
 }

@@ -11,7 +11,7 @@ use crate::time::Timestamp;
 
 /// How long an owner may release none of its parcels. Dropping them sooner would gain nothing, because an owner that
 /// cannot fetch cannot complete the handover either. But one that already ran the grain in a split brain never fetches.
-pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
 pub(super) struct Parcels {
@@ -70,7 +70,7 @@ impl Parcels {
     }
 
     pub(super) fn keep_for(&mut self, now: Timestamp, owner: MemberId, activation: ActivationId) {
-        let empty = || Outgoing { activations: BTreeSet::new(), expires_at: now + FETCH_TIMEOUT };
+        let empty = || Outgoing { activations: BTreeSet::new(), expires_at: now + RELEASE_TIMEOUT };
         self.outgoing.entry(owner).or_insert_with(empty).activations.insert(activation);
     }
 
@@ -90,7 +90,7 @@ impl Parcels {
 
     pub(super) fn restart_timeout(&mut self, now: Timestamp, owner: MemberId) {
         if let Some(queue) = self.outgoing.get_mut(&owner) {
-            queue.expires_at = now + FETCH_TIMEOUT;
+            queue.expires_at = now + RELEASE_TIMEOUT;
         }
     }
 
@@ -98,7 +98,7 @@ impl Parcels {
     pub(super) fn take_expired(&mut self, now: Timestamp) -> Vec<ActivationId> {
         let mut expired = Vec::new();
         for queue in self.outgoing.values_mut().filter(|queue| queue.expires_at <= now) {
-            queue.expires_at = now + FETCH_TIMEOUT;
+            queue.expires_at = now + RELEASE_TIMEOUT;
             expired.extend(&queue.activations);
         }
         expired.retain(|activation| self.get(*activation).is_some_and(|parcel| !parcel.has_flushes));

@@ -54,7 +54,7 @@ impl Activations {
         self.retry_waiters(&slot, out);
     }
 
-    /// Parks the copy of another member's parcel.
+    /// Parks the copy of another member's parcel. The limit of activations does not apply, because the grain exists.
     pub(super) fn park_copy(
         &mut self,
         now: Timestamp,
@@ -62,19 +62,20 @@ impl Activations {
         parcel: SealedParcel,
         out: &mut ActivationsOut,
     ) {
-        let cause = match self.table.of_identity(&identity) {
-            Some(slot) if slot.is_parked() => return self.parcels.insert(slot.activation, parcel),
-            Some(_) => DropCause::Outdated,
-            None if self.table.len() >= self.config.max_activations => DropCause::Overloaded,
+        match self.table.of_identity(&identity) {
+            Some(slot) if slot.is_parked() => self.parcels.insert(slot.activation, parcel),
+            Some(_) => {
+                let has_flushes = parcel.has_flushes;
+                out.event(InternalEvent::ParcelDropped { identity, has_flushes, cause: DropCause::Outdated });
+            }
             None => {
                 let activation = self.next_id();
                 let state = SlotState::Parked { reason: DeactivationReason::OwnershipMoved };
                 self.table.insert(identity.stable_hash(), activation, identity, ActivationEpoch::default(), state);
                 self.parcels.insert(activation, parcel);
-                return self.route_parcel(now, activation, out);
+                self.route_parcel(now, activation, out);
             }
-        };
-        out.event(InternalEvent::ParcelDropped { identity, has_flushes: parcel.has_flushes, cause });
+        }
     }
 
     pub(super) fn reroute_parcels(&mut self, now: Timestamp, out: &mut ActivationsOut) {

@@ -129,7 +129,7 @@ impl Activations {
         }
         if has_offers && accepted.is_empty() {
             self.back_off(now, holder);
-        } else if has_more {
+        } else if has_more || has_offers {
             self.fetch(holder, accepted, out);
         }
     }

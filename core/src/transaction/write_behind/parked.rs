@@ -101,3 +101,16 @@ impl ParkedFlush {
         changes.to_rows()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parked_flush_has_its_golden_bytes() {
+        let state = UnsavedState { schema: 1, data: "s".into(), since: 2, wakes_jobs: true };
+        let flush = ParkedFlush { known: Some(3), in_doubt: [4].into(), version: 5, state: Some(state) };
+        let versions = b"\x09\x03\0\0\0\0\0\0\0\x12\x08\x04\0\0\0\0\0\0\0\x19\x05\0\0\0\0\0\0\0";
+        assert_eq!(flush.encode_to_vec(), [&versions[..], b"\x22\x09\x08\x01\x12\x01s\x18\x02\x20\x01"].concat());
+    }
+}

@@ -40,7 +40,7 @@ impl FlushHost for Activation {
     }
 
     fn pack_flush(&self, flush: Bytes) {
-        self.context.pack(|parcel| parcel.flushes.push(flush));
+        self.context.pack(|parcel| parcel.flush = Some(flush));
     }
 }
 

@@ -155,6 +155,7 @@ impl StructHandle {
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default method would bypass the cell")]
 impl ActivationHandle for StructHandle {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         self.cell.identity()
@@ -238,6 +239,14 @@ impl ActivationHandle for StructHandle {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)
+    }
+
+    fn retire(&self) {
+        self.cell.retire();
+    }
+
+    fn needs_timers(&self) -> bool {
+        self.cell.needs_timers()
     }
 
     fn memory_use(&self) -> MemoryUse {

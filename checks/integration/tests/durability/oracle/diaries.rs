@@ -42,8 +42,13 @@ pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdic
     }
     verdict.losses_by_kill = lost_states.iter().filter(|it| it.end == End::Killed).count();
     verdict.counted_losses = check_counted(lost_states, "lost_unsaved_states", |it| it.lost_unsaved_states, verdict);
-    verdict.counted_hook_failures =
-        check_counted(failed_deactivations, "failed_deactivations", |it| it.failed_deactivations, verdict);
+
+    let was_skipped = |it: &&Activation<'_>| it.lines().all(|line| line.source != Source::OnDeactivate);
+    let skipped = failed_deactivations.iter().copied().filter(was_skipped).collect();
+    check_counted(skipped, "failed_deactivations", |it| it.failed_deactivations, verdict);
+    // A hook's change that is left to the last flush is counted with that.
+    let either = |it: &Status| it.failed_deactivations + it.lost_unsaved_states;
+    verdict.counted_hook_failures = check_counted(failed_deactivations, "the sum of both metrics", either, verdict);
 }
 
 impl<'a> Evidence<'a> {
@@ -112,10 +117,7 @@ impl<'a> Evidence<'a> {
         let hook = activation.line(Source::OnDeactivate);
         if activation.lines().any(|line| line == hook) {
             // Any commit can time out on a busy machine. Only the member knows of that, and has to count it.
-            let is_lost = Names::has_writing_hooks(self.name) && !self.is_stored_before_successor(activation, hook);
-            // A change that is left to the last flush is counted with that.
-            let before = activation.before.lost_unsaved_states;
-            return is_lost && activation.after.is_none_or(|after| after.lost_unsaved_states == before);
+            return Names::has_writing_hooks(self.name) && !self.is_stored_before_successor(activation, hook);
         }
         if activation.end == End::Pending {
             verdict.report(Check::Drained, self.name, format!("an activation does not end: {activation}"));

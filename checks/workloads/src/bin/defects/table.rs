@@ -384,8 +384,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "RefusedFlush",
         rule: "unsaved_change_reaches_a_successor",
         file: "core/src/placement/activations/parking.rs",
-        text: "self.table.len() >= self.config.max_activations",
-        replacement: "$0 || $ON && parcel.has_flushes",
+        text: "owner.kinds.contains(MARKER)",
+        replacement: "$0 && !($ON && parcel.has_flushes)",
     },
     // The directory drops a parcel without reporting it.
     Defect {

@@ -2,7 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use gristmill::{Call, ClusterContext, DeactivationReason, ErrorCode, Grain, GrainContext, GrainError, Kind, Reply};
+use gristmill::ractor::{Actor, ActorProcessingErr, ActorRef};
+use gristmill::{
+    Call, ClusterContext, DeactivationReason, ErrorCode, Grain, GrainContext, GrainError, HostedCall, Kind, Reply,
+};
 use tokio::time::sleep;
 
 use crate::harness::SECOND;
@@ -14,6 +17,7 @@ pub(super) enum Hooks {
     Work,
     FailToStart(ErrorCode),
     StartSlowly,
+    HangAtStart,
     IgnoreMessage,
     SendOtherType,
     SendTooMuch,
@@ -27,7 +31,7 @@ pub(super) struct Script {
     starts: Arc<Mutex<Vec<u64>>>,
 }
 
-struct Lobby {
+pub(super) struct Lobby {
     script: Script,
     count: u64,
 }
@@ -36,6 +40,11 @@ impl Script {
     pub(super) fn kind(&self) -> Kind {
         let script = self.clone();
         Kind::new("lobby", move || Lobby { script: script.clone(), count: 0 })
+    }
+
+    pub(super) fn hosted_kind(&self) -> Kind {
+        let script = self.clone();
+        Kind::actor("lobby", move || script.clone())
     }
 
     pub(super) fn set(&self, hooks: Hooks) {
@@ -59,6 +68,7 @@ impl Grain for Lobby {
         }
         match self.script.hooks() {
             Hooks::FailToStart(code) => return Err(GrainError::new(code, "the lobby is closed")),
+            Hooks::HangAtStart => std::future::pending().await,
             Hooks::StartSlowly => sleep(3 * SECOND).await,
             _ => {}
         }
@@ -88,6 +98,43 @@ impl Grain for Lobby {
             Hooks::SendNothing => {}
             _ => context.hand_over(&self.count),
         }
+    }
+}
+
+/// The lobby as a hosted actor, which ignores commands.
+impl Actor for Script {
+    type Msg = HostedCall;
+    type State = (Lobby, Arc<GrainContext>);
+    type Arguments = Arc<GrainContext>;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<HostedCall>,
+        context: Arc<GrainContext>,
+    ) -> Result<Self::State, ActorProcessingErr> {
+        let mut lobby = Lobby { script: self.clone(), count: 0 };
+        lobby.on_activate(&context).await?;
+        Ok((lobby, context))
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<HostedCall>,
+        call: HostedCall,
+        (lobby, _): &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
+        lobby.count += 1;
+        call.open(|_, answer| answer.send(Reply::message(&lobby.count)));
+        Ok(())
+    }
+
+    async fn post_stop(
+        &self,
+        _: ActorRef<HostedCall>,
+        (lobby, context): &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
+        context.hand_over(&lobby.count);
+        Ok(())
     }
 }
 

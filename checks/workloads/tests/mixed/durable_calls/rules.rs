@@ -96,7 +96,7 @@ fn durable_calls_stay_in_order(history: &History) -> Verdict {
                 || history.permits("Later calls overtake a call only if its method has failed", has_failed)
                 || history.permits(
                     "Grains without a saved state […] may be reordered",
-                    !Grain::STORED.contains(&first.sender.grain)
+                    matches!(first.sender.grain, Grain::Relay | Grain::Room)
                 ),
             "{second:?} has overtaken {first:?}"
         );
@@ -152,8 +152,10 @@ fn cancelled_call_has_no_effect(history: &History) -> Verdict {
             commit.is_before(&cancellation)
                 || has_moved_to(Table::Inbox)
                 || has_moved_to(Table::DeadLetters)
-                || history
-                    .permits("such a commit may undo the cancellation", !Grain::STORED.contains(&cancellation.grain)),
+                || history.permits(
+                    "such a commit may undo the cancellation",
+                    matches!(cancellation.grain, Grain::Relay | Grain::Room)
+                ),
             "{outgoing:?} is committed after its cancellation by {:?}",
             cancellation.id
         );

@@ -1,7 +1,7 @@
 //! The limits of a holder. `checks/workloads/tests/live/moves/` has the interleavings of several members.
 
 use super::*;
-use crate::placement::activations::parcels::FETCH_TIMEOUT;
+use crate::placement::activations::parcels::RELEASE_TIMEOUT;
 use crate::placement::activations::transfer::LONG_POLL;
 use crate::placement::moves::{DropCause, FetchQuery, FetchReply, MARKER};
 
@@ -96,10 +96,10 @@ fn holder_that_has_stalled_refuses_the_fetch() {
 #[test]
 fn memory_expires_only_without_any_release() {
     let mut node = DirectoryNode::holding();
-    assert_eq!(node.waits(FETCH_TIMEOUT / 2), []);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2), []);
     node.is_fetched(&[1]);
-    assert_eq!(node.waits(FETCH_TIMEOUT / 2), []);
-    assert_eq!(node.waits(FETCH_TIMEOUT / 2), [dropped(2, DropCause::NotFetched)]);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2), []);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2), [dropped(2, DropCause::NotFetched)]);
     assert_eq!(offered(&node.is_fetched(&[])), [3]);
 }
 
