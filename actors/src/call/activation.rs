@@ -49,7 +49,7 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     fn discard(&self);
 
     /// Someone has asked the grain to stop, so it does not keep its memory even if it is moving.
-    fn cancel_move(&self) {}
+    fn forgo_memory(&self) {}
 
     /// Adds to the grain's parcel. Called once when a grain that was active ends, after its last commit.
     fn pack(&self) {}

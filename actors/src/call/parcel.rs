@@ -36,7 +36,7 @@ impl Parcel {
     }
 
     pub(crate) fn seal(&self, failed_starts: u32) -> SealedParcel {
-        SealedParcel { contents: self.encode_to_vec().into(), has_flushes: self.flush.is_some(), failed_starts }
+        SealedParcel { contents: self.encode_to_vec().into(), has_flush: self.flush.is_some(), failed_starts }
     }
 }
 

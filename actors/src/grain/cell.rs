@@ -374,8 +374,8 @@ impl ActivationHandle for Cell {
         }
     }
 
-    fn cancel_move(&self) {
-        self.context.cancel_move();
+    fn forgo_memory(&self) {
+        self.context.forgo_memory();
     }
 
     fn discard(&self) {

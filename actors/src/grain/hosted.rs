@@ -365,8 +365,8 @@ impl ActivationHandle for HostedHandle {
         self.mailbox.ending.begin(DeactivationReason::Idle);
     }
 
-    fn cancel_move(&self) {
-        self.mailbox.context.cancel_move();
+    fn forgo_memory(&self) {
+        self.mailbox.context.forgo_memory();
     }
 
     fn discard(&self) {
@@ -560,7 +560,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
             if let progress @ HookProgress::Due = &mut *lock(&self.ending.post_stop) {
                 *progress = HookProgress::Running;
             }
-            self.context.allow_hand_over();
+            self.context.begin_on_deactivate();
             let done = AssertUnwindSafe(self.actor.post_stop(myself, state)).catch_unwind().await;
             *lock(&self.ending.post_stop) = HookProgress::NotDue;
             match &done {

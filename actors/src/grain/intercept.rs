@@ -132,8 +132,8 @@ impl ActivationHandle for Intercepted {
         self.inner.abandon();
     }
 
-    fn cancel_move(&self) {
-        self.inner.cancel_move();
+    fn forgo_memory(&self) {
+        self.inner.forgo_memory();
     }
 
     fn pack(&self) {

@@ -124,8 +124,8 @@ impl GrainContext {
         (exits && self.has_successor()).then(|| cause.to_string().chars().take(MAX_CAUSE_CHARS).collect())
     }
 
-    fn report_lost_parcel(&self, has_flushes: bool, cause: &dyn Display) {
-        self.cluster.instance().telemetry.lost_parcel(&self.identity, has_flushes, cause);
+    fn report_lost_parcel(&self, has_flush: bool, cause: &dyn Display) {
+        self.cluster.instance().telemetry.lost_parcel(&self.identity, has_flush, cause);
     }
 }
 
@@ -134,7 +134,7 @@ impl GrainContext {
     pub(crate) fn start_from(&self, sealed: &SealedParcel) {
         let mut parcel = match Parcel::decode(sealed.contents.clone()) {
             Ok(parcel) => parcel,
-            Err(error) => return self.report_lost_parcel(sealed.has_flushes, &error),
+            Err(error) => return self.report_lost_parcel(sealed.has_flush, &error),
         };
         if let Some(cause) = parcel.drop_cause.take() {
             self.report_lost_move(&cause);
@@ -148,7 +148,7 @@ impl GrainContext {
     }
 
     /// The parcel from which this activation starts, until it is active. The caller must use or drop its `memory`.
-    pub(crate) fn arrived_parcel(&self) -> Option<Arc<Parcel>> {
+    pub(crate) fn open_parcel(&self) -> Option<Arc<Parcel>> {
         self.with_arrived(|arrived| {
             arrived.is_opened = true;
             Arc::clone(&arrived.parcel)
@@ -206,14 +206,14 @@ impl GrainContext {
     }
 
     /// A stop has no effect once `on_deactivate` has begun.
-    pub(super) fn cancel_move(&self) {
+    pub(super) fn forgo_memory(&self) {
         let mut background = lock(&self.background);
         if !background.has_begun_on_deactivate {
             background.departure = Departure::Ending;
         }
     }
 
-    pub(super) fn allow_hand_over(&self) {
+    pub(super) fn begin_on_deactivate(&self) {
         lock(&self.background).has_begun_on_deactivate = true;
     }
 

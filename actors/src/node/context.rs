@@ -257,7 +257,7 @@ impl ClusterContext {
     pub(crate) fn deactivate(&self, activation: ActivationId) {
         // A grain that is already draining may end before the message arrives.
         if let Some(handle) = self.node.activation_handle(activation) {
-            handle.cancel_move();
+            handle.forgo_memory();
         }
         if let Some(parts) = self.node.parts() {
             parts.placement.send(PlacementMessage::Deactivate(activation, DeactivationReason::Stopped));

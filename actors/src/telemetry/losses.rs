@@ -8,8 +8,8 @@ use super::{Telemetry, observer};
 use crate::call::outcome::Outcome;
 
 impl Telemetry {
-    pub(crate) fn lost_parcel(&self, identity: &ClusterIdentity, has_flushes: bool, cause: &dyn Display) {
-        if has_flushes { self.lost_unsaved_state(identity, cause) } else { self.lost_moved_state(identity, cause) }
+    pub(crate) fn lost_parcel(&self, identity: &ClusterIdentity, has_flush: bool, cause: &dyn Display) {
+        if has_flush { self.lost_unsaved_state(identity, cause) } else { self.lost_moved_state(identity, cause) }
     }
 
     pub(crate) fn lost_unsaved_state(&self, identity: &ClusterIdentity, cause: &dyn Display) {

@@ -295,7 +295,7 @@ impl Activations {
                 }
             }
             InternalInput::DeactivateOnRequest(activation) => {
-                if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flushes) {
+                if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flush) {
                     self.unpark(activation, out);
                 }
                 self.limit_to_default_timeout(now, activation);

@@ -38,7 +38,7 @@ pub struct SealedParcel {
     /// Only an activation decodes them.
     pub contents: Bytes,
     /// Whether it has write-behind changes that are not known to be stored.
-    pub has_flushes: bool,
+    pub has_flush: bool,
     /// How often an activation on this member has failed to start from it.
     pub failed_starts: u32,
 }

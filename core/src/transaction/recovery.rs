@@ -181,7 +181,7 @@ impl<E> Recovery<E> {
     }
 
     /// Whether the activation is ending, and its successor may need its exact state.
-    pub(crate) const fn is_moving(&self) -> bool {
+    pub(crate) const fn needs_exact_state(&self) -> bool {
         self.is_movable && matches!(self.stage, Stage::Leaving)
     }
 

@@ -55,7 +55,7 @@ impl Cell {
                     task.cell.context.report_unfinished_hook(progress, reason);
                 }
                 if matches!(task.end, TaskExit::Deactivated(DeactivationReason::Panicked)) {
-                    task.cell.context.cancel_move();
+                    task.cell.context.forgo_memory();
                 }
                 task.cell.pack_parcel();
                 Box::pin(task.cell.await_publications()).await;
@@ -159,7 +159,7 @@ impl Cell {
         if let progress @ HookProgress::Due = &mut self.lock().on_deactivate {
             *progress = HookProgress::Running;
         }
-        self.context.allow_hand_over();
+        self.context.begin_on_deactivate();
         let mut running = self.running();
         let ended = self.run("on_deactivate", None, &mut running, || grain.deactivate(reason, &self.context)).await;
         self.lock().on_deactivate = HookProgress::NotDue;

@@ -373,18 +373,18 @@ impl Activator for Directory {
             Ended::Deactivated(activation, reason) => (activation, Ok(reason)),
         };
         node.pids.remove(identity.stable_hash(), activation);
-        let has_flushes = parcel.has_flushes;
+        let has_flush = parcel.has_flush;
         if !self.end(node, activation, InternalInput::Parked(activation, end, parcel)) {
             let cause =
                 if node.is_draining.load(Ordering::SeqCst) { DropCause::GracePeriod } else { DropCause::Halted };
-            node.telemetry.lost_parcel(identity, has_flushes, &cause);
+            node.telemetry.lost_parcel(identity, has_flush, &cause);
         }
     }
 
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
         let Some(activation) = self.find(identity) else { return };
         if let Some(handle) = node.activation_handle(activation) {
-            handle.cancel_move();
+            handle.forgo_memory();
         }
         self.step(node, InternalInput::DeactivateOnRequest(activation));
     }
@@ -439,8 +439,8 @@ impl DirectoryState {
                         actions.push(DeferredAction::AnswerFetch(Box::new((asker, reply))));
                     }
                 }
-                InternalEvent::ParcelDropped { identity, has_flushes, cause } => {
-                    node.telemetry.lost_parcel(&identity, has_flushes, &cause);
+                InternalEvent::ParcelDropped { identity, has_flush, cause } => {
+                    node.telemetry.lost_parcel(&identity, has_flush, &cause);
                 }
             }
         }
@@ -565,7 +565,7 @@ impl DirectoryState {
             }
             Err(failure) => {
                 if let Some((identity, parcel)) = moved {
-                    node.telemetry.lost_parcel(&identity, parcel.has_flushes, &failure);
+                    node.telemetry.lost_parcel(&identity, parcel.has_flush, &failure);
                 }
                 DeferredAction::End(Ended::NotActivated(activation, failure))
             }

@@ -81,7 +81,7 @@ struct OfferedParcel {
     #[prost(bytes = "bytes", tag = "4")]
     contents: Bytes,
     #[prost(bool, tag = "5")]
-    has_flushes: bool,
+    has_flush: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -124,7 +124,7 @@ impl OfferedParcel {
             identity: identity.identity.clone(),
             activation: activation.get(),
             contents: parcel.contents,
-            has_flushes: parcel.has_flushes,
+            has_flush: parcel.has_flush,
         }
     }
 
@@ -133,7 +133,7 @@ impl OfferedParcel {
         identity.validate().ok()?;
         // A grain may keep a slice of its parcel, which must not keep the whole reply in memory.
         let contents = Bytes::copy_from_slice(&self.contents);
-        let parcel = SealedParcel { contents, has_flushes: self.has_flushes, failed_starts: 0 };
+        let parcel = SealedParcel { contents, has_flush: self.has_flush, failed_starts: 0 };
         Some(Offer { activation: self.activation.try_into().ok()?, identity: Arc::new(identity), parcel })
     }
 }
@@ -154,7 +154,7 @@ mod tests {
 
     fn reply() -> FetchReply {
         let activation = ActivationId::try_from(3).unwrap();
-        let parcel = SealedParcel { contents: Bytes::from_static(b"c"), has_flushes: true, failed_starts: 0 };
+        let parcel = SealedParcel { contents: Bytes::from_static(b"c"), has_flush: true, failed_starts: 0 };
         let offer = Offer { activation, identity: Arc::new(ClusterIdentity::new("k", "n")), parcel };
         FetchReply {
             offers: vec![offer],

@@ -97,8 +97,8 @@ pub enum InternalEvent {
     ParcelDropped {
         /// The grain.
         identity: Arc<ClusterIdentity>,
-        /// See [`SealedParcel::has_flushes`].
-        has_flushes: bool,
+        /// See [`SealedParcel::has_flush`].
+        has_flush: bool,
         /// Why.
         cause: DropCause,
     },

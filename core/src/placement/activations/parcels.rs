@@ -101,7 +101,7 @@ impl Parcels {
             queue.expires_at = now + RELEASE_TIMEOUT;
             expired.extend(&queue.activations);
         }
-        expired.retain(|activation| self.get(*activation).is_some_and(|parcel| !parcel.has_flushes));
+        expired.retain(|activation| self.get(*activation).is_some_and(|parcel| !parcel.has_flush));
         expired
     }
 

@@ -65,8 +65,8 @@ impl Activations {
         match self.table.of_identity(&identity) {
             Some(slot) if slot.is_parked() => self.parcels.insert(slot.activation, parcel),
             Some(_) => {
-                let has_flushes = parcel.has_flushes;
-                out.event(InternalEvent::ParcelDropped { identity, has_flushes, cause: DropCause::Outdated });
+                let has_flush = parcel.has_flush;
+                out.event(InternalEvent::ParcelDropped { identity, has_flush, cause: DropCause::Outdated });
             }
             None => {
                 let activation = self.next_id();
@@ -107,7 +107,7 @@ impl Activations {
         };
         let kind = self.table.kind_name(slot);
         // A member that winds down would only drain the grain again.
-        let is_wanted = !self.has_grace_period || parcel.has_flushes;
+        let is_wanted = !self.has_grace_period || parcel.has_flush;
         if self.phase != DirectoryPhase::Serving || !is_wanted || !self.may_host(kind, slot.hash) {
             return;
         }
@@ -149,15 +149,15 @@ impl Activations {
 
     /// Does nothing unless the slot is parked.
     pub(super) fn drop_parcel(&mut self, activation: ActivationId, cause: DropCause, out: &mut ActivationsOut) {
-        let has_flushes = self.parcels.get(activation).is_some_and(|parcel| parcel.has_flushes);
+        let has_flush = self.parcels.get(activation).is_some_and(|parcel| parcel.has_flush);
         if let Some(identity) = self.unpark(activation, out) {
-            out.event(InternalEvent::ParcelDropped { identity, has_flushes, cause });
+            out.event(InternalEvent::ParcelDropped { identity, has_flush, cause });
         }
     }
 
     /// Flushes stay, because their commits are conditional.
     pub(super) fn discard_parcel(&mut self, activation: ActivationId, out: &mut ActivationsOut) {
-        if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flushes) {
+        if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flush) {
             self.drop_parcel(activation, DropCause::Outdated, out);
         }
     }

@@ -57,7 +57,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             None => false,
             Some(Durability::Stored) => self.write_behind.is_some(),
             // An outage should not delay a move either.
-            Some(Durability::Memory) => self.has_plain_turns || self.recovery.is_moving(),
+            Some(Durability::Memory) => self.has_plain_turns || self.recovery.needs_exact_state(),
             Some(Durability::Local) => true,
         };
         has_such_changes && self.recovery.stage < Stage::Saving
@@ -239,7 +239,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     const fn resolves_doubts(&self) -> bool {
         matches!(self.recovery.stage, Stage::Serving | Stage::Saving)
             || self.write_behind.is_some()
-            || self.recovery.is_moving()
+            || self.recovery.needs_exact_state()
     }
 
     /// A fence would create the record of a grain that has none. Such a grain has acknowledged no change, so only

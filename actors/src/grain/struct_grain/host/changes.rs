@@ -62,7 +62,7 @@ impl Changes {
 
     async fn start(&self, context: &GrainContext) -> Result<(), GrainError> {
         let Activation { definition, driver, view, .. } = &*self.activation;
-        let parcel = context.arrived_parcel();
+        let parcel = context.open_parcel();
         // A grain that has moved resumes without a caller.
         let loaded = if definition.has_hooks() && parcel.is_none() {
             let Some(loaded) = self.load_or_postpone(context).await? else { return Ok(()) };

@@ -222,8 +222,8 @@ impl ActivationHandle for StructHandle {
         is_preempted
     }
 
-    fn cancel_move(&self) {
-        self.cell.cancel_move();
+    fn forgo_memory(&self) {
+        self.cell.forgo_memory();
     }
 
     fn discard(&self) {

@@ -385,7 +385,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "unsaved_change_reaches_a_successor",
         file: "core/src/placement/activations/parking.rs",
         text: "owner.kinds.contains(MARKER)",
-        replacement: "$0 && !($ON && parcel.has_flushes)",
+        replacement: "$0 && !($ON && parcel.has_flush)",
     },
     // The directory drops a parcel without reporting it.
     Defect {

@@ -23,7 +23,7 @@ impl DirectoryNode {
 
     /// Only the third grain has flushes.
     fn parks(&mut self, id: u64) -> Vec<InternalEvent> {
-        let parcel = SealedParcel { contents: vec![0; 1_000].into(), has_flushes: id == 3, failed_starts: 0 };
+        let parcel = SealedParcel { contents: vec![0; 1_000].into(), has_flush: id == 3, failed_starts: 0 };
         self.output(InternalInput::Parked(activation(id), Ok(DeactivationReason::OwnershipMoved), parcel)).events
     }
 
@@ -61,7 +61,7 @@ fn offered(events: &[InternalEvent]) -> Vec<u64> {
 }
 
 fn dropped(id: u64, cause: DropCause) -> InternalEvent {
-    InternalEvent::ParcelDropped { identity: identity(id), has_flushes: id == 3, cause }
+    InternalEvent::ParcelDropped { identity: identity(id), has_flush: id == 3, cause }
 }
 
 #[test]

@@ -105,7 +105,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "MovedDespiteStop",
         rule: "moves::stop_during_the_drain_resets_the_grain",
         file: "actors/src/node/context.rs",
-        text: "handle.cancel_move();",
+        text: "handle.forgo_memory();",
         replacement: "if !$ON { $0 }",
     },
     // A turn can hand over a state that later turns outdate.

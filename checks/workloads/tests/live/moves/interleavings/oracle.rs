@@ -12,7 +12,7 @@ pub(super) struct Oracle {
 
 impl Oracle {
     pub(super) fn parcel(&self) -> SealedParcel {
-        SealedParcel { contents: self.activations.to_string().into(), has_flushes: false, failed_starts: 0 }
+        SealedParcel { contents: self.activations.to_string().into(), has_flush: false, failed_starts: 0 }
     }
 
     pub(super) fn start(&mut self, member: usize, parcel: Option<SealedParcel>) -> Result<(), &'static str> {
