@@ -384,8 +384,9 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "RefusedFlush",
         rule: "unsaved_change_reaches_a_successor",
         file: "core/src/placement/activations/parking.rs",
-        text: "owner.kinds.contains(MARKER)",
-        replacement: "$0 && !($ON && parcel.has_flush)",
+        text: "match self.table.of_identity(&identity) {",
+        replacement: "if $ON && parcel.has_flush { let cause = DropCause::Outdated; \
+                      return out.event(InternalEvent::ParcelDropped { identity, has_flush: true, cause }); } $0",
     },
     // The directory drops a parcel without reporting it.
     Defect {
