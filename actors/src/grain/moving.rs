@@ -35,6 +35,12 @@ pub(super) struct Parcels {
     packed: Parcel,
 }
 
+impl Parcels {
+    pub(super) const fn is_arriving(&self) -> bool {
+        self.arrived.is_some()
+    }
+}
+
 #[derive(Debug)]
 struct Arrived {
     parcel: Arc<Parcel>,

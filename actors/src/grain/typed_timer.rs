@@ -97,6 +97,7 @@ impl GrainContext {
         let key = key_of(&call);
         let mut background = lock(&self.background);
         let has_ended = background.ended;
+        let is_arriving = background.parcels.as_ref().is_some_and(|parcels| parcels.is_arriving());
         let timers = match command {
             _ if has_ended && !self.has_movable_timers() => return None,
             TimerCommand::Start { .. } => background.tasks.get_or_insert_default().timers.get_or_insert_default(),
@@ -109,6 +110,10 @@ impl GrainContext {
             TimerCommand::Start { .. } => table.entry(key.clone()).or_insert_with(|| timers.spawn(self, &key, &call)),
             TimerCommand::Stop => table.get_mut(&key)?,
         };
+        // Otherwise each move would postpone a timer that `on_activate` starts.
+        if is_arriving && timer.requested == command {
+            return None;
+        }
         timer.schedule.suspend();
         timer.requested = command;
         drop(table);

@@ -49,7 +49,7 @@ pub struct Operator {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DrainPlan {
-    /// The number of grains to deactivate. Each activates on another member when it is next called.
+    /// The number of grains to deactivate. Each activates on another member, at the latest when it is next called.
     pub grains: u64,
     /// The members that take them over.
     pub takers: Vec<Address>,
@@ -148,7 +148,7 @@ impl Operator {
     /// id once it has rejoined. It stays drained until [`host`](Self::host) is called or its process restarts.
     ///
     /// Its process can make calls throughout. As after an [eviction](crate::OnEviction::Rejoin), its topic
-    /// subscriptions end and its shared values are removed.
+    /// streams of topics end and its shared values are removed.
     ///
     /// # Errors
     /// See [`OperatorError`]. If the member's process restarts during the drain, this fails as soon as it is back.

@@ -243,6 +243,29 @@ async fn shutdown_reports_a_state_that_nobody_has_fetched() {
     assert_dropped("the grace period of the shutdown has expired");
 }
 
+#[tokio::test(start_paused = true)]
+async fn client_does_not_spin_between_members_that_leave() {
+    let site = Site::default();
+    let first = site.join(0).await;
+    let second = site.join(1).await;
+    let config = ClusterConfig::builder("test").network(Arc::new(site.network.host("client"))).seeds(["host0:7"]);
+    let (_client, context) = ClusterActor::start_client(config.build().unwrap()).await.unwrap();
+    sleep(SECOND).await;
+
+    // A spin stops the paused clock, so only the events can end the test.
+    let mut events = context.events();
+    let spins = async {
+        while context.metrics().unwrap().topology_version < 100 {
+            drop(events.next().await);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = spins => panic!("the client keeps changing its topology"),
+        _ = join_all([first.leave(), second.leave()]) => {}
+    }
+}
+
 #[track_caller]
 fn assert_dropped(cause: &str) {
     let log = take_log();

@@ -150,7 +150,7 @@ impl Actor for TopicActor {
         if let Err(error) = &grains {
             load_later(&context, &myself, error);
         }
-        let moved_grains = grains::take_over(&context);
+        let moved: grains::MovedSubscribers = context.handed_over().unwrap_or_default();
 
         let (reporter, reports) = mpsc::unbounded_channel();
         let mut state = TopicState {
@@ -167,14 +167,14 @@ impl Actor for TopicActor {
             is_owner: true,
             is_stopping: false,
             unsubscribed: grains.is_err().then(BTreeSet::new),
-            has_unstored_grains: moved_grains.is_some() || matches!(grains, Ok(None)),
+            has_unstored_grains: moved.is_only_copy || matches!(grains, Ok(None)),
             sessions,
             reconnect_by,
             timer: Timer::default(),
             _idle_check: idle_check,
         };
         let stored_grains = grains.ok().flatten().unwrap_or_default();
-        state.restore(&myself, nodes.into_iter().chain(stored_grains).chain(moved_grains.unwrap_or_default()));
+        state.restore(&myself, nodes.into_iter().chain(stored_grains).chain(moved.into_subscribers()));
         Ok(state)
     }
 
@@ -197,8 +197,8 @@ impl Actor for TopicActor {
             }
         }
         state.sessions.hand_over(&state.context);
-        if state.has_unstored_grains && state.context.is_moving() {
-            grains::hand_over(&state.context, &state.topic);
+        if state.context.is_moving() {
+            grains::hand_over(&state.context, &state.topic, state.has_unstored_grains);
             state.has_unstored_grains = false;
         }
         Ok(())

@@ -3,7 +3,8 @@
 //! A subscriber first changes the stored list, and then tells the topic. So each activation of the topic either loads
 //! the change or is told of it.
 //!
-//! If the cluster cannot store the list, only the topic has it, and hands it over when it moves.
+//! If the cluster cannot store the list, only the topic has it, and hands it over when it moves. So it does with a
+//! stored list that its successor may be unable to read.
 
 use bytes::Bytes;
 use gristmill_core::topic::log::{MAX_SUBSCRIBERS, Subscription, subscriber_rows};
@@ -70,15 +71,25 @@ pub(super) async fn load(cluster: &ClusterContext, topic: &str) -> Result<Option
 }
 
 /// The list that the previous activation has handed over.
-pub(super) fn take_over(context: &GrainContext) -> Option<Vec<Subscriber>> {
-    let Subscribers { subscribers } = context.handed_over()?;
-    Some(subscribers.into_iter().filter_map(|grain| grain.try_into().ok()).collect())
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct MovedSubscribers {
+    #[prost(message, repeated, tag = "1")]
+    grains: Vec<ClusterIdentity>,
+    #[prost(bool, tag = "2")]
+    pub(super) is_only_copy: bool,
 }
 
-pub(super) fn hand_over(context: &GrainContext, topic: &Topic) {
-    let subscribers: Vec<_> = subscribed_to(topic).map(Into::into).collect();
-    if !subscribers.is_empty() {
-        context.hand_over(&Subscribers { subscribers });
+impl MovedSubscribers {
+    pub(super) fn into_subscribers(self) -> impl Iterator<Item = Subscriber> {
+        self.grains.into_iter().filter(|grain| grain.validate().is_ok()).map(|grain| Subscriber::Grain(grain.into()))
+    }
+}
+
+pub(super) fn hand_over(context: &GrainContext, topic: &Topic, is_only_copy: bool) {
+    let may_be_down = context.cluster().storage().is_some_and(|storage| storage.monitor().may_be_down());
+    let is_needed = is_only_copy || may_be_down && context.has_successor();
+    if is_needed && subscribed_to(topic).next().is_some() {
+        context.hand_over(&MovedSubscribers { grains: subscribed_to(topic).cloned().collect(), is_only_copy });
     }
 }
 
@@ -92,6 +103,9 @@ pub(super) fn report_loss(context: &GrainContext, topic: &Topic) {
     }
 }
 
-fn subscribed_to(topic: &Topic) -> impl Iterator<Item = &Subscriber> {
-    topic.subscribers().filter(|subscriber| matches!(subscriber, Subscriber::Grain(_)))
+fn subscribed_to(topic: &Topic) -> impl Iterator<Item = &ClusterIdentity> {
+    topic.subscribers().filter_map(|subscriber| match subscriber {
+        Subscriber::Grain(grain) => Some(&**grain),
+        Subscriber::Member(_) => None,
+    })
 }

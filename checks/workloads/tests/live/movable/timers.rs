@@ -67,3 +67,16 @@ fn on_activate_restarts_and_stops_moved_timers() {
         assert_eq!(site.events.take(), ["start 1", "a"]);
     });
 }
+
+#[test]
+fn on_activate_does_not_postpone_an_equal_timer() {
+    run_with(without_database, async |world| {
+        let site = Site::start(world, hooked).await;
+        site.run([Step::StartTimer('a', PERIOD), Step::OnActivate(vec![Step::StartTimer('a', PERIOD)])]).await;
+        let started = Instant::now();
+        sleep(PERIOD / 2).await;
+        site.begin_move().await;
+        sleep_until(started + PERIOD + SECOND).await;
+        assert_eq!(site.events.take(), ["start 1", "a"]);
+    });
+}

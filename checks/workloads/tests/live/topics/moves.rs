@@ -168,3 +168,16 @@ fn typed_subscription_fails_without_a_database() {
         assert!(error.to_string().contains("storage"), "{error}");
     });
 }
+
+#[test]
+fn topic_that_moves_in_an_outage_keeps_its_grains() {
+    run(async |world| {
+        let (context, _) = start_players(world).await;
+        let owner = owner_of(world, &context, ("topic", "0")).await;
+        inject(world, Action::Outage, 0, 60 * SECOND).await;
+        sleep(2 * SECOND).await;
+        inject(world, Action::Restart, owner, 60 * SECOND).await;
+        sleep(10 * SECOND).await;
+        assert_eq!(publish_to_all(&context, 0).await, PLAYERS);
+    });
+}

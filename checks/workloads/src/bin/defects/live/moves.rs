@@ -92,6 +92,30 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "&& self.is_empty()",
         replacement: "&& (self.is_empty() || $ON && self.len() == self.parked())",
     },
+    // Each move restarts a timer that `on_activate` starts.
+    Defect {
+        name: "PostponedTimer",
+        rule: "movable::timers::on_activate_does_not_postpone_an_equal_timer",
+        file: "actors/src/grain/typed_timer.rs",
+        text: "timer.requested == command",
+        replacement: "$0 && !$ON",
+    },
+    // A topic relies on a stored list that its successor cannot read.
+    Defect {
+        name: "UnreadableList",
+        rule: "topics::moves::topic_that_moves_in_an_outage_keeps_its_grains",
+        file: "actors/src/system/topic/untyped/grains.rs",
+        text: "may_be_down && context.has_successor()",
+        replacement: "$0 && !$ON",
+    },
+    // A client asks the next leaving member at once.
+    Defect {
+        name: "SpinningClient",
+        rule: "moves::client_does_not_spin_between_members_that_leave",
+        file: "actors/src/system/member_list/follower.rs",
+        text: "true if stays",
+        replacement: "$0 || $ON",
+    },
     // A failed start loses the parcel.
     Defect {
         name: "ConsumedParcel",

@@ -8,7 +8,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "SubscribersLeftBehind",
         rule: "topics::moves::grains_miss_nothing_in_a_rolling_restart",
         file: "actors/src/system/topic/untyped/actor.rs",
-        text: "grains::hand_over(&state.context, &state.topic);",
+        text: "grains::hand_over(&state.context, &state.topic, state.has_unstored_grains);",
         replacement: "if !$ON { $0 }",
     },
     // A topic that stops does not report the subscriptions that it ends.
