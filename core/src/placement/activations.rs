@@ -447,6 +447,13 @@ impl Activations {
         self.table.of_activation(activation).is_some()
     }
 
+    /// Why an activation is draining, if it is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn drain_reason(&self, activation: ActivationId) -> Option<DeactivationReason> {
+        self.table.of_activation(activation)?.state.drain_reason()
+    }
+
     /// How many identities have a slot: activating, active, draining, or with the memory of a grain that moves.
     #[must_use]
     pub fn len(&self) -> usize {

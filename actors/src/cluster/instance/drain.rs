@@ -157,8 +157,9 @@ fn preempt_grains(node: &Node) -> usize {
 fn stop_grains(node: &Node) -> usize {
     let grains = node.activations.len();
     for handle in activation_handles(node) {
-        handle.stop();
+        // In this order, because a grain that is stopped before it knows of its move packs no parcel.
         handle.drain(DeactivationReason::ShuttingDown);
+        handle.stop();
     }
     grains
 }

@@ -92,7 +92,8 @@ enum DeferredAction {
     /// Like `Begin`, for a grain with a parcel, which no message may come to start.
     Resume(Arc<dyn ActivationHandle>),
     Drain(ActivationId, DeactivationReason),
-    Stop(ActivationId),
+    /// With the reason of its drain.
+    Stop(ActivationId, Option<DeactivationReason>),
     /// Like `Stop`, but the next activation may not wait for this one.
     Abandon(ActivationId),
     /// The grain could not be created.
@@ -235,10 +236,14 @@ impl Directory {
                     }
                     drains.push((activation, reason));
                 }
-                DeferredAction::Stop(activation) | DeferredAction::Abandon(activation) => {
+                DeferredAction::Stop(activation, _) | DeferredAction::Abandon(activation) => {
                     if let Some(handle) = node.activation_handle(activation) {
                         if matches!(action, DeferredAction::Abandon(_)) {
                             handle.abandon();
+                        }
+                        // Its drain may still wait in a batch, and only a grain that knows of its move packs a parcel.
+                        if let DeferredAction::Stop(_, Some(reason @ DeactivationReason::OwnershipMoved)) = action {
+                            handle.drain(reason);
                         }
                         handle.stop();
                     }
@@ -474,7 +479,7 @@ impl DirectoryState {
                     let identity = handle.identity();
                     warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
                 }
-                return Some(DeferredAction::Stop(activation));
+                return Some(DeferredAction::Stop(activation, self.activations.drain_reason(activation)));
             }
             Effect::Announce(location, identity, reason) => {
                 self.announce(node, location, Arc::clone(&identity), reason);

@@ -1,6 +1,7 @@
 //! A planned move keeps the state and the timers of a movable struct grain.
 
 mod commits;
+mod crowds;
 mod grains;
 mod hooks;
 mod timers;
