@@ -411,7 +411,7 @@ async fn report_lifecycle(
 ) {
     let cluster = &context.cluster;
     let started = started.await.map_err(|error| Unresolved::ActivationFailed(error.to_string()));
-    let has_timed_out = matches!(&started, Ok(Err(SpawnErr::StartupFailed(error))) if error.is::<HandlerTimeout>());
+    let is_in_doubt = matches!(&started, Ok(Err(SpawnErr::StartupFailed(error))) if has_unknown_outcome(error));
     let ended = match started.and_then(|started| started.map_err(activation_error)) {
         Ok(running) => {
             context.activated();
@@ -421,7 +421,7 @@ async fn report_lifecycle(
         }
         Err(refusal) => {
             // An actor also fails to start if it is drained or killed meanwhile.
-            if matches!(refusal, Unresolved::ActivationFailed(_)) && !has_timed_out && !ending.has_begun() {
+            if matches!(refusal, Unresolved::ActivationFailed(_)) && !is_in_doubt && !ending.has_begun() {
                 context.drop_arrived_memory(&refusal);
             }
             ending.begin(DeactivationReason::Stopped);
@@ -446,15 +446,22 @@ async fn report_lifecycle(
 fn activation_error(error: SpawnErr) -> Unresolved {
     let why = error.to_string();
     let SpawnErr::StartupFailed(error) = error else { return Unresolved::ActivationFailed(why) };
-    let known = error
-        .downcast::<GrainError>()
-        .map(|error| *error)
-        .or_else(|error| error.downcast::<StorageError>().map(|error| GrainError::from(*error)))
-        .or_else(|error| error.downcast::<RequestError>().map(|error| GrainError::from(*error)));
-    match known {
-        Ok(error) if error.is_transient() => Unresolved::Unavailable(why),
-        Ok(_) | Err(_) => Unresolved::ActivationFailed(why),
+    match to_grain_error(&error) {
+        Some(error) if error.is_transient() => Unresolved::Unavailable(why),
+        Some(_) | None => Unresolved::ActivationFailed(why),
     }
+}
+
+fn has_unknown_outcome(error: &ActorProcessingErr) -> bool {
+    error.is::<HandlerTimeout>() || to_grain_error(error).is_some_and(|error| error.code == ErrorCode::Unknown)
+}
+
+fn to_grain_error(error: &ActorProcessingErr) -> Option<GrainError> {
+    error
+        .downcast_ref::<GrainError>()
+        .cloned()
+        .or_else(|| error.downcast_ref::<StorageError>().cloned().map(GrainError::from))
+        .or_else(|| error.downcast_ref::<RequestError>().cloned().map(GrainError::from))
 }
 
 /// Wraps a hosted actor. It starts a handler only while the node holds its lease, enforces timeouts, and records

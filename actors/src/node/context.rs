@@ -259,6 +259,11 @@ impl ClusterContext {
         if let Some(handle) = self.node.activation_handle(activation) {
             handle.forgo_memory();
         }
+        self.deactivate_closed(activation);
+    }
+
+    /// Deactivates a grain whose driver has closed. If its start has failed, the next one gets the same parcel.
+    pub(crate) fn deactivate_closed(&self, activation: ActivationId) {
         if let Some(parts) = self.node.parts() {
             parts.placement.send(PlacementMessage::Deactivate(activation, DeactivationReason::Stopped));
         }

@@ -39,10 +39,14 @@ impl GrainRef {
             };
             let Some(storage) = self.cluster().storage() else { return Err(error) };
             match &error {
-                RequestError::UnknownKind { .. }
-                | RequestError::NotDelivered {
+                RequestError::UnknownKind { .. } => self.delete_from(storage).await,
+                RequestError::NotDelivered {
                     reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), ..
-                } => self.delete_from(storage).await,
+                } => {
+                    self.delete_from(storage).await?;
+                    // Its member may keep a moved state for the next attempt.
+                    self.deactivate().await
+                }
                 // Only an activation can tell which jobs are complete, so a grain with jobs waits for one.
                 RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::Unavailable(_)), .. }
                     if self.has_no_jobs(&storage).await =>

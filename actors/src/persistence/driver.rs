@@ -463,7 +463,7 @@ impl Driver {
                     Verdict::Confirmed,
                 ) => self.answer_after_publications(*actions, reply, deadline, answer),
                 Effect::Reply(caller, verdict) => caller.answer(verdict, self),
-                Effect::Deactivate => self.cluster.deactivate(self.activation),
+                Effect::Deactivate => self.cluster.deactivate_closed(self.activation),
                 Effect::WriteBehind(effect) => {
                     if let Some(flusher) = flusher {
                         flusher.perform(effect);

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::user_code::Interruption;
 use super::{AnyGrain, Cell, TaskExit, TaskStart};
 use crate::call::outcome::Outcome;
-use crate::call::{ActivationHandle as _, Ended, Envelope, GrainError, Running};
+use crate::call::{ActivationHandle as _, Ended, Envelope, ErrorCode, GrainError, Running};
 use crate::grain::deactivation::HookProgress;
 use crate::request::serve_backlog;
 use crate::telemetry::observer;
@@ -108,7 +108,8 @@ impl Cell {
             Box::pin(self.store_arrived_flush(flush)).await?;
         }
         let made = self.make_grain().await;
-        let has_timed_out = matches!(made, Err(Interruption::TimedOut(_)));
+        let is_in_doubt =
+            matches!(made, Err(Interruption::TimedOut(_)) | Ok(Err(GrainError { code: ErrorCode::Unknown, .. })));
         let refusal = match made {
             Ok(Ok(grain)) => {
                 self.lock().activated = true;
@@ -119,7 +120,7 @@ impl Cell {
             Ok(Err(error)) => Unresolved::ActivationFailed(error.to_string()),
             Err(interruption) => Unresolved::ActivationFailed(format!("the activation {interruption}")),
         };
-        if matches!(refusal, Unresolved::ActivationFailed(_)) && !has_timed_out {
+        if matches!(refusal, Unresolved::ActivationFailed(_)) && !is_in_doubt {
             self.context.drop_arrived_memory(&refusal);
         }
         let failure = Failure::Unresolved(refusal.clone());

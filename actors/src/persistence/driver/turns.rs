@@ -460,7 +460,7 @@ impl Drop for SaveGuard<'_> {
     fn drop(&mut self) {
         if let Some(driver) = self.0 {
             driver.close();
-            driver.cluster.deactivate(driver.activation);
+            driver.cluster.deactivate_closed(driver.activation);
         }
     }
 }

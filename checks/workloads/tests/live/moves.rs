@@ -1,5 +1,6 @@
 //! A planned move keeps what a grain hands over, and each loss is reported.
 
+mod arrival;
 mod interleavings;
 mod lobby;
 

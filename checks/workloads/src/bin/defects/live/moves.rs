@@ -124,6 +124,14 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "arrived.is_some() && departure == Departure::Undecided",
         replacement: "$0 && !$ON",
     },
+    // A save that is cut off in `on_activate` loses the parcel.
+    Defect {
+        name: "ParcelLostWithSave",
+        rule: "moves::arrival::memory_survives_a_hung_save",
+        file: "actors/src/persistence/driver/turns.rs",
+        text: "driver.cluster.deactivate_closed(driver.activation);",
+        replacement: "if $ON { driver.cluster.deactivate(driver.activation); } else { $0 }",
+    },
     // A grain that stops itself while it drains keeps its memory.
     Defect {
         name: "MovedDespiteStop",
