@@ -163,10 +163,10 @@ async fn turn_id_follows_the_number_beside_an_older_member() {
     let (cluster, script) = start(1).await;
     assert_ne!(first_id(&cluster, &script).await, by_number);
 
-    // A member without room for the three marker kinds looks like one of version 0.1.2.
+    // A member without room for the four marker kinds looks like one of version 0.1.2.
     let hosted = cluster.member(0).context().topology().members()[0].kinds.len();
     let mut full = builder().members(1).kind(Kind::of::<Author>()).kind(Kind::with::<Reader>(Arc::clone(&script)));
-    for index in hosted - 3..Topology::MAX_KINDS {
+    for index in hosted - 4..Topology::MAX_KINDS {
         full = full.kind(Kind::new(format!("filler-{index}"), || Filler));
     }
     assert_eq!(first_id(&full.start().await, &script).await, by_number);
