@@ -23,7 +23,7 @@ use gristmill_core::transaction::{Appended, IndexScan};
 ///
 /// A lost response is not always an error for the grain. If the outcome of a `State::save` outside a transaction is
 /// unknown, the member reads the record back, and `save` returns `Ok` if it was stored. To keep the outcome unknown,
-/// fail that load too. The commit of a transaction is not read back.
+/// fail that load too. The caller of a transaction gets the unknown outcome.
 ///
 /// ```
 /// use gristmill::storage::{GrainStorage as _, MemoryStorage, StorageError};
