@@ -22,9 +22,6 @@ use crate::system::member_list::publish::publish;
 use crate::system::member_list::witness::RosterStore;
 use crate::telemetry::event::{ClusterEvent, TopologyPart};
 
-/// Members that leave at the same time name each other for a while, and each would answer at once.
-const SWITCH_DELAY: Duration = Duration::from_millis(10);
-
 /// The member list of a client, which polls one member for the topology. It stays with that member for as long as it
 /// responds, because another may have an older topology. After a failure it alternates between the addresses from
 /// the provider and the witness and the known members, and picks at random, so that clients spread over the members.
@@ -138,6 +135,7 @@ impl FollowerState {
     }
 
     fn answered(&mut self, myself: &ActorRef<MemberListMessage>, answer: TopologyAnswer) {
+        let has_switched = self.follows_leaving_member();
         let mut is_new = false;
         match answer {
             Ok((by, changed)) => {
@@ -149,15 +147,16 @@ impl FollowerState {
             Err(error) => self.failed(error),
         }
 
+        // Members that leave at the same time name each other, and each answers at once.
+        let may_loop = has_switched && self.follows_leaving_member();
         // A member answers when the topology has changed, or after this time.
         let interval = self.node.config.timing.membership.gossip_interval;
-        let stays = self.followed.is_some_and(|member| self.node.view.load().topology().member(member).is_some());
-        let delay = match is_new {
-            true if stays => Duration::ZERO,
-            true => SWITCH_DELAY,
-            false => interval.saturating_sub(self.asked_at.elapsed()),
-        };
+        let delay = if is_new && !may_loop { Duration::ZERO } else { interval.saturating_sub(self.asked_at.elapsed()) };
         myself.send_after(delay, || MemberListMessage::Ask);
+    }
+
+    fn follows_leaving_member(&self) -> bool {
+        self.followed.is_some_and(|member| self.node.view.load().topology().member(member).is_none())
     }
 
     fn follow(&mut self, member: MemberId) {

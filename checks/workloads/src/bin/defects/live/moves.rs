@@ -113,8 +113,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "SpinningClient",
         rule: "moves::client_does_not_spin_between_members_that_leave",
         file: "actors/src/system/member_list/follower.rs",
-        text: "true if stays",
-        replacement: "$0 || $ON",
+        text: "!may_loop",
+        replacement: "($0 || $ON)",
     },
     // A failed start loses the parcel.
     Defect {
