@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use gristmill::monitoring::ClusterEvent;
 use gristmill::pubsub::Topic;
-use gristmill::{ClusterIdentity, GrainClient as _, Kind, Timing};
+use gristmill::{Call, ClusterIdentity, Grain, GrainClient as _, GrainContext, GrainError, Kind, Reply, Timing};
 use gristmill_core::transaction::STORED_TOPIC_KIND;
 use gristmill_testkit::TestCluster;
 use tokio::sync::{Semaphore, watch};
@@ -29,16 +29,34 @@ impl SlowStarter {
     fn ping(&mut self) {}
 }
 
+/// Unlike a struct grain, it is not active until its hook has ended.
+impl Grain for Gate {
+    async fn on_activate(&mut self, _: &GrainContext) -> Result<(), GrainError> {
+        drop(self.0.acquire().await);
+        Ok(())
+    }
+
+    async fn receive(&mut self, _: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+        Reply::empty()
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn activating_grain_is_handed_over_without_delay() {
+    hand_over_while_activating(|gate| Kind::with::<SlowStarter>(Gate(gate))).await;
+    hand_over_while_activating(|gate| Kind::new(SlowStarterClient::KIND, move || Gate(Arc::clone(&gate)))).await;
+}
+
+async fn hand_over_while_activating(kind: fn(Arc<Semaphore>) -> Kind) {
     // The new owner also polls the old one every 500 ms, which can hide a delay at only one of these times.
     for opening in [600, 850].map(Duration::from_millis) {
         let gate = Arc::new(Semaphore::new(0));
-        let kind = Kind::with::<SlowStarter>(Gate(Arc::clone(&gate)));
+        let kind = kind(Arc::clone(&gate));
         let mut cluster = TestCluster::builder().members(1).timing(Timing::lan()).kind(kind).start().await;
         let client = cluster.add_client().await;
         let context = cluster.member(client).context();
-        let calls = try_join_all((0..32).map(|name| SlowStarterClient::new(context, name).ping()));
+        let grains = (0..32).map(|name: u32| context.grain((SlowStarterClient::KIND, name.to_string())));
+        let calls = try_join_all(grains.map(|grain| async move { grain.request_encoded("ping", "{}".into()).await }));
         let calls = tokio::spawn(calls);
         sleep(Duration::from_millis(100)).await;
 
