@@ -37,6 +37,8 @@ impl Site {
     async fn first(&self) -> Host {
         let host = self.join(0).await;
         assert_eq!(add(&host.context, 0).await, 1);
+        // The older member survives a partition, and an id has the real time in milliseconds.
+        std::thread::sleep(SECOND / 1_000);
         host
     }
 
