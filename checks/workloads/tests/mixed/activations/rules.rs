@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::membership::MemberId;
 use gristmill::monitoring::ClusterEvent;
-use gristmill_testkit::internal::Event;
+use gristmill_testkit::internal::{Action, Event, Host};
 
 use super::FinalCall;
 use crate::caller::Returned;
@@ -13,6 +13,7 @@ use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::history::{Activation, History, ordered_pairs};
 use crate::recorder::Moment;
+use crate::setup::Membership;
 
 pub(super) const RULES: &[Rule] = rules![
     activation_runs_one_turn_at_a_time,
@@ -62,7 +63,11 @@ fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
 fn replaced_activation_starts_no_turn(history: &History) -> Verdict {
     for (first, second) in ordered_pairs(&history.activations).filter(|(first, second)| first.overlaps(second)) {
         let Some(takeover) = second.turns.first() else { continue };
-        ensure!(first.turns.iter().all(|turn| turn < takeover), "{first:?} continues after {second:?}");
+        ensure!(
+            first.turns.iter().all(|turn| turn < takeover)
+                || history.permits("Split brain", is_cut_off_survivor(history, first, second)),
+            "{first:?} continues after {second:?}"
+        );
     }
     Ok(())
 }
@@ -109,11 +114,6 @@ fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
 /// Whether their members are in separate clusters, of which one gives up. Nodes that replace all members, or that take
 /// over the backend of a stalled cluster, report no eviction.
 pub(crate) fn is_split_brain(history: &History, first: &Activation, second: &Activation) -> bool {
-    let is_one_cluster = history.events_during(&(..second.began)).any(|event| {
-        let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
-        let is_listed = |id| update.topology.members().iter().any(|member| Some(member.id) == id);
-        is_listed(first.member) && is_listed(second.member)
-    });
     let is_stopped = |activation: &Activation| {
         let mut later =
             history.events.iter().filter(|it| it.at > second.began && it.process == Some(activation.process));
@@ -125,5 +125,25 @@ pub(crate) fn is_split_brain(history: &History, first: &Activation, second: &Act
             _ => false,
         })
     };
-    !is_one_cluster && (is_stopped(first) || is_stopped(second))
+    !is_one_cluster(history, first, second) && (is_stopped(first) || is_stopped(second))
+        || is_cut_off_survivor(history, first, second)
+}
+
+/// Without a witness, the older half survives even if it reaches neither the others nor the database. It cannot notice
+/// that a restarted seed forms a second cluster.
+fn is_cut_off_survivor(history: &History, first: &Activation, second: &Activation) -> bool {
+    let is_cut_off = history.faults().any(|fault| {
+        fault.value.action == Action::Disconnect
+            && first.process.host == Host::Member(fault.value.member)
+            && (fault.at.time..fault.at.time + fault.value.duration).contains(&second.began.time)
+    });
+    history.setup.membership == Membership::Majority && is_cut_off && !is_one_cluster(history, first, second)
+}
+
+fn is_one_cluster(history: &History, first: &Activation, second: &Activation) -> bool {
+    history.events_during(&(..second.began)).any(|event| {
+        let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
+        let is_listed = |id| update.topology.members().iter().any(|member| Some(member.id) == id);
+        is_listed(first.member) && is_listed(second.member)
+    })
 }
