@@ -10,6 +10,7 @@ pub(crate) mod counts;
 pub(crate) mod environment;
 pub(crate) mod erased;
 pub(crate) mod hash;
+pub(crate) mod process_memory;
 pub(crate) mod ractor_features;
 pub(crate) mod sharded;
 pub(crate) mod sync;

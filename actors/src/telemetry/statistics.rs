@@ -6,6 +6,7 @@ mod event_log;
 mod failures;
 mod histogram;
 mod live;
+mod memory;
 mod running;
 mod served;
 mod storage;
@@ -27,6 +28,7 @@ pub use self::failures::Failure;
 pub(crate) use self::failures::Failures;
 pub use self::histogram::{CallCounts, Minute};
 pub use self::live::{LiveCounts, TickCounts};
+pub use self::memory::MemoryReport;
 pub use self::running::{BETWEEN_STEPS, RunningCall};
 pub(crate) use self::running::{LONG_RUNNING, LongRunning, Registration, RunningWork};
 pub use self::served::MethodCalls;
@@ -89,6 +91,8 @@ pub(crate) struct Statistics {
     pub(crate) diverged_jobs: ByMethod<DIVERGED_JOB_RETENTION>,
     pub(crate) unhandled: ByMethod<UNHANDLED_ERROR_RETENTION>,
     pub(crate) lagging_timers: ByMethod<LAGGING_TIMER_RETENTION>,
+    /// `None` without a memory budget.
+    pub(crate) memory: Mutex<Option<MemoryReport>>,
     pub(crate) pauses: Mutex<Pauses>,
     /// The most recent topologies with their start times, oldest first.
     pub(crate) views: Mutex<VecDeque<(u64, Arc<Rendezvous>)>>,

@@ -379,7 +379,7 @@ async fn database_file_can_be_opened_right_after_a_kill() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hosted_actor_exceeds_the_budget_with_one_warning() {
+async fn hosted_actor_above_the_budget_warns_once_a_minute() {
     capture_log();
     let hosted = Hosted(Arc::default(), Arc::new(Semaphore::new(0)));
     let config = ClusterConfig::builder("test").listen("a:7").network(Arc::new(MemoryNetwork::new().host("a")));
@@ -389,4 +389,9 @@ async fn hosted_actor_exceeds_the_budget_with_one_warning() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(count(&context, 1).await, Ok(2));
     assert_eq!(take_log().matches("the memory budget is exceeded").count(), 1);
+    for _ in 0..4 {
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        count(&context, 1).await.unwrap();
+    }
+    assert_eq!(take_log().matches("the memory budget is exceeded").count(), 2);
 }

@@ -6,6 +6,7 @@ mod grains;
 mod jobs;
 mod losses;
 mod members;
+mod memory;
 mod obstacle;
 mod problem;
 mod storage;
@@ -48,6 +49,7 @@ impl Facts<'_> {
         all.extend(unhandled::problems(self));
         all.extend(grains::failing_kinds(self));
         all.extend(losses::problems(self));
+        all.extend(memory::problems(self));
         all.extend(timers::problems(self));
         all.extend(grains::hot_grains(self));
         all.extend(members::warnings(self));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use gristmill::report::internal::{Diagnostics, LiveCounts, MethodCalls, StorageReport, TopicBacklog};
+use gristmill::report::internal::{Diagnostics, LiveCounts, MemoryReport, MethodCalls, StorageReport, TopicBacklog};
 use gristmill::report::{NodeReport, Outcome};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
@@ -27,10 +27,20 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     single(out, "durable_calls_count_age_seconds", Gauge, help, age(calls.at))?;
     topics(out, &calls.summary.topics)?;
 
+    memory(out, &diagnostics.memory.clone().unwrap_or_default())?;
     if let Some(report) = &diagnostics.storage {
         storage(out, report, age)?;
     }
     Ok(())
+}
+
+fn memory(out: &mut DescriptorEncoder<'_>, report: &MemoryReport) -> fmt::Result {
+    let help = "Memory budget for the estimate of this member's grains, as corrected by its resident memory.";
+    single(out, "corrected_memory_budget_bytes", Gauge, help, report.corrected_budget as f64)?;
+    let help = "1 if this member cannot free enough memory to meet its budget.";
+    single(out, "memory_budget_exceeded", Gauge, help, f64::from(report.exceeded_since.is_some()))?;
+    let help = "1 if this member keeps deactivating the same grains to meet its budget.";
+    single(out, "memory_thrashing", Gauge, help, f64::from(report.thrashing_since.is_some()))
 }
 
 fn topics(out: &mut DescriptorEncoder<'_>, backlogs: &[TopicBacklog]) -> fmt::Result {

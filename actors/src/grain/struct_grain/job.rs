@@ -12,6 +12,7 @@ mod dry_run;
 mod ending;
 mod permit;
 mod polling;
+mod reclaim;
 mod recovery;
 mod runner;
 pub(super) mod steps;

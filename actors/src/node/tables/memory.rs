@@ -29,9 +29,11 @@ impl MemoryActivity {
         self.growth.store(0, Relaxed);
     }
 
-    pub(crate) async fn await_growth_beyond(&self, bytes: usize) {
-        while self.growth.load(Relaxed) <= bytes {
-            self.has_grown.notified().await;
-        }
+    pub(crate) fn growth(&self) -> usize {
+        self.growth.load(Relaxed)
+    }
+
+    pub(crate) async fn await_growth(&self) {
+        self.has_grown.notified().await;
     }
 }

@@ -1,7 +1,7 @@
 //! The size and the last use of an activation, for the memory budget.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use gristmill_core::placement::memory::{MemoryUse, estimate};
 use gristmill_core::transaction::{NewState, StateChange};
@@ -11,32 +11,57 @@ use super::Driver;
 
 #[derive(Default)]
 pub(super) struct Footprint {
-    /// The estimate; 0 before the first load.
+    /// The estimate without jobs; 0 before the first load.
     bytes: AtomicUsize,
+    job_bytes: AtomicUsize,
     last_use: AtomicU64,
+    ignores_next_use: AtomicBool,
 }
 
 impl Driver {
     /// `None` if the member has no budget.
     #[inline]
     pub(crate) fn memory_use(&self) -> Option<MemoryUse> {
-        let Footprint { bytes, last_use } = self.footprint.as_deref()?;
-        Some(MemoryUse { bytes: bytes.load(Relaxed).max(estimate(0)), last_use: last_use.load(Relaxed) })
+        let Footprint { bytes, job_bytes, last_use, .. } = self.footprint.as_deref()?;
+        Some(MemoryUse {
+            bytes: bytes.load(Relaxed).max(estimate(0)) + job_bytes.load(Relaxed),
+            last_use: last_use.load(Relaxed),
+        })
     }
 
     /// Called for each turn and read, but not for the ticks of typed timers.
     #[inline]
     pub(crate) fn record_use(&self) {
-        if let Some(footprint) = &self.footprint {
+        if let Some(footprint) = &self.footprint
+            && !footprint.ignores_next_use.swap(false, Relaxed)
+        {
             footprint.last_use.store(self.cluster.instance().memory.next_use(), Relaxed);
+        }
+    }
+
+    /// Called before a turn that the budget itself causes.
+    #[cfg(feature = "serde")]
+    pub(crate) fn ignore_next_use(&self) {
+        if let Some(footprint) = &self.footprint {
+            footprint.ignores_next_use.store(true, Relaxed);
+        }
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn record_job_memory(&self, bytes: usize) {
+        if let Some(footprint) = &self.footprint {
+            self.replace_estimate(&footprint.job_bytes, bytes);
         }
     }
 
     /// Called with the record that was loaded.
     pub(super) fn record_size(&self, record: Option<&Record>) {
         let Some(footprint) = &self.footprint else { return };
-        let bytes = estimate(record.map_or(0, |record| record.data.len()));
-        let before = footprint.bytes.swap(bytes, Relaxed);
+        self.replace_estimate(&footprint.bytes, estimate(record.map_or(0, |record| record.data.len())));
+    }
+
+    fn replace_estimate(&self, part: &AtomicUsize, bytes: usize) {
+        let before = part.swap(bytes, Relaxed);
         if bytes > before {
             self.cluster.instance().memory.grow(bytes - before);
         }

@@ -1,14 +1,19 @@
 //! Keeps a member within its memory budget, as [`Budget`] decides.
 
+mod reporter;
+mod sampler;
+
 use std::sync::{Arc, Mutex};
 
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::activations::Input;
-use gristmill_core::placement::memory::{Budget, Checked, Reclaim};
-use gristmill_messages::{ActivationId, logging};
+use gristmill_core::placement::memory::{Budget, Process, Reclaim, Thrashing};
+use gristmill_messages::ActivationId;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use self::reporter::{Findings, Reporter};
+use self::sampler::Sampler;
 use super::directory::Directory;
 use crate::node::Node;
 use crate::runtime::sync::lock;
@@ -17,8 +22,8 @@ use crate::runtime::tasks::spawn_blocking;
 struct BudgetDriver {
     node: Arc<Node>,
     directory: Arc<Directory>,
-    limit: usize,
     budget: Mutex<Budget>,
+    thrashing: Mutex<Thrashing>,
 }
 
 /// Runs until it is dropped.
@@ -26,24 +31,27 @@ pub(crate) async fn enforce_memory_budget(node: Arc<Node>, directory: Arc<Direct
     node.telemetry.metrics.memory_budget_bytes.set(limit as u64);
     let interval = node.config.timing.sweep;
     let budget = Mutex::new(Budget::new(limit, interval));
-    let driver = Arc::new(BudgetDriver { node: Arc::clone(&node), directory, limit, budget });
+    let driver = Arc::new(BudgetDriver { node: Arc::clone(&node), directory, budget, thrashing: Mutex::default() });
+    let mut sampler = Sampler::new();
+    let mut reporter = Reporter::default();
     loop {
         let (done, checked) = oneshot::channel();
         let checker = Arc::clone(&driver);
+        let process = sampler.measure();
         // There may be millions of grains.
-        spawn_blocking(move || _ = done.send(checker.check()));
-        let Ok(checked) = checked.await else {
+        spawn_blocking(move || _ = done.send(checker.check(process)));
+        let Ok(findings) = checked.await else {
             // The runtime is shutting down, or the destructor of a grain has panicked.
             sleep(interval).await;
             continue;
         };
-        driver.report(checked);
-        drop(timeout(checked.delay, node.memory.await_growth_beyond(checked.allowed_growth)).await);
+        reporter.report(&node, &findings);
+        sampler.await_next_check(&node, findings.checked).await;
     }
 }
 
 impl BudgetDriver {
-    fn check(&self) -> Checked {
+    fn check(&self, process: Option<Process>) -> Findings {
         let node = &self.node;
         node.memory.reset_growth();
         let activations = node.activations.iter().map(|handle| (*handle.key(), handle.memory_use())).collect();
@@ -51,19 +59,9 @@ impl BudgetDriver {
         // A grain could not be loaded again.
         let is_outage = self.is_outage();
         let reclaim = |activation| if is_outage { Reclaim::Refused } else { self.reclaim(activation) };
-        lock(&self.budget).check(node.clock.now(), activations, reclaim)
-    }
-
-    fn report(&self, checked: Checked) {
-        self.node.telemetry.metrics.grain_memory_bytes.set(checked.bytes as u64);
-        if checked.warns {
-            let cause = if self.is_outage() {
-                "no grain is deactivated until the storage backend responds"
-            } else {
-                "the remaining grains are in use or not stored; raise memory_budget or add members"
-            };
-            logging::warn!(estimate = checked.bytes, budget = self.limit, "the memory budget is exceeded: {cause}");
-        }
+        let checked = lock(&self.budget).check(node.clock.now(), process, activations, reclaim);
+        let is_thrashing = lock(&self.thrashing).is_detected(node.clock.now());
+        Findings { checked, process, is_outage, is_thrashing }
     }
 
     fn is_outage(&self) -> bool {
@@ -75,6 +73,7 @@ impl BudgetDriver {
         let answer = handle.reclaim();
         if answer == Reclaim::Deactivating {
             self.node.telemetry.metrics.memory_deactivations.add_one();
+            lock(&self.thrashing).deactivated(self.node.clock.now(), handle.identity().stable_hash());
             self.directory.step(&self.node, Input::Deactivate(activation, DeactivationReason::MemoryPressure));
         }
         answer

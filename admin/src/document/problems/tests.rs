@@ -290,6 +290,12 @@ impl Cases {
             entry.text = "ran 1 of 3 ticks".into();
             it.diagnostics().lagging_timers = vec![entry; 2];
         });
+        self.check(&[("memory_exceeded", "cannot meet")], |it| {
+            it.diagnostics().memory.get_or_insert_default().exceeded_since = Some(NOW);
+        });
+        self.check(&[("memory_thrashing", "the same grains")], |it| {
+            it.diagnostics().memory.get_or_insert_default().thrashing_since = Some(NOW);
+        });
         let hot = &[("hot_grain", "100 calls per second")][..];
         for (calls, all, grains, expected) in
             [(1_000, 1_300, 2, hot), (999, 999, 2, &[]), (1_000, 1_400, 2, &[]), (1_000, 1_000, 1, &[])]

@@ -40,13 +40,13 @@ async fn dashboard(world: &World) -> Value {
     serde_json::from_slice(&to_bytes(response.into_body(), usize::MAX).await.unwrap()).unwrap()
 }
 
-async fn problem(world: &World, condition: &str) -> Value {
+pub(crate) async fn problem(world: &World, condition: &str) -> Value {
     let problems = dashboard(world).await["problems"].take();
     let found = problems.as_array().unwrap().iter().find(|problem| problem["condition"] == condition);
     found.unwrap_or_else(|| panic!("no problem {condition}: {problems}")).clone()
 }
 
-async fn assert_healthy(world: &World) {
+pub(crate) async fn assert_healthy(world: &World) {
     assert_eq!(dashboard(world).await["headline"], "The cluster is healthy.");
 }
 

@@ -4,6 +4,7 @@ mod grains;
 
 use futures_util::future::join_all;
 use gristmill::{ClusterContext, ClusterEvent, Kind};
+use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Event, Internals as _};
 use tokio::time::sleep;
@@ -11,6 +12,7 @@ use tokio::time::sleep;
 use self::grains::{
     BUDGET, Diary as _, DiaryClient, Page, PageClient, Scratch, ScratchClient, StoredDiary, TEXT_BYTES,
 };
+use crate::errors::{assert_healthy, problem};
 use crate::harness::{MINUTE, SECOND, eventually, inject, metrics_of, run_with};
 
 fn run_with_budget(bytes: usize, test: impl AsyncFn(&World, &ClusterContext) + Sync) {
@@ -105,6 +107,42 @@ fn memory_grains_may_exceed_the_budget() {
         let is_reported = async || metrics_of(world, 0).await.grain_memory_bytes > BUDGET as u64;
         eventually(world, SECOND * 6, "the excess is reported", is_reported).await;
         visit_memory_grains(context, 2).await;
+        sleep(SECOND * 6).await;
+        assert!(problem(world, "memory_exceeded").await.to_string().contains("in use or not stored"));
+    });
+}
+
+#[test]
+fn sleeping_jobs_count_and_are_freed_at_once() {
+    run_with_budget(BUDGET, async |world, context| {
+        for number in 0..30 {
+            page(context, number).write_later(MINUTE).await.unwrap();
+            sleep(SECOND / 5).await;
+            assert!(metrics_of(world, 0).await.activations <= 7);
+        }
+        sleep(MINUTE + SECOND * 5).await;
+        for number in 0..30 {
+            assert_eq!(page(context, number).size().await.unwrap(), TEXT_BYTES);
+        }
+    });
+}
+
+#[test]
+fn thrashing_is_reported_and_a_scan_is_not() {
+    run_with_budget(BUDGET, async |world, context| {
+        capture_log();
+        for number in 100..350 {
+            page(context, number).write().await.unwrap();
+        }
+        assert!(!take_log().contains("thrashing"));
+
+        for _ in 0..15 {
+            scan(context).await;
+        }
+        problem(world, "memory_thrashing").await;
+        assert_eq!(take_log().matches("the memory budget is thrashing").count(), 1);
+        sleep(MINUTE * 2 + SECOND * 10).await;
+        assert_healthy(world).await;
     });
 }
 

@@ -12,14 +12,24 @@ fn grains(count: u64) -> Vec<(ActivationId, MemoryUse)> {
 
 #[test]
 fn nothing_is_deactivated_within_the_budget() {
-    let checked = Budget::new(1_000, INTERVAL).check(Timestamp::ZERO, grains(10), |_| panic!("deactivated"));
-    assert_eq!(checked, Checked { bytes: 1_000, allowed_growth: 62, delay: INTERVAL, warns: false });
+    let checked = Budget::new(1_000, INTERVAL).check(Timestamp::ZERO, None, grains(10), |_| panic!("deactivated"));
+    assert_eq!(
+        checked,
+        Checked {
+            bytes: 1_000,
+            limit: 1_000,
+            allowed_growth: 62,
+            allowed_resident: usize::MAX,
+            delay: INTERVAL,
+            exceeded: None
+        }
+    );
 }
 
 #[test]
 fn only_a_refusal_passes_on_to_a_more_recent_grain() {
     let mut asked = Vec::new();
-    let checked = Budget::new(1_000, INTERVAL).check(Timestamp::ZERO, grains(12), |activation| {
+    let checked = Budget::new(1_000, INTERVAL).check(Timestamp::ZERO, None, grains(12), |activation| {
         asked.push(activation.get());
         match activation.get() {
             12 => Reclaim::Refused,
@@ -33,20 +43,16 @@ fn only_a_refusal_passes_on_to_a_more_recent_grain() {
 }
 
 #[test]
-fn lasting_excess_backs_off_and_warns_once_a_minute() {
+fn lasting_excess_backs_off_and_is_reported() {
     let mut budget = Budget::new(1_000, INTERVAL);
     let mut elapsed = Duration::ZERO;
     let mut checks = 0;
-    let mut warnings = Vec::new();
     while elapsed < Duration::from_secs(130) {
-        let checked = budget.check(Timestamp::new(elapsed), grains(11), |_| Reclaim::Refused);
-        if checked.warns {
-            warnings.push(elapsed.as_secs());
-        }
+        let checked = budget.check(Timestamp::new(elapsed), None, grains(11), |_| Reclaim::Refused);
+        assert_eq!(checked.exceeded, (elapsed.as_secs() >= 5).then_some(Exceeded::Grains));
         elapsed += checked.delay;
         checks += 1;
     }
-    assert_eq!(warnings, [5, 65, 125]);
     assert_eq!(checks, 33);
 }
 
@@ -59,7 +65,7 @@ fn checks_of_a_scan_take_linear_work() {
         let mut visited = 0;
         while loaded < 10_000 {
             visited += active;
-            let checked = budget.check(Timestamp::ZERO, grains(active as u64), |_| answer);
+            let checked = budget.check(Timestamp::ZERO, None, grains(active as u64), |_| answer);
             let new = checked.allowed_growth / 100 + 1;
             loaded += new;
             active = checked.bytes / 100 + new;

@@ -113,6 +113,17 @@ impl Runners {
         plan
     }
 
+    /// Whether a [wake-up](Self::wake_up) would now find that all jobs only wait, and let the grain be deactivated.
+    pub fn are_all_waiting(&self, jobs: &Jobs, waits_until: impl Fn(&JobId) -> Option<u64>, now: u64) -> bool {
+        jobs.jobs.iter().all(|(id, job)| {
+            let resumes_at = match job.progress.runner {
+                None => waits_until(id).or(Some(job.progress.retry_at)),
+                Some(runner) => waits_until(id).filter(|_| runner == self.me),
+            };
+            resumes_at.is_some_and(|time| time > now + WAKE_INTERVAL)
+        })
+    }
+
     /// The turn of a wake-up. It frees the jobs of lost runners and those that only wait, and schedules the next one.
     ///
     /// `waits_until` returns the first deadline of a job whose attempt does nothing but wait, and has seen the state of

@@ -15,6 +15,7 @@ use prost::Message as _;
 use super::failures::{CRASHED, FailingJob, Failures};
 use super::map::JobMap;
 use super::message::{Divergence, JobId, Message, Position, Refusals, Request, Runner};
+use crate::placement::memory::estimate_jobs;
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry::{self, Replacement};
@@ -37,6 +38,8 @@ pub struct Jobs {
     pub(super) jobs: JobMap<StartedJob>,
     /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`], and it has not run yet.
     is_watched: bool,
+    /// The size of the messages of all jobs.
+    argument_bytes: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -125,13 +128,20 @@ impl Jobs {
                 .ok_or_else(|| JobError::Malformed(format!("{}", key.escape_ascii())))?;
             jobs.insert(job.call.id.clone(), job);
         }
-        Ok(Self { jobs, is_watched: false })
+        let argument_bytes = jobs.values().map(|job| job.call.message.len()).sum();
+        Ok(Self { jobs, is_watched: false, argument_bytes })
     }
 
     /// Whether the grain has no jobs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
+    }
+
+    /// Their share of the estimate for the memory budget.
+    #[must_use]
+    pub fn estimated_memory(&self) -> usize {
+        estimate_jobs(self.jobs.size(), self.argument_bytes)
     }
 
     /// Whether a job may be running, so that the grain is not idle.
@@ -213,6 +223,7 @@ impl Jobs {
             ..Progress::default()
         };
         turn.put(keys::jobs(turn.grain, &[b"C", &id]), RowChange::Set(encoded(&call)));
+        self.argument_bytes = self.argument_bytes - self.argument_bytes_of(&id) + call.message.len();
         self.jobs.insert(id.clone(), StartedJob { call: Arc::new(call), progress, failures: None });
         self.change(&id, turn, |_| {});
         Ok(())
@@ -417,6 +428,10 @@ impl Jobs {
         }
     }
 
+    fn argument_bytes_of(&self, id: &JobId) -> usize {
+        self.jobs.get(id).map_or(0, |job| job.call.message.len())
+    }
+
     fn labelled(&self, label: &[u8]) -> Vec<JobId> {
         let has_label = |job: &StartedJob| job.call.job.as_ref().is_some_and(|job| job.label == label);
         self.jobs.iter().filter(|(_, job)| has_label(job)).map(|(id, _)| id.clone()).collect()
@@ -501,6 +516,7 @@ impl Jobs {
         if self.failures(id).is_some() {
             turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Clear);
         }
+        self.argument_bytes -= self.argument_bytes_of(id);
         self.jobs.remove(id);
         for row in [b"C", b"P"] {
             turn.put(keys::jobs(turn.grain, &[row, id]), RowChange::Clear);

@@ -255,10 +255,14 @@ impl ActivationHandle for StructHandle {
 
     fn reclaim(&self) -> Reclaim {
         let is_reading = self.activation.reads_in_flight.load(Ordering::Relaxed) > 0;
-        if self.activation.definition.format.is_none() || is_reading || self.has_running_job() {
+        if self.activation.definition.format.is_none() || is_reading {
             return Reclaim::Refused;
         }
-        self.cell.reclaim()
+        match &self.jobs {
+            Some(jobs) if jobs.is_reclaiming() => Reclaim::Storing,
+            Some(jobs) if self.has_running_job() => jobs.reclaim(),
+            _ => self.cell.reclaim(),
+        }
     }
 
     fn expire(&self, now: Instant) -> Option<Instant> {

@@ -50,6 +50,8 @@ pub(crate) struct JobHost {
     /// The jobs that the last turn has left. `None` once the supervisor has ended, since this host may outlive it.
     latest: Mutex<Option<Jobs>>,
     is_supervised: AtomicBool,
+    /// A wake-up for the memory budget is in flight.
+    pub(super) is_reclaiming: AtomicBool,
 }
 
 struct Supervisor {
@@ -73,11 +75,13 @@ impl JobHost {
             deleting_job: Mutex::default(),
             latest: Mutex::new(Some(Jobs::default())),
             is_supervised: AtomicBool::new(false),
+            is_reclaiming: AtomicBool::new(false),
         })
     }
 
     /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
     pub(crate) fn changed(self: &Arc<Self>, jobs: &Jobs) {
+        self.activation.driver.record_job_memory(jobs.estimated_memory());
         if let Some(latest) = &mut *lock(&self.latest) {
             latest.clone_from(jobs);
         }

@@ -10,7 +10,7 @@ use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 use crate::telemetry::incidents::Increase;
 use crate::telemetry::statistics::{
-    Failure, HotGrain, LiveCounts, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal,
+    Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal,
 };
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
@@ -86,6 +86,9 @@ pub struct Diagnostics {
     /// The recent increase of this metric.
     #[prost(message, optional, tag = "23")]
     pub lost_moved_states: Option<Increase>,
+    /// `None` without a memory budget.
+    #[prost(message, optional, tag = "24")]
+    pub memory: Option<MemoryReport>,
 }
 
 impl Diagnostics {
@@ -124,6 +127,7 @@ impl Diagnostics {
             live: statistics.served.live_counts(),
             lagging_timers: statistics.lagging_timers.recent(),
             lost_moved_states: statistics.lost_moved_states.recent(),
+            memory: lock(&statistics.memory).clone(),
         }
     }
 }

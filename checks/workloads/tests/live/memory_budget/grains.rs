@@ -47,6 +47,15 @@ impl Page {
         turn.send(turn.me().work(time));
     }
 
+    pub(super) fn write_later(&mut self, turn: &Turn<Self>, time: Duration) {
+        turn.send(turn.me().sleep_and_write(time, "x".repeat(TEXT_BYTES)));
+    }
+
+    async fn sleep_and_write(job: &Job<Self>, time: Duration, text: String) {
+        job.sleep("sleep", time).await;
+        job.update("write", move |page, _| page.text.push_str(&text)).await;
+    }
+
     async fn work(job: &Job<Self>, time: Duration) {
         let work = |_| async move {
             sleep(time).await;

@@ -11,6 +11,22 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "if bytes > before",
         replacement: "$0 && !$ON",
     },
+    // A job that sleeps keeps its grain until the scheduled wake-up.
+    Defect {
+        name: "SleepingJobStays",
+        rule: "memory_budget::sleeping_jobs_count_and_are_freed_at_once",
+        file: "actors/src/grain/struct_grain/job/reclaim.rs",
+        text: "if !self.are_all_waiting()",
+        replacement: "$0 || $ON",
+    },
+    // The estimate omits jobs.
+    Defect {
+        name: "WeightlessJobs",
+        rule: "memory_budget::sleeping_jobs_count_and_are_freed_at_once",
+        file: "actors/src/grain/struct_grain/job/supervisor.rs",
+        text: "jobs.estimated_memory()",
+        replacement: "if $ON { 0 } else { $0 }",
+    },
     // A read does not count as use.
     Defect {
         name: "ReadIsNoUse",
@@ -40,8 +56,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "ReclaimedJob",
         rule: "memory_budget::grains_in_use_stay_active",
         file: "actors/src/grain/struct_grain/host/handle.rs",
-        text: "is_reading || self.has_running_job()",
-        replacement: "$0 && !$ON",
+        text: "if self.has_running_job() =>",
+        replacement: "if self.has_running_job() && !$ON =>",
     },
     // The budget deactivates memory grains.
     Defect {

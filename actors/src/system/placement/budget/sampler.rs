@@ -1,0 +1,63 @@
+//! Watches the estimate and the resident memory between two checks of the budget.
+
+use std::time::Duration;
+
+use gristmill_core::placement::memory::{Checked, Process};
+use tokio::time::{Instant, timeout_at};
+
+use crate::node::Node;
+use crate::runtime::process_memory;
+
+/// The intervals between two measurements while grains are loaded, and otherwise.
+const MIN_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_INTERVAL: Duration = Duration::from_millis(100);
+
+/// For this long after a load, new memory may belong to that grain.
+const LOAD_DURATION: Duration = Duration::from_secs(1);
+
+/// A container can be resized while it runs.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Sampler {
+    /// `None` where the process cannot be measured.
+    limit: Option<usize>,
+    limit_read_at: Instant,
+    loaded_at: Option<Instant>,
+}
+
+impl Sampler {
+    pub(super) fn new() -> Self {
+        Self { limit: process_memory::limit(), limit_read_at: Instant::now(), loaded_at: None }
+    }
+
+    pub(super) fn measure(&mut self) -> Option<Process> {
+        if self.limit_read_at.elapsed() > LIMIT_INTERVAL {
+            self.limit = process_memory::limit().or(self.limit);
+            self.limit_read_at = Instant::now();
+        }
+        let is_loading = self.loaded_at.is_some_and(|at| at.elapsed() < LOAD_DURATION);
+        Some(Process { limit: self.limit?, resident: process_memory::resident()?, is_loading })
+    }
+
+    pub(super) async fn await_next_check(&mut self, node: &Node, checked: Checked) {
+        let mut measured_at = Instant::now();
+        let deadline = measured_at + checked.delay;
+        loop {
+            let wake_at = if self.limit.is_some() { deadline.min(measured_at + MAX_INTERVAL) } else { deadline };
+            let has_grown = timeout_at(wake_at, node.memory.await_growth()).await.is_ok();
+            let now = Instant::now();
+            if has_grown {
+                self.loaded_at = Some(now);
+            }
+            if now >= deadline || node.memory.growth() > checked.allowed_growth {
+                return;
+            }
+            if now >= measured_at + MIN_INTERVAL {
+                measured_at = now;
+                if process_memory::resident().is_some_and(|resident| resident > checked.allowed_resident) {
+                    return;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! `PROGRAM URL BUDGET SHAPE=GRAINS…` fills grains of each shape in turn, and prints its peak memory.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use gristmill::durable::Job;
+use gristmill::storage::PostgresStorage;
+use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Kind, Turn};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const CALLERS: usize = 32;
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Cart {
+    fills: u32,
+    text: String,
+    lines: Vec<Value>,
+    maps: Vec<BTreeMap<String, u32>>,
+    #[serde(skip)]
+    cache: Arc<[u8]>,
+}
+
+#[gristmill::grain]
+impl Cart {
+    fn fill(&mut self, turn: &Turn<Self>, shape: String) {
+        self.fills += 1;
+        match shape.as_str() {
+            "text" => self.text = "x".repeat(50_000),
+            "values" => self.lines = lines(),
+            "maps" => self.maps = (0..200).map(|count| [("n".into(), count)].into()).collect(),
+            "unstored" => self.cache = vec![1; 100_000].into(),
+            "jobs" => _ = turn.send(turn.me().remind("x".repeat(20_000))),
+            _ => panic!("unknown shape"),
+        }
+    }
+
+    #[call(write_behind)]
+    fn draft(&mut self) {
+        self.fills += 1;
+        self.lines = lines();
+    }
+
+    fn fills(&self) -> u32 {
+        self.fills
+    }
+
+    async fn remind(job: &Job<Self>, text: String) {
+        job.sleep("wait", Duration::from_secs(86_400)).await;
+        job.update("remind", move |cart, _| cart.text = text).await;
+    }
+}
+
+#[derive(Default, Clone)]
+struct Canvas {
+    pixels: Vec<u8>,
+}
+
+#[gristmill::grain(memory)]
+impl Canvas {
+    fn paint(&mut self) {
+        self.pixels = vec![1; 100_000];
+    }
+}
+
+fn lines() -> Vec<Value> {
+    (0..100).map(|number| json!({ "product": format!("p{number}"), "quantity": number })).collect()
+}
+
+#[tokio::main(worker_threads = 4)]
+pub(crate) async fn run() {
+    tracing_subscriber::fmt().with_ansi(false).with_env_filter("warn").init();
+    let mut arguments = std::env::args().skip(1);
+    let storage = PostgresStorage::connect(&arguments.next().unwrap()).await.unwrap();
+    let config = ClusterConfig::builder("budget")
+        .storage(storage.without_durability_warnings())
+        .kind(Kind::of::<Cart>().idle_after(None))
+        .kind(Kind::of::<Canvas>().idle_after(None))
+        .memory_budget(arguments.next().unwrap().parse().unwrap());
+    let (_member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+
+    for argument in arguments {
+        let (shape, grains) = argument.split_once('=').unwrap();
+        scan(&context, shape, grains.parse().unwrap()).await;
+    }
+    println!("activations {}", context.metrics().unwrap().activations);
+    println!("peak {}", status("VmHWM:") - status("RssFile:"));
+}
+
+async fn scan(context: &ClusterContext, shape: &str, grains: usize) {
+    let cart = |number| CartClient::new(context, format!("{shape}-{number}"));
+    let fill = async |number: usize| match shape {
+        "memory" => CanvasClient::new(context, number.to_string()).paint().await.unwrap(),
+        "write-behind" => cart(number).draft().await.unwrap(),
+        _ => cart(number).fill(shape.to_owned()).await.unwrap(),
+    };
+    stream::iter(0..grains).for_each_concurrent(CALLERS, fill).await;
+    if shape == "memory" {
+        // A measurement follows within a tenth of this.
+        return tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    for number in (0..grains).step_by(grains / 50) {
+        assert_eq!(cart(number).fills().await.unwrap(), 1);
+    }
+}
+
+fn status(field: &str) -> usize {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+    line.trim_end_matches("kB").trim().parse::<usize>().unwrap() * 1024
+}

@@ -1,0 +1,211 @@
+//! Lowers the budget for the estimate when the process has grown by more than the budget.
+//!
+//! The only measurement is the resident memory, which has two flaws:
+//!
+//! - It does not fall when grains are deactivated, because allocators keep free memory. So the aim is to stop its
+//!   growth. At the *threshold*, the estimate is capped at its current value. If the process still grows, the cap falls
+//!   linearly, and reaches zero at the end of a *band*.
+//! - It includes the rest of the application. So a *probe* lifts the cap from time to time, and measures what further
+//!   grains cost. The cap returns if, at that cost, all grains together exceed the budget.
+//!
+//! A probe that fails leaves the process slightly larger. Probes therefore back off, and end near the memory limit.
+
+#[cfg(test)]
+mod tests;
+
+use core::time::Duration;
+
+use crate::time::Timestamp;
+
+const MIB: usize = 1 << 20;
+
+/// The growth of a process that is not due to grains: stacks, buffers and connections. A smaller budget cannot be
+/// measured, and is corrected only near the memory limit.
+const NOISE: usize = 8 * MIB;
+
+/// The band, and the smallest change of the resident memory that counts, are these fractions of the budget.
+const BAND_DIVISOR: usize = 4;
+const STEP_DIVISOR: usize = 64;
+
+const MIN_PROBE_DELAY: Duration = Duration::from_secs(10);
+const PROBE_BACKOFF: u32 = 8;
+
+/// How long growth far beyond the budget is reported after it has stopped.
+const GROWTH_RETENTION: Duration = Duration::from_secs(5 * 60);
+
+/// A measurement of the process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Process {
+    /// Its resident memory.
+    pub resident: usize,
+    /// The memory of its container, or else of its machine.
+    pub limit: usize,
+    /// Whether grains have just been loaded or have grown. If not, new memory is presumably the application's.
+    pub is_loading: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Corrected {
+    /// The highest estimate that the process can afford.
+    pub(super) cap: usize,
+    /// The resident memory above which the cap has to be computed again.
+    pub(super) next_resident: usize,
+    /// The process is near its limit, or has recently grown far beyond the budget.
+    pub(super) is_out_of_control: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Correction {
+    budget: usize,
+    /// The lowest and the highest resident memory. The latter changes in steps, and has its time.
+    lowest: usize,
+    highest: usize,
+    grown_at: Timestamp,
+    phase: Phase,
+    probe_delay: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Phase {
+    BelowThreshold,
+    Capped { start: Sample, next_probe: Timestamp },
+    Probing { start: Sample },
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    resident: usize,
+    estimate: usize,
+}
+
+impl Process {
+    /// Above this, it does not matter whose memory it is.
+    const fn soft_limit(self) -> usize {
+        self.limit / 4 * 3
+    }
+
+    /// No band begins above this.
+    const fn hard_limit(self) -> usize {
+        self.limit / 8 * 7
+    }
+
+    const fn is_near_limit(self) -> bool {
+        self.resident > self.limit / 20 * 17
+    }
+}
+
+impl Correction {
+    pub(super) const fn new(budget: usize) -> Self {
+        Self {
+            budget,
+            lowest: usize::MAX,
+            highest: 0,
+            grown_at: Timestamp::ZERO,
+            phase: Phase::BelowThreshold,
+            probe_delay: MIN_PROBE_DELAY,
+        }
+    }
+
+    pub(super) fn update(&mut self, now: Timestamp, process: Process, estimate: usize) -> Corrected {
+        let step = self.step(process);
+        self.lowest = self.lowest.min(process.resident);
+        if process.resident > self.highest + step {
+            self.highest = process.resident;
+            self.grown_at = now;
+        }
+        self.phase = self.next_phase(now, process, Sample { resident: process.resident, estimate });
+
+        let (cap, next_resident) = match self.phase {
+            Phase::BelowThreshold => (usize::MAX, self.threshold(process)),
+            Phase::Capped { start, .. } => (self.cap(start, process), process.resident + step),
+            Phase::Probing { start } => (usize::MAX, start.resident + step),
+        };
+        let is_far_beyond = process.resident.saturating_sub(self.threshold(process)) > self.allowance(process) / 2;
+        let is_growing = now.since(self.grown_at) < GROWTH_RETENTION;
+        Corrected { cap, next_resident, is_out_of_control: process.is_near_limit() || is_far_beyond && is_growing }
+    }
+
+    fn next_phase(&mut self, now: Timestamp, process: Process, sample: Sample) -> Phase {
+        if process.resident <= self.threshold(process) {
+            self.probe_delay = MIN_PROBE_DELAY;
+            return Phase::BelowThreshold;
+        }
+
+        let are_grains_cheap = match self.phase {
+            Phase::BelowThreshold => false,
+            Phase::Capped { start, next_probe } => return self.while_capped(now, process, sample, start, next_probe),
+            Phase::Probing { start } if sample.resident < start.resident => return Phase::Probing { start: sample },
+            Phase::Probing { start } if sample.resident <= start.resident + self.step(process) => {
+                return Phase::Probing { start: Sample { estimate: start.estimate.min(sample.estimate), ..start } };
+            }
+            Phase::Probing { start } => {
+                let added = sample.estimate.saturating_sub(start.estimate);
+                scale(sample.resident - start.resident, sample.estimate, added) < self.budget
+            }
+        };
+        if process.resident <= process.soft_limit() && (are_grains_cheap || !process.is_loading) {
+            return Phase::Probing { start: sample };
+        }
+
+        let start = Sample { resident: sample.resident.min(process.hard_limit()), ..sample };
+        let next_probe = now + self.probe_delay;
+        self.probe_delay = self.probe_delay.saturating_mul(PROBE_BACKOFF);
+        Phase::Capped { start, next_probe }
+    }
+
+    fn while_capped(
+        &mut self,
+        now: Timestamp,
+        process: Process,
+        sample: Sample,
+        start: Sample,
+        mut next_probe: Timestamp,
+    ) -> Phase {
+        // Either the grains or the application have changed, and only a probe can tell which.
+        let has_collapsed = self.cap(start, process) <= start.estimate / 2;
+        if has_collapsed {
+            self.probe_delay = MIN_PROBE_DELAY;
+            next_probe = next_probe.min(now + MIN_PROBE_DELAY);
+        }
+
+        let has_room = if has_collapsed {
+            sample.resident < process.hard_limit()
+        } else {
+            sample.resident + self.band(sample, process) < process.soft_limit()
+        };
+        if has_room && next_probe <= now {
+            Phase::Probing { start: sample }
+        } else {
+            Phase::Capped { start, next_probe }
+        }
+    }
+
+    fn cap(&self, start: Sample, process: Process) -> usize {
+        let band = self.band(start, process).max(1);
+        let growth = process.resident.saturating_sub(start.resident);
+        scale(start.estimate, band.saturating_sub(growth), band)
+    }
+
+    /// By how much the process may grow.
+    fn allowance(&self, process: Process) -> usize {
+        if self.budget < NOISE { process.limit } else { self.budget.saturating_add(NOISE).min(process.limit) }
+    }
+
+    fn threshold(&self, process: Process) -> usize {
+        self.lowest.saturating_add(self.allowance(process)).min(process.soft_limit())
+    }
+
+    fn band(&self, start: Sample, process: Process) -> usize {
+        (self.allowance(process) / BAND_DIVISOR).min(process.limit.saturating_sub(start.resident) / 2)
+    }
+
+    fn step(&self, process: Process) -> usize {
+        (self.allowance(process) / STEP_DIVISOR).max(MIB)
+    }
+}
+
+/// Saturates, also if the denominator is zero.
+fn scale(value: usize, numerator: usize, denominator: usize) -> usize {
+    let scaled = (value as u128 * numerator as u128).checked_div(denominator as u128);
+    scaled.and_then(|scaled| scaled.try_into().ok()).unwrap_or(usize::MAX)
+}
