@@ -62,6 +62,12 @@ tests:
       - { series: 'gristmill_lost_unsaved_states_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_lost_unsaved_states_total{job="good"}', values: 4+0x20 0+0x19 }
 
+      - { series: 'gristmill_memory_budget_exceeded{job="bad"}', values: 1+0x40 }
+      - { series: 'gristmill_memory_budget_exceeded{job="good"}', values: 0+0x40 }
+
+      - { series: 'gristmill_memory_thrashing{job="bad"}', values: 1+0x40 }
+      - { series: 'gristmill_memory_thrashing{job="good"}', values: 0+0x40 }
+
       - { series: 'gristmill_lost_moved_states_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_lost_moved_states_total{job="good"}', values: 4+0x20 0+0x19 }
 
@@ -102,6 +108,8 @@ tests:
           - { labels: '{job="bad", alertname="GristmillMessagesAreLost"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillStateIsUnsaved"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillUnsavedStateIsLost"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillMemoryBudgetIsExceeded"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillMemoryIsThrashing"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillMovedStateIsLost"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillErrorsAreUnhandled"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDeactivationsFail"}', value: 1 }

@@ -210,6 +210,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} may have lost acknowledged write-behind changes"
 
+      - alert: GristmillMemoryBudgetIsExceeded
+        expr: gristmill_memory_budget_exceeded == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot meet its memory budget"
+
+      - alert: GristmillMemoryIsThrashing
+        expr: gristmill_memory_thrashing == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} keeps deactivating the same grains for lack of memory"
+
       - alert: GristmillMovedStateIsLost
         expr: increase(gristmill_lost_moved_states_total[15m]) > 0
         labels: { severity: ticket }

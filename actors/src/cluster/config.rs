@@ -360,8 +360,9 @@ impl ClusterConfigBuilder {
     /// recently used stored grains with [`MemoryPressure`](crate::DeactivationReason::MemoryPressure), whatever their
     /// [idle timeout](Kind::idle_after).
     ///
-    /// The memory is an estimate: 3 KB for a stored grain, plus three times the size of its stored state. Data that is
-    /// not stored does not count, so start with half of the memory that the process may use.
+    /// Use half of the memory that the process may use. The memory of a grain is estimated from its stored state and
+    /// its jobs. On Linux, the member keeps fewer grains if the resident memory of the process has grown by more than
+    /// the budget, or has reached 75 % of its container's limit.
     ///
     /// Grains without a stored state stay active, as do singletons, local kinds, hosted actors, and grains with a
     /// running call or job, a stream, a task or a [`GrainContext::timer`](crate::GrainContext::timer). During an outage
