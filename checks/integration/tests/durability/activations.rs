@@ -1,6 +1,8 @@
 //! Reconstructs the activations of diaries from the [trace](crate::trace): what each ran, and how it ended.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use crate::diary::{Line, Source};
 use crate::trace::{Event, Reason, Record, Status};
@@ -15,6 +17,8 @@ pub(crate) struct Activation<'a> {
     /// A status by which its process must have counted what it lost. `None` if the process was killed too early.
     pub(crate) after: Option<&'a Status>,
     pub(crate) end: End,
+    /// The trace from its first turn on.
+    later: &'a [Record],
 }
 
 pub(crate) struct Turn {
@@ -45,9 +49,10 @@ pub(crate) fn of(trace: &[Record]) -> Vec<Activation<'_>> {
             continue;
         }
         let before = &record.status;
+        let later = &trace[index..];
         let mut activation =
-            Activation { grain, epoch: line.epoch, turns: vec![turn], before, after: None, end: End::Pending };
-        activation.find_end(&trace[index..]);
+            Activation { grain, epoch: line.epoch, turns: vec![turn], before, after: None, end: End::Pending, later };
+        activation.find_end();
         activations.push(activation);
     }
     activations
@@ -72,7 +77,17 @@ impl<'a> Activation<'a> {
         matches!(self.end, End::Killed | End::Left | End::Reported(Reason::Forced))
     }
 
-    fn find_end(&mut self, later: &'a [Record]) {
+    /// The first and the last status of each other process, from its first turn on.
+    pub(crate) fn other_processes(&self) -> impl Iterator<Item = Range<&'a Status>> {
+        let mut processes = BTreeMap::new();
+        for Record { status, .. } in self.later.iter().filter(|it| it.status.process != self.before.process) {
+            processes.entry(status.process).or_insert(status..status).end = status;
+        }
+        processes.into_values()
+    }
+
+    fn find_end(&mut self) {
+        let later = self.later;
         let Status { address, process, member, .. } = self.before;
         let statuses = later.iter().map(|record| &record.status);
         // Only a kill puts another process at an address.

@@ -4,6 +4,7 @@
 //! the activation ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::{Check, Verdict};
 use crate::activations::{self, Activation, End};
@@ -25,6 +26,7 @@ pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdic
     let activations = activations::of(&snapshot.trace);
     let mut lost_states = Vec::new();
     let mut failed_deactivations = Vec::new();
+    let mut overtaken = Vec::new();
     for (name, stored) in &snapshot.diaries {
         let diary = Evidence::new(name, stored, history, &activations);
         diary.check_operations(verdict);
@@ -32,6 +34,9 @@ pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdic
         diary.check_calls(verdict);
         for &activation in &diary.activations {
             diary.check_suffix(activation, verdict);
+            if diary.may_be_overtaken(activation) {
+                overtaken.push(activation);
+            }
             if diary.check_loss(activation, verdict) {
                 lost_states.push(activation);
             }
@@ -41,14 +46,16 @@ pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdic
         }
     }
     verdict.losses_by_kill = lost_states.iter().filter(|it| it.end == End::Killed).count();
-    verdict.counted_losses = check_counted(lost_states, "lost_unsaved_states", |it| it.lost_unsaved_states, verdict);
+    verdict.counted_losses =
+        check_counted(lost_states, &overtaken, "lost_unsaved_states", |it| it.lost_unsaved_states, verdict);
 
     let was_skipped = |it: &&Activation<'_>| it.lines().all(|line| line.source != Source::OnDeactivate);
     let skipped = failed_deactivations.iter().copied().filter(was_skipped).collect();
-    check_counted(skipped, "failed_deactivations", |it| it.failed_deactivations, verdict);
+    check_counted(skipped, &[], "failed_deactivations", |it| it.failed_deactivations, verdict);
     // A hook's change that is left to the last flush is counted with that.
     let either = |it: &Status| it.failed_deactivations + it.lost_unsaved_states;
-    verdict.counted_hook_failures = check_counted(failed_deactivations, "the sum of both metrics", either, verdict);
+    verdict.counted_hook_failures =
+        check_counted(failed_deactivations, &overtaken, "the sum of both metrics", either, verdict);
 }
 
 impl<'a> Evidence<'a> {
@@ -191,8 +198,11 @@ impl<'a> Evidence<'a> {
 
 /// Gives each activation an increment of its own, among those that the metric of its process had during its life.
 /// Further increments are no violation, since a member also counts what it *may* have lost. Returns the number given.
+///
+/// The flush of an `overtaken` activation may have moved before it met the conflict. Its receiver then counts it.
 fn check_counted(
     mut activations: Vec<&Activation<'_>>,
+    overtaken: &[&Activation<'_>],
     name: &str,
     metric: fn(&Status) -> u64,
     verdict: &mut Verdict,
@@ -200,12 +210,13 @@ fn check_counted(
     // In this order, the earliest free increment is always the best choice.
     activations.sort_by_key(|activation| activation.after.map(metric));
     let mut taken = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut take_increment = |Range { start, end }: Range<&Status>| {
+        (metric(start)..metric(end)).any(|increment| taken.entry(end.process).or_default().insert(increment))
+    };
+    activations.retain(|it| it.after.is_some_and(|after| !take_increment(it.before..after)));
     for activation in activations {
-        let Some(after) = activation.after else { continue };
-        let taken = taken.entry(after.process).or_default();
-        if let Some(free) = (metric(activation.before)..metric(after)).find(|it| !taken.contains(it)) {
-            taken.insert(free);
-        } else {
+        let is_overtaken = overtaken.iter().any(|it| std::ptr::eq(*it, activation));
+        if !is_overtaken || !activation.other_processes().any(&mut take_increment) {
             verdict.report(Check::Counted, activation.grain, format!("{name} does not count {activation}"));
         }
     }

@@ -216,6 +216,17 @@ fn running_process_must_count_what_it_loses() {
 }
 
 #[test]
+fn receiver_may_count_only_a_flush_that_was_overtaken() {
+    fn receive(other: &mut Play) -> &mut Play {
+        other.record(Event::Status).count_loss()
+    }
+    let mut play = Play::new(QUIET);
+    play.kill().activate().write(Behind).leave().count_hook().rejoin().fails(&[Counted]);
+    play.elsewhere(receive).passes();
+    Play::new(QUIET).leave().count_hook().rejoin().elsewhere(receive).fails(&[Counted]);
+}
+
+#[test]
 fn each_loss_needs_an_increment_of_its_own() {
     let mut play = Play::new(QUIET);
     play.count_hook().rejoin().activate().write(Behind).count_hook().count_loss().rejoin().fails(&[Counted]);
