@@ -27,6 +27,9 @@ const NOISE: usize = 8 * MIB;
 const BAND_DIVISOR: usize = 4;
 const STEP_DIVISOR: usize = 64;
 
+/// A cap that has fallen to this fraction is probed soon. Each such probe may begin another band.
+const COLLAPSE_DIVISOR: usize = 4;
+
 const MIN_PROBE_DELAY: Duration = Duration::from_secs(10);
 const PROBE_BACKOFF: u32 = 8;
 
@@ -162,7 +165,7 @@ impl Correction {
         mut next_probe: Timestamp,
     ) -> Phase {
         // Either the grains or the application have changed, and only a probe can tell which.
-        let has_collapsed = self.cap(start, process) <= start.estimate / 2;
+        let has_collapsed = self.cap(start, process) <= start.estimate / COLLAPSE_DIVISOR;
         if has_collapsed {
             self.probe_delay = MIN_PROBE_DELAY;
             next_probe = next_probe.min(now + MIN_PROBE_DELAY);
