@@ -15,6 +15,7 @@
 //! | [`snapshots`] | detects old snapshots, which slow down scans |
 //! | [`user_sql`] | runs the application's statements, queries and scripts |
 //! | [`sharing`] | decides which of those statements may share a transaction |
+//! | [`warnings`] | adds failing logins to the warnings about the configuration |
 //! | [`database`] | runs work on a connection, with retries |
 //! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
 //! | [`statement`] | defines statements and other units of work |
@@ -45,13 +46,17 @@ mod snapshots;
 mod statement;
 mod timer;
 mod user_sql;
+mod warnings;
 
+use std::error::Error;
 use std::future::ready;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use deadpool_postgres::Pool;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::{ClusterIdentity, logging};
 use tokio_postgres::Row;
@@ -59,6 +64,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use self::citus::Citus;
 use self::connect::Connector;
+use self::connect::password::PasswordSource;
 use self::control::Control;
 use self::database::Database;
 use self::engine::Engine;
@@ -71,6 +77,7 @@ use self::single::Single;
 use self::statement::{Statement, Values};
 use self::user_sql::POSTGRES;
 use self::user_sql::session::Script;
+use self::warnings::Warnings;
 use crate::backend::listing;
 use crate::caller::Caller;
 use crate::commit::{Commit, Order, Record};
@@ -95,6 +102,7 @@ pub struct PostgresStorage {
     has_citus: bool,
     /// The schema that contained the tables when the backend connected.
     schema: Arc<str>,
+    warnings: Arc<Warnings>,
     warns_of_durability: bool,
     warns_of_engine: bool,
     sql_transactions: SqlTransactions,
@@ -112,6 +120,7 @@ enum Tables {
 #[derive(Clone)]
 pub struct PostgresBuilder {
     address: String,
+    password: Option<Arc<PasswordSource>>,
     connections: Option<usize>,
     distributes: bool,
 }
@@ -162,7 +171,7 @@ impl PostgresStorage {
     /// Returns a builder for connecting with custom settings.
     #[must_use]
     pub fn builder(url: &str) -> PostgresBuilder {
-        PostgresBuilder { address: url.into(), connections: None, distributes: false }
+        PostgresBuilder { address: url.into(), password: None, connections: None, distributes: false }
     }
 
     /// Creates a backend on an existing connection pool, whose limits and TLS settings apply. If it has 4 connections
@@ -278,6 +287,7 @@ impl PostgresStorage {
             engine,
             has_citus,
             schema,
+            warnings: Arc::default(),
             warns_of_durability: true,
             warns_of_engine: true,
             sql_transactions: SqlTransactions::Shared,
@@ -374,6 +384,41 @@ impl PostgresBuilder {
         self
     }
 
+    /// Reads the password from a file for each new connection, so that it can change while the node runs. This
+    /// overrides any other password, including an earlier [`password_with`](Self::password_with).
+    ///
+    /// The file contains only the password, like a mounted secret, and may have any permissions. It may be UTF-8, or
+    /// UTF-16 with a byte order mark. Line ends and byte order marks are ignored, but spaces are part of the password.
+    ///
+    /// A file that is missing, is empty or has several lines fails [`connect`](Self::connect). Later it fails only the
+    /// new connection: the open ones keep serving, and the member reports a warning.
+    #[must_use]
+    #[doc(alias("password rotation", "mounted secret"))]
+    pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.password = Some(Arc::new(PasswordSource::File(path.into())));
+        self
+    }
+
+    /// Calls a function for the password of each new connection, for example to get a short-lived IAM token. This
+    /// overrides any other password, including an earlier [`password_file`](Self::password_file).
+    ///
+    /// The function runs on the runtime that calls [`connect`](Self::connect), and is cancelled after 10 s. Calls may
+    /// overlap, and repeat about 20 times a second during an outage, so cache a password that is expensive to get.
+    ///
+    /// An error, a panic or a timeout fails `connect`. Later it fails only the new connection: the open ones keep
+    /// serving, and the member reports a warning. The text of the error is logged, so it must not contain a secret.
+    #[must_use]
+    #[doc(alias("IAM", "token", "credentials"))]
+    pub fn password_with<F, E>(mut self, password: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>> + 'static,
+    {
+        let source = PasswordSource::function(Arc::new(move || password().map_err(E::into).boxed()));
+        self.password = Some(Arc::new(source));
+        self
+    }
+
     /// Creates the tables as distributed tables of [Citus](https://github.com/citusdata/citus), which spread over up to
     /// 16 workers. The address must be that of the coordinator. Once the tables exist, every backend recognises them,
     /// also without this option.
@@ -394,7 +439,7 @@ impl PostgresBuilder {
     /// Fails if the address is invalid or the database is unreachable. With [`citus`](Self::citus), also if the
     /// database lacks that extension, or has tables of Gristmill that are not distributed.
     pub async fn connect(self) -> Result<PostgresStorage, StorageError> {
-        let connector = Connector::new(&self.address).map_err(StorageError::Failed)?;
+        let connector = Connector::new(&self.address, self.password).map_err(StorageError::Failed)?;
         PostgresStorage::with(ConnectionPool::new(connector, self.connections), self.distributes).await
     }
 }
@@ -620,7 +665,7 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
-        Box::pin(async move {
+        Box::pin(self.warnings.refresh(&self.database.connections, async move {
             self.database.check_requested.notify_one();
             self.sequence.check()?;
             let engine = &self.engine;
@@ -633,7 +678,7 @@ impl GrainStorage for PostgresStorage {
                 warnings.extend(engine.tolerate("settings that lose commits", self.check_durability().await)?);
             }
             Ok(warnings)
-        })
+        }))
     }
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {

@@ -30,7 +30,7 @@ async fn version(storage: &PostgresStorage) -> Result<Option<u64>, StorageError>
     as_control(async { Ok(storage.load(&roster()).await?.map(|record| record.version)) }).await
 }
 
-async fn increment(storage: &PostgresStorage) -> Result<u64, StorageError> {
+pub(crate) async fn increment(storage: &PostgresStorage) -> Result<u64, StorageError> {
     let old = version(storage).await?;
     let new = old.unwrap_or(0) + 1;
     as_control(async { storage.replace(&roster(), old, Some(record(new, b"members"))).await }).await?;

@@ -14,6 +14,7 @@ mod files;
 mod killed;
 #[cfg(unix)]
 mod libpq;
+mod logins;
 mod migration;
 mod optional_objects;
 mod ownership;

@@ -23,7 +23,7 @@ use super::connect::ConnectError;
 use super::database::Database;
 use super::failure::{Failure, Fault};
 use super::pool::bulkhead::Demand;
-use super::pool::{ALL_IN_USE, Lease, RECONNECT_BACKOFF};
+use super::pool::{Lease, RECONNECT_BACKOFF};
 use super::statement::{Access, Session, Work};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -336,7 +336,9 @@ impl<B: Batching> DeadlineTask<B> {
             let mut queue = batcher.lock();
             let now = Instant::now();
             let expired = queue.remove(|budget| budget.deadline <= now);
-            fail(expired, queue.last_error.as_deref().unwrap_or(ALL_IN_USE));
+            if !expired.is_empty() {
+                fail(expired, &queue.last_error.clone().unwrap_or_else(|| batcher.database.connections.shortage()));
+            }
 
             queue.promote();
             let sender = queue.add_sender(now, batcher.max_senders());

@@ -5,6 +5,7 @@ pub(super) mod direct;
 mod endpoint;
 mod environment;
 mod parameters;
+pub(super) mod password;
 mod syntax;
 mod tls;
 
@@ -18,6 +19,7 @@ use std::sync::{Arc, Once};
 use gristmill_messages::logging;
 use rand::seq::SliceRandom as _;
 use tokio::net::lookup_host;
+use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_postgres::config::{SslMode, SslNegotiation};
@@ -27,6 +29,7 @@ use tokio_postgres::{AsyncMessage, Client, Config, Error};
 use self::address::Address;
 use self::endpoint::{Endpoint, Route};
 use self::environment::Environment;
+use self::password::PasswordSource;
 use self::tls::{Handshake, HandshakeOutcome, TlsMode};
 use super::failure::error_chain;
 use super::timer::timeout;
@@ -35,6 +38,10 @@ use crate::caller::budget::Budget;
 /// Finds the primary among the hosts of an address. The primary changes with a failover.
 pub(super) struct Connector {
     address: Address,
+    /// Overrides the password of the address.
+    password: Option<Arc<PasswordSource>>,
+    /// The runtime that created the backend.
+    application: Handle,
     /// The index of the host that was last reached, which the next connection tries first.
     last: AtomicUsize,
     /// Logs the first fallback to an unencrypted connection.
@@ -85,6 +92,8 @@ impl ConnectErrorKind {
             Some("53") => Self::TooManyConnections,
             // Authentication failed, the database does not exist, or a privilege is missing.
             Some("28" | "3D" | "42") => Self::Rejected,
+            // pgbouncer has one code for all its errors.
+            Some("08") if error_chain(error).contains("authentication failed") => Self::Rejected,
             _ => Self::Unreachable,
         }
     }
@@ -114,6 +123,10 @@ impl ConnectError {
         Self { kind: ConnectErrorKind::Unreachable, text: text.into() }
     }
 
+    const fn rejected(text: String) -> Self {
+        Self { kind: ConnectErrorKind::Rejected, text }
+    }
+
     /// Names the attempt that has failed.
     fn context(self, attempt: &str) -> Self {
         Self { kind: self.kind, text: format!("{attempt}: {}", self.text) }
@@ -126,13 +139,17 @@ impl ConnectError {
 
 impl Connector {
     /// Parses a connection string and completes it from the environment of the process.
-    pub(super) fn new(address: &str) -> Result<Self, String> {
+    pub(super) fn new(address: &str, password: Option<Arc<PasswordSource>>) -> Result<Self, String> {
         let address = Address::read(address, &Environment::from_process())?;
-        Ok(Self { address, last: AtomicUsize::new(0), fallback: Once::new() })
+        Ok(Self { address, password, application: Handle::current(), last: AtomicUsize::new(0), fallback: Once::new() })
     }
 
     /// Tries each server in turn. Unlike in libpq, a standby that rejects the client does not hide the primary.
     pub(super) async fn open(&self) -> Result<OpenConnection, ConnectError> {
+        let password = match &self.password {
+            Some(source) => Some(source.password(&self.application).await.map_err(ConnectError::rejected)?),
+            None => None,
+        };
         let mut endpoints: Vec<_> = self.address.endpoints.iter().enumerate().collect();
         endpoints.rotate_left(self.last.load(Ordering::Relaxed));
         if self.address.shuffle {
@@ -148,7 +165,10 @@ impl Connector {
                     continue;
                 }
             };
-            for (config, mode) in servers {
+            for (mut config, mode) in servers {
+                if let Some(password) = &password {
+                    config.password(password);
+                }
                 let limit = self.address.timeout;
                 let failure = match timeout(limit, self.negotiate(endpoint, &config, mode)).await {
                     Ok(Ok(open)) => {

@@ -137,7 +137,8 @@ impl Database {
                     tokio::spawn(monitor(Arc::downgrade(self)).boxed());
                 }
             }
-            _ if work.changes_session() || self.connections.is_over_limit() => lease.close(),
+            _ if self.connections.is_over_limit() => lease.close(),
+            _ if work.changes_session() => Box::pin(lease.replace()).await,
             _ => lease.release(),
         }
         if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {

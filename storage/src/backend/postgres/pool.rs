@@ -1,62 +1,43 @@
 //! The connection pool.
 //!
 //! The number of connections is limited, and each runs one statement at a time, so further statements queue. When a
-//! connection fails, all idle ones are closed too, because the same fault may have broken them. Idle connections also
-//! time out, so that other members and programs can connect.
+//! connection fails, all idle ones are replaced too, because the same fault may have broken them. Idle connections also
+//! time out, so that other members and programs can connect. Neither applies while [logins] fail.
 //!
 //! The limit includes [abandoned] transactions. Writes leave one connection free, so that grains can be loaded and
 //! those transactions can be checked while all commits wait for a synchronous standby.
 
 pub(super) mod abandoned;
+mod built_in;
 pub(super) mod bulkhead;
+mod external;
+mod logins;
 mod permits;
 pub(super) mod reserved;
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use deadpool_postgres::{ClientWrapper, Object, Pool, PoolError, TimeoutType};
-use futures_util::FutureExt as _;
+use deadpool_postgres::{ClientWrapper, Object, Pool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::abandoned::{AbandonedTransactions, CHECK_INTERVAL, Tag};
+pub(super) use self::built_in::IDLE_TIMEOUT;
+use self::built_in::{BuiltInConnection, BuiltInPool};
 use self::bulkhead::{Bulkhead, BulkheadPermit, Demand};
+use self::external::ExternalPool;
+pub(super) use self::logins::RECONNECT_BACKOFF;
+use self::logins::{Logins, SERVER_FULL_BACKOFF};
 use self::permits::{Limit, Permits};
 use self::reserved::MIN_UNRESERVED;
-use super::connect::{ConnectError, ConnectErrorKind, Connector, OpenConnection};
-use super::failure::error_chain;
-use super::statement::{Access, Session, StatementCache};
-use super::timer;
+use super::connect::{ConnectError, ConnectErrorKind, Connector};
+use super::statement::{Access, Session};
 use crate::caller::budget::Budget;
-use crate::sync::lock;
 
-/// A connection that has been idle for longer is validated before use, with the same timeout. A firewall or load
-/// balancer may have dropped it silently.
-const VALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long the application's pool may take to validate an idle connection, and to provide any other. It may have no
-/// timeouts of its own.
-const EXTERNAL_VALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
-const EXTERNAL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A longer wait for the application's pool suggests that the application holds all but the reserved connection.
-const EXTERNAL_EXHAUSTED_AFTER: Duration = Duration::from_secs(1);
-
-/// The time after which an idle connection is closed.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The backoff before reconnecting to an unreachable database.
-pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
-
-/// The backoff after the server has rejected a connection because it has too many.
-const SERVER_FULL_BACKOFF: Duration = Duration::from_millis(250);
-
-pub(super) const ALL_IN_USE: &str = "all connections to the database are in use";
+const ALL_IN_USE: &str = "all connections to the database are in use";
 
 /// Without a configured size, the members share this number of connections. PostgreSQL allows 100 by default.
 const CLUSTER_CONNECTIONS: usize = 80;
@@ -70,8 +51,6 @@ pub(super) struct ConnectionPool {
     configured_limit: Option<usize>,
     /// The part of the limit that the control plane uses.
     reserved: AtomicUsize,
-    /// Work has waited for the application's pool for long.
-    is_external_exhausted: AtomicBool,
     /// The number of members that share the database.
     members: AtomicUsize,
     slots: Limit,
@@ -79,37 +58,12 @@ pub(super) struct ConnectionPool {
     /// Limits background work, so that a quarter of the connections remain for callers.
     pub(super) background: Limit,
     pub(super) bulkhead: Bulkhead,
-    pub(super) abandoned: AbandonedTransactions,
+    pub(super) abandoned: Arc<AbandonedTransactions>,
 }
 
 enum PoolSource {
     BuiltIn(Arc<BuiltInPool>),
-    /// The application's pool, which it may also use for other work.
-    External(Pool),
-}
-
-struct BuiltInPool {
-    connector: Connector,
-    /// Idle connections with their last use. The most recent is reused first, so that the others can time out.
-    idle: Mutex<Vec<IdleConnection>>,
-    /// The last failure to connect.
-    last_error: Mutex<Option<(Instant, ConnectError)>>,
-    /// Each connection has a weak reference, so that they can be counted.
-    connections: Arc<()>,
-    /// The server has refused a connection while only the reserved one was open.
-    is_starved: AtomicBool,
-}
-
-struct BuiltInConnection {
-    open: OpenConnection,
-    tag: Tag,
-    statements: StatementCache,
-    _counted: Weak<()>,
-}
-
-struct IdleConnection {
-    connection: Box<BuiltInConnection>,
-    since: Instant,
+    External(Arc<ExternalPool>),
 }
 
 /// A connection from the application's pool.
@@ -133,43 +87,36 @@ pub(super) struct Lease {
 
 enum PooledConnection {
     BuiltIn(Box<BuiltInConnection>, Arc<BuiltInPool>),
-    External(Box<Tagged<Object>>, Pool),
+    External(Box<Tagged<Object>>, Arc<ExternalPool>),
     /// A reserved connection that the application's pool no longer counts.
-    Detached(Box<Tagged<ClientWrapper>>, Pool),
+    Detached(Box<Tagged<ClientWrapper>>, Arc<ExternalPool>),
 }
 
 impl ConnectionPool {
     pub(super) fn new(connector: Connector, max_size: Option<usize>) -> Self {
-        let pool = Arc::new(BuiltInPool {
-            connector,
-            idle: Mutex::default(),
-            last_error: Mutex::default(),
-            connections: Arc::default(),
-            is_starved: AtomicBool::new(false),
-        });
-        tokio::spawn(close_idle(Arc::downgrade(&pool)).boxed());
-        Self::with(PoolSource::BuiltIn(pool), max_size)
+        let abandoned = Arc::new(AbandonedTransactions::new());
+        Self::with(PoolSource::BuiltIn(BuiltInPool::start(connector, Arc::clone(&abandoned))), max_size, abandoned)
     }
 
     pub(super) fn external(pool: Pool) -> Self {
         let max_size = pool.status().max_size;
-        Self::with(PoolSource::External(pool), Some(max_size))
+        let abandoned = Arc::new(AbandonedTransactions::new());
+        Self::with(PoolSource::External(ExternalPool::start(pool)), Some(max_size), abandoned)
     }
 
-    fn with(source: PoolSource, max_size: Option<usize>) -> Self {
+    fn with(source: PoolSource, max_size: Option<usize>, abandoned: Arc<AbandonedTransactions>) -> Self {
         let size = max_size.unwrap_or(*DEFAULT_SIZE.end()).clamp(1, Semaphore::MAX_PERMITS);
         let limits = limits(size);
         Self {
             source,
             configured_limit: max_size.map(|_| size),
             reserved: AtomicUsize::new(0),
-            is_external_exhausted: AtomicBool::new(false),
             members: AtomicUsize::new(1),
             slots: Limit::new(limits.slots),
             writers: Limit::new(limits.writers),
             background: Limit::new(limits.background),
             bulkhead: Bulkhead::new(size),
-            abandoned: AbandonedTransactions::new(),
+            abandoned,
         }
     }
 
@@ -191,7 +138,9 @@ impl ConnectionPool {
         let reserved = self.reserved.load(Ordering::Relaxed).min(limit.saturating_sub(MIN_UNRESERVED));
         let Limits { slots, writers, background } = limits(limit - reserved);
         let before = self.max_size();
-        self.bulkhead.resize(slots);
+        // Slow SQL must not take all connections of a pool that cannot grow.
+        let usable = self.with_logins(|logins, open| if logins.can_wait(open, Instant::now()) { open } else { slots });
+        self.bulkhead.resize(slots.min(usable));
         // The parts shrink first, so that none of them is left with all connections.
         let has_resized_writers = self.writers.resize(writers);
         let has_resized_background = self.background.resize(background);
@@ -201,7 +150,7 @@ impl ConnectionPool {
         if let PoolSource::BuiltIn(pool) = &self.source
             && slots < before
         {
-            lock(&pool.idle).truncate(slots.saturating_sub(self.slots.in_use()));
+            pool.shrink(slots.saturating_sub(self.slots.in_use()));
         }
     }
 
@@ -220,9 +169,30 @@ impl ConnectionPool {
         self.slots.in_use() > self.slots.size()
     }
 
-    /// Returns, once, whether the pool needs the place of the reserved connection on a full server.
-    pub(super) fn take_starvation(&self) -> bool {
-        matches!(&self.source, PoolSource::BuiltIn(pool) if pool.is_starved.swap(false, Ordering::Relaxed))
+    pub(super) fn login_warning(&self) -> Option<String> {
+        self.with_logins(|logins, open| logins.warning(open, Instant::now()))
+    }
+
+    pub(super) fn are_logins_failing(&self) -> bool {
+        self.with_logins(|logins, _| logins.are_failing())
+    }
+
+    /// Returns whether work has just used an open connection.
+    pub(super) fn is_serving(&self) -> bool {
+        self.with_logins(|logins, open| logins.is_serving(open, Instant::now()))
+    }
+
+    /// Returns the error for work that has waited for a connection until its deadline.
+    pub(super) fn shortage(&self) -> String {
+        self.login_warning().map_or_else(|| ALL_IN_USE.into(), |warning| format!("{ALL_IN_USE}, and {warning}"))
+    }
+
+    /// Reads the outcome of logins, and the number of open connections.
+    fn with_logins<T>(&self, read: impl FnOnce(&Logins, usize) -> T) -> T {
+        match &self.source {
+            PoolSource::BuiltIn(pool) => pool.with_logins(read),
+            PoolSource::External(pool) => pool.with_logins(read),
+        }
     }
 
     /// Returns the maximum number of connections, without the reserved one.
@@ -274,10 +244,10 @@ impl ConnectionPool {
             }
         };
         let found = timeout_at(budget.deadline, found).await;
-        found.unwrap_or_else(|_| Err(last.unwrap_or_else(|| ALL_IN_USE.into())))
+        found.unwrap_or_else(|_| Err(last.unwrap_or_else(|| self.shortage())))
     }
 
-    /// Waits for the permits, and makes one attempt to connect if no connection is idle.
+    /// Waits for the permits, and for a connection unless logins fail and no open one can serve.
     pub(super) async fn try_get(&self, demand: Demand<'_>) -> Result<Lease, ConnectError> {
         let requested_at = Instant::now();
         let admitted = self.pass_bulkhead(demand).await?;
@@ -285,15 +255,14 @@ impl ConnectionPool {
         let slot = self.slots.acquire().await;
 
         let connection = match &self.source {
-            PoolSource::BuiltIn(pool) => pool
-                .take(requested_at, &self.abandoned)
-                .await
-                .map(|open| PooledConnection::BuiltIn(open, Arc::clone(pool))),
+            PoolSource::BuiltIn(pool) => {
+                pool.take(&self.slots, requested_at).await.map(|open| PooledConnection::BuiltIn(open, Arc::clone(pool)))
+            }
             PoolSource::External(pool) => {
-                let object = Box::pin(self.take_external(pool)).await;
+                let object = Box::pin(pool.take()).await;
                 object.map(|client| {
                     let connection = Box::new(Tagged { client, tag: self.abandoned.tag() });
-                    PooledConnection::External(connection, pool.clone())
+                    PooledConnection::External(connection, Arc::clone(pool))
                 })
             }
         };
@@ -310,15 +279,6 @@ impl ConnectionPool {
                 Err(error)
             }
         }
-    }
-
-    async fn take_external(&self, pool: &Pool) -> Result<Object, ConnectError> {
-        let mut taken = pin!(take_from(pool));
-        if let Ok(taken) = timeout(EXTERNAL_EXHAUSTED_AFTER, &mut taken).await {
-            return taken;
-        }
-        self.is_external_exhausted.store(pool.status().size >= pool.status().max_size, Ordering::Relaxed);
-        taken.await
     }
 
     /// Waits for a permit of the bulkhead. A long wait counts as an outage if there are abandoned transactions.
@@ -363,80 +323,6 @@ fn limits(size: usize) -> Limits {
     Limits { slots: size, writers, background: (size * 3 / 4).min(writers - 1).max(1) }
 }
 
-async fn take_from(pool: &Pool) -> Result<Object, ConnectError> {
-    let kind = |error: &PoolError| match error {
-        PoolError::Timeout(TimeoutType::Wait) => ConnectErrorKind::TooManyConnections,
-        PoolError::Backend(error) => ConnectErrorKind::of(error),
-        PoolError::Timeout(_) | PoolError::PostCreateHook(_) => ConnectErrorKind::Unreachable,
-        PoolError::Closed | PoolError::NoRuntimeSpecified => ConnectErrorKind::Rejected,
-    };
-    let has_idle = pool.status().available > 0;
-    let limit = if has_idle { EXTERNAL_VALIDATION_TIMEOUT } else { EXTERNAL_TIMEOUT };
-    let Ok(taken) = timer::timeout(limit, pool.get()).await else {
-        pool.retain(|_, _| false);
-        let text = format!("the connection pool provided no connection within {limit:?}");
-        return Err(ConnectError { kind: ConnectErrorKind::TooManyConnections, text });
-    };
-    taken.map_err(|error| ConnectError { kind: kind(&error), text: error_chain(&error) })
-}
-
-impl BuiltInPool {
-    /// The rare paths are boxed, since their futures take several kilobytes.
-    async fn take(
-        &self,
-        requested_at: Instant,
-        tags: &AbandonedTransactions,
-    ) -> Result<Box<BuiltInConnection>, ConnectError> {
-        loop {
-            let Some(IdleConnection { connection, since }) = lock(&self.idle).pop() else { break };
-            let client = &connection.open.client;
-            if since.elapsed() < VALIDATION_TIMEOUT && !client.is_closed()
-                || matches!(Box::pin(timer::timeout(VALIDATION_TIMEOUT, client.check_connection())).await, Ok(Ok(())))
-            {
-                return Ok(connection);
-            }
-            connection.open.close();
-            self.close_idle(Duration::ZERO);
-        }
-        let open = Box::pin(self.open(requested_at)).await?;
-        Ok(self.wrap(open, tags.tag()))
-    }
-
-    fn wrap(&self, open: OpenConnection, tag: Tag) -> Box<BuiltInConnection> {
-        let statements = StatementCache::default();
-        Box::new(BuiltInConnection { open, tag, statements, _counted: Arc::downgrade(&self.connections) })
-    }
-
-    async fn open(&self, requested_at: Instant) -> Result<OpenConnection, ConnectError> {
-        // Reuse the error of any attempt that failed while this caller was queued.
-        if let Some((_, error)) = lock(&self.last_error).clone().filter(|(at, _)| *at > requested_at) {
-            return Err(error);
-        }
-        let opened = self.connector.open().await;
-        if let Err(error) = &opened
-            && error.kind != ConnectErrorKind::TooManyConnections
-        {
-            *lock(&self.last_error) = Some((Instant::now(), error.clone()));
-        }
-        let is_refused = opened.as_ref().is_err_and(|error| error.kind == ConnectErrorKind::TooManyConnections);
-        self.is_starved.store(is_refused && Arc::weak_count(&self.connections) == 1, Ordering::Relaxed);
-        opened
-    }
-
-    /// Closes the connections that have been idle for at least `max_idle`.
-    fn close_idle(&self, max_idle: Duration) {
-        lock(&self.idle).retain(|idle| idle.since.elapsed() < max_idle);
-    }
-}
-
-async fn close_idle(weak: Weak<BuiltInPool>) {
-    while let Some(pool) = weak.upgrade() {
-        pool.close_idle(IDLE_TIMEOUT);
-        drop(pool);
-        sleep(IDLE_TIMEOUT / 4).await;
-    }
-}
-
 impl Lease {
     pub(super) fn session(&self) -> Session<'_> {
         match &self.connection {
@@ -456,11 +342,19 @@ impl Lease {
     /// Returns the connection to the pool.
     pub(super) fn release(self) {
         match self.connection {
-            PooledConnection::BuiltIn(connection, pool) => {
-                lock(&pool.idle).push(IdleConnection { connection, since: Instant::now() });
-            }
-            PooledConnection::External(object, _) => drop(object),
+            PooledConnection::BuiltIn(connection, pool) => pool.release(connection),
+            PooledConnection::External(connection, pool) => pool.release(connection.client),
             PooledConnection::Detached(client, _) => drop(client),
+        }
+    }
+
+    /// Replaces a connection whose session was changed. A direct one is kept, and reset, if logins fail.
+    pub(super) async fn replace(self) {
+        // A reset would remove the settings of a pooler, or of a hook of the application's pool.
+        let is_direct = self.session().is_direct();
+        match self.connection {
+            PooledConnection::BuiltIn(connection, pool) if is_direct => pool.reset_and_retire(connection).await,
+            _ => self.close(),
         }
     }
 
@@ -473,22 +367,22 @@ impl Lease {
         }
     }
 
-    /// Closes the connection even if a statement is in flight, and closes all idle connections.
+    /// Closes the connection even if a statement is in flight, and replaces all idle connections.
     pub(super) fn fail(self) -> (Tag, Permits) {
         let tag = match self.connection {
             PooledConnection::BuiltIn(connection, pool) => {
                 connection.open.close();
-                pool.close_idle(Duration::ZERO);
+                pool.retire_idle();
                 connection.tag
             }
             PooledConnection::External(connection, pool) => {
                 let Tagged { client, tag } = *connection;
                 drop(Object::take(client));
-                pool.retain(|_, _| false);
+                pool.close_idle();
                 tag
             }
             PooledConnection::Detached(connection, pool) => {
-                pool.retain(|_, _| false);
+                pool.close_idle();
                 connection.tag
             }
         };
@@ -500,10 +394,10 @@ impl fmt::Debug for ConnectionPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.source {
             PoolSource::BuiltIn(pool) => {
-                let idle = lock(&pool.idle).len();
+                let idle = pool.idle();
                 f.debug_struct("Connections").field("at_most", &self.limit()).field("idle", &idle).finish()
             }
-            PoolSource::External(pool) => pool.status().fmt(f),
+            PoolSource::External(external) => external.pool.status().fmt(f),
         }
     }
 }

@@ -4,9 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_messages::ClusterIdentity;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::MAX_QUEUED;
 use crate::backend::postgres::connect::{ConnectError, ConnectErrorKind};
@@ -23,6 +25,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the pool stands in after the server has refused a connection.
 const REFUSED_BACKOFF: Duration = Duration::from_secs(1);
+
+/// How long requests wait for a login before the pool stands in, provided that its connections work.
+const LOGIN_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) enum Operation {
@@ -48,7 +53,14 @@ pub(super) struct ControlTask {
     tables: Arc<Tables>,
     reservation: Arc<Reservation>,
     connection: Option<ReservedConnection>,
+    login: Option<Login>,
     refused_until: Instant,
+}
+
+/// A login in flight, which is cancelled when this is dropped.
+struct Login {
+    task: JoinSet<Result<ReservedConnection, ConnectError>>,
+    began: Instant,
 }
 
 /// Requests that are served together.
@@ -86,6 +98,7 @@ impl ControlTask {
             tables: Arc::clone(tables),
             reservation: Arc::clone(reservation),
             connection: None,
+            login: None,
             refused_until: Instant::now(),
         }
     }
@@ -145,7 +158,10 @@ impl ControlTask {
         if response.as_ref().is_err_and(|failure| failure.closes_connection) {
             self.reservation.abandon(connection, operation.writes());
         } else {
-            self.connection = Some(connection);
+            self.connection = connection.unless_pool_starves(&self.database.connections);
+            if self.connection.is_none() {
+                self.refused_until = Instant::now() + REFUSED_BACKOFF;
+            }
         }
         if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
             self.database.check_requested.notify_one();
@@ -154,10 +170,6 @@ impl ControlTask {
     }
 
     async fn connect(&mut self) -> Result<ReservedConnection, Reply> {
-        if self.database.connections.take_starvation() {
-            self.refused_until = Instant::now() + REFUSED_BACKOFF;
-            self.connection = None;
-        }
         if Instant::now() < self.refused_until {
             return Err(Reply::NoConnection);
         }
@@ -165,9 +177,12 @@ impl ControlTask {
         let pool = &self.database.connections;
         pool.set_reserved(1 + self.reservation.abandoned.writers());
         if let Some(connection) = self.connection.take().filter(ReservedConnection::is_reusable) {
-            return Ok(connection.make_room(pool));
+            return Ok(connection.make_room());
         }
-        match self.reservation.open(pool).await {
+        if self.login.is_none() && pool.are_logins_failing() && pool.is_serving() {
+            return Err(Reply::NoConnection);
+        }
+        match self.log_in().await.ok_or(Reply::NoConnection)? {
             Ok(connection) => Ok(connection),
             Err(ConnectError { kind: ConnectErrorKind::Unreachable, text }) => {
                 Err(Reply::Failed(Fault::Retryable(text)))
@@ -176,6 +191,28 @@ impl ControlTask {
                 self.refused_until = Instant::now() + REFUSED_BACKOFF;
                 Err(Reply::NoConnection)
             }
+        }
+    }
+
+    /// Returns `None` if the login is slow and the pool can stand in. The next call then continues that login.
+    async fn log_in(&mut self) -> Option<Result<ReservedConnection, ConnectError>> {
+        let mut login = self.login.take().unwrap_or_else(|| {
+            let reservation = Arc::clone(&self.reservation);
+            let database = Arc::clone(&self.database);
+            let mut task = JoinSet::new();
+            task.spawn(async move { reservation.open(&database.connections).await }.boxed());
+            Login { task, began: Instant::now() }
+        });
+        let mut deadline = login.began + LOGIN_WAIT;
+        loop {
+            if let Ok(opened) = timeout_at(deadline, login.task.join_next()).await {
+                return opened?.ok();
+            }
+            if self.database.connections.is_serving() {
+                self.login = Some(login);
+                return None;
+            }
+            deadline = Instant::now() + LOGIN_WAIT;
         }
     }
 
@@ -212,6 +249,7 @@ impl ControlTask {
 
     /// The connection ends with this runtime, so it must not return to a pool of the application.
     fn release(&mut self) {
+        self.login = None;
         if let Some(connection) = self.connection.take() {
             connection.lease.close();
         }

@@ -7,7 +7,7 @@ use deadpool_postgres::{Object, Pool};
 
 use super::abandoned::AbandonedTransactions;
 use super::permits::{Limit, Permits};
-use super::{ConnectionPool, Lease, PoolSource, PooledConnection, Tagged, take_from};
+use super::{ConnectionPool, Lease, PoolSource, PooledConnection, Tagged};
 use crate::backend::postgres::connect::ConnectError;
 use crate::sync::lock;
 
@@ -40,6 +40,7 @@ impl Reservation {
         let PoolSource::External(external) = &pool.source else {
             return (pool.limit() > MIN_UNRESERVED).then(|| new(None));
         };
+        let external = &external.pool;
         let mut all = lock(&EXTERNAL_RESERVATIONS);
         all.retain(|other| other.strong_count() > 0);
         let pools = all.iter().filter_map(|other| other.upgrade()?.external.clone());
@@ -60,14 +61,10 @@ impl Reservation {
     ) -> Result<ReservedConnection, ConnectError> {
         let tag = self.abandoned.tag();
         let connection = match &pool.source {
-            PoolSource::BuiltIn(pool) => {
-                PooledConnection::BuiltIn(pool.wrap(pool.connector.open().await?, tag), Arc::clone(pool))
-            }
+            PoolSource::BuiltIn(pool) => PooledConnection::BuiltIn(pool.open_reserved(tag).await?, Arc::clone(pool)),
             PoolSource::External(pool) => {
-                // Only a pool without idle connections opens a new one. Its manager would skip its hooks.
-                pool.retain(|_, _| false);
-                let client = take_from(pool).await?;
-                PooledConnection::External(Box::new(Tagged { client, tag }), pool.clone())
+                let client = pool.open_reserved().await?;
+                PooledConnection::External(Box::new(Tagged { client, tag }), Arc::clone(pool))
             }
         };
         Ok(ReservedConnection { lease: Lease { connection, permits: Permits::default() } })
@@ -86,10 +83,9 @@ impl Reservation {
 impl ReservedConnection {
     /// Gives this connection's place back to an exhausted pool of the application. An application that keeps all other
     /// connections checked out would otherwise leave none for grains.
-    pub(in crate::backend::postgres) fn make_room(mut self, connections: &ConnectionPool) -> Self {
-        let is_exhausted = connections.is_external_exhausted.swap(false, Ordering::Relaxed);
+    pub(in crate::backend::postgres) fn make_room(mut self) -> Self {
         self.lease.connection = match self.lease.connection {
-            PooledConnection::External(connection, pool) if is_exhausted => {
+            PooledConnection::External(connection, pool) if pool.is_exhausted.swap(false, Ordering::Relaxed) => {
                 let Tagged { client, tag } = *connection;
                 PooledConnection::Detached(Box::new(Tagged { client: Object::take(client), tag }), pool)
             }
@@ -98,22 +94,31 @@ impl ReservedConnection {
         self
     }
 
+    /// Gives this connection to a pool that has no other and cannot open one. The pool then serves all work with it.
+    /// Otherwise the member would keep its grains, because the witness works, and fail all their calls.
+    pub(in crate::backend::postgres) fn unless_pool_starves(self, connections: &ConnectionPool) -> Option<Self> {
+        let counted = usize::from(matches!(self.lease.connection, PooledConnection::External(..)));
+        if !connections.with_logins(|logins, open| logins.are_failing() && open == counted) {
+            return Some(self);
+        }
+        match self.lease.connection {
+            PooledConnection::BuiltIn(connection, pool) => pool.adopt(connection.open),
+            _ => self.lease.release(),
+        }
+        None
+    }
+
     /// Returns false if the connection is closed. So it does once the application's pool has room for a new connection,
     /// if another runtime drives this one, or this one exceeds the pool's size.
     pub(in crate::backend::postgres) fn is_reusable(&self) -> bool {
         let is_replaced = match &self.lease.connection {
             PooledConnection::BuiltIn(..) => false,
-            PooledConnection::External(connection, pool) => {
-                pool.is_closed() || room_in(pool) > 0 && Object::metrics(&connection.client).recycle_count > 0
+            PooledConnection::External(connection, external) => {
+                external.pool.is_closed()
+                    || external.room() > 0 && Object::metrics(&connection.client).recycle_count > 0
             }
-            PooledConnection::Detached(_, pool) => pool.is_closed() || room_in(pool) > MIN_UNRESERVED,
+            PooledConnection::Detached(_, external) => external.pool.is_closed() || external.room() > MIN_UNRESERVED,
         };
         !is_replaced && !self.lease.session().client.is_closed()
     }
-}
-
-/// Returns the number of connections that the pool can provide without a wait.
-fn room_in(pool: &Pool) -> usize {
-    let status = pool.status();
-    status.available + status.max_size.saturating_sub(status.size)
 }
