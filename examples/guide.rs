@@ -62,6 +62,8 @@ mod guide {
     struct Seeds;
     #[doc = include_str!("../docs/operations/security.md")]
     struct Security;
+    #[doc = include_str!("../docs/operations/postgres-connections.md")]
+    struct PostgresConnections;
     #[doc = include_str!("../docs/operations/monitoring.md")]
     struct Monitoring;
     #[doc = include_str!("../docs/operations/storage.md")]

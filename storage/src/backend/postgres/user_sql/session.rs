@@ -1,8 +1,8 @@
 //! Isolates other work from the session state that application SQL creates: settings, roles, temporary tables and
 //! locks.
 //!
-//! The connection is closed afterwards. That is not enough behind a pooler, which keeps its server connection open, so
-//! the session is also reset, in the same message that ends the transaction.
+//! The connection is replaced afterwards. That is not enough behind a pooler, which keeps its server connection open,
+//! so the session is also reset, in the same message that ends the transaction.
 
 use std::borrow::Cow;
 
