@@ -1,16 +1,21 @@
 # An image of the member program in docs/guide/nodes.md: docker build --tag shop:1 .
 #
-# For your own program, copy this file and .dockerignore, and set PACKAGE to a package with a binary of the same name.
+# For your own program, copy this file and .dockerignore, and set PACKAGE. Set BINARY if its name differs.
 # The build context must contain Cargo.lock and all path dependencies.
 
 # Both stages use the same Debian release, because the program links its C library.
 FROM rust:1.95-slim-bookworm AS build
 ARG PACKAGE=replica
+ARG BINARY=$PACKAGE
 WORKDIR /source
 COPY . .
+# Cargo detects changes by modification times, which COPY keeps. Without `touch`, sources that are older than the cache
+# would not be compiled. It belongs in this step, which holds the lock of the cache.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/source/target,sharing=locked \
-    cargo build --locked --release --package "$PACKAGE" && cp "target/release/$PACKAGE" /member
+    find . -path ./target -prune -o -exec touch -h {} + && \
+    cargo build --locked --release --package "$PACKAGE" --bin "$BINARY" && \
+    mv "target/release/$BINARY" /member
 
 # This image has the `sleep` of the manifest's preStop hook, which distroless images lack.
 FROM debian:bookworm-slim

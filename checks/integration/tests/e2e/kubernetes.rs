@@ -1,6 +1,7 @@
 //! Runs the guide's manifests as Kubernetes would: each pod is a process on its own host, with the environment, probes
 //! and grace period of the manifest. A pod's name resolves once the Service publishes it.
 
+mod image;
 mod production;
 
 use std::collections::BTreeMap;
