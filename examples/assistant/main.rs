@@ -82,13 +82,20 @@ async fn configure(database: &str) -> Result<ClusterConfig, Failure> {
     };
     let seconds = variable("APPROVAL_SECONDS", "86400").parse().map_err(|_| "APPROVAL_SECONDS must be a number")?;
 
-    let config = ClusterConfig::builder("assistant")
+    let mut config = ClusterConfig::builder("assistant")
         .listen(variable("LISTEN", "127.0.0.1:0"))
-        .secret(variable("SECRET", ""))
         .health_checks(variable("HEALTH", ""))
         .kind(Kind::with::<Chat>(Services::new(services_url, Duration::from_secs(seconds))))
         .kind(Kind::of::<Tenant>())
         .intercept(web::own_tenant);
+    let secret = variable("SECRET", ""); // required for an address other than localhost
+    if !secret.is_empty() {
+        config = config.secret(secret).require_encryption();
+    }
+    if let Ok(limit) = env::var("MEMORY_LIMIT") {
+        let bytes: usize = limit.parse().map_err(|_| "MEMORY_LIMIT must be a number of bytes")?;
+        config = config.memory_budget(bytes / 2);
+    }
     let config = if database.contains("://") {
         config.storage(PostgresStorage::connect(database).await?).witness()
     } else {

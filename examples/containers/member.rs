@@ -37,15 +37,18 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
     let variable = |name, default: &str| env::var(name).unwrap_or_else(|_| default.into());
 
-    let config = ClusterConfig::builder("shop")
+    let mut config = ClusterConfig::builder("shop")
         .listen(variable("LISTEN", "127.0.0.1:7711"))
         .seeds([variable("SEEDS", "")]) // without seeds, it forms its own cluster
-        .secret(variable("SECRET", "")) // required for an address other than localhost
         .health_checks(variable("HEALTH", "")) // the address that serves /livez and /readyz
-        .kind(Kind::of::<Account>())
-        .build()?;
+        .kind(Kind::of::<Account>());
+    let secret = variable("SECRET", ""); // required for an address other than localhost
+    if !secret.is_empty() {
+        config = config.secret(secret).require_encryption();
+    }
+
     let (cluster, _context) = tokio::select! {
-        started = ClusterActor::start_member(config) => started?,
+        started = ClusterActor::start_member(config.build()?) => started?,
         _ = terminated.recv() => return Ok(()),
     };
 

@@ -40,16 +40,23 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
     let variable = |name, default: &str| env::var(name).unwrap_or_else(|_| default.into());
     let url = env::var("DATABASE_URL").map_err(|_| "DATABASE_URL is not set")?;
 
-    let config = ClusterConfig::builder("shop")
+    let mut config = ClusterConfig::builder("shop")
         .storage(PostgresStorage::connect(&url).await?)
         .witness() // members find each other through the database, and it decides who continues after a failure
         .listen(variable("LISTEN", "127.0.0.1:0"))
-        .secret(variable("SECRET", "")) // required for an address other than localhost
         .health_checks(variable("HEALTH", "")) // the address that serves /livez and /readyz
-        .kind(Kind::of::<Account>())
-        .build()?;
+        .kind(Kind::of::<Account>());
+    let secret = variable("SECRET", ""); // required for an address other than localhost
+    if !secret.is_empty() {
+        config = config.secret(secret).require_encryption();
+    }
+    if let Ok(limit) = env::var("MEMORY_LIMIT") {
+        let bytes: usize = limit.parse().map_err(|_| "MEMORY_LIMIT must be a number of bytes")?;
+        config = config.memory_budget(bytes / 2);
+    }
+
     let (cluster, _context) = tokio::select! {
-        started = ClusterActor::start_member(config) => started?,
+        started = ClusterActor::start_member(config.build()?) => started?,
         _ = terminated.recv() => return Ok(()),
     };
 

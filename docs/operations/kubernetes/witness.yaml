@@ -9,7 +9,13 @@ spec:
     metadata: { labels: { app: shop } }
     spec:
       terminationGracePeriodSeconds: 30   # more than preStop + the grace period of Shutdown::graceful + 7 s
-      securityContext: { runAsNonRoot: true }
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -20,6 +26,10 @@ spec:
       containers:
         - name: shop
           image: shop:1
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            readOnlyRootFilesystem: true
           resources:
             requests: { cpu: "1", memory: 512Mi }
             limits: { memory: 512Mi }
@@ -28,6 +38,8 @@ spec:
           env:
             - { name: LISTEN, value: "0.0.0.0:7711" }
             - { name: HEALTH, value: "0.0.0.0:7712" }
+            - name: MEMORY_LIMIT
+              valueFrom: { resourceFieldRef: { resource: limits.memory } }
             - name: DATABASE_URL
               valueFrom: { secretKeyRef: { name: shop, key: database-url } }
             - name: SECRET

@@ -4,6 +4,7 @@
 
 mod kubernetes;
 mod netns;
+mod templates;
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;

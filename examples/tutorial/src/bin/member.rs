@@ -18,21 +18,28 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let variable = |name| env::var(name).map_err(|_| format!("{name} is not set"));
     let [accounts, orders] = shop::kinds(Courier::default());
-    let config = ClusterConfig::builder("shop")
+    let mut config = ClusterConfig::builder("shop")
         .listen(variable("LISTEN")?)
         .secret(variable("SECRET")?)
+        .require_encryption()
+        .health_checks(variable("HEALTH").unwrap_or_default())
         .storage(PostgresStorage::connect(&variable("DATABASE_URL")?).await?)
         .witness()
         .kind(accounts)
-        .kind(orders)
-        .build()?;
-    let (cluster, context) = ClusterActor::start_member(config).await?;
+        .kind(orders);
+    if let Ok(limit) = variable("MEMORY_LIMIT") {
+        let bytes: usize = limit.parse().map_err(|_| "MEMORY_LIMIT must be a number of bytes")?;
+        config = config.memory_budget(bytes / 2);
+    }
+    let (cluster, context) = ClusterActor::start_member(config.build()?).await?;
 
     let api = Api::new()
         .grain::<Account>(["deposit", "pay", "balance"])?
         .grain::<Order>(["status"])?
         .metadata(USER, user);
-    let listener = tokio::net::TcpListener::bind(variable("HTTP")?).await?;
+    // A caller can put any name into `X-User`, so only your authenticating proxy may connect.
+    let address = variable("HTTP").unwrap_or_else(|_| "127.0.0.1:8080".into());
+    let listener = tokio::net::TcpListener::bind(address).await?;
     println!("serving {}", listener.local_addr()?);
     tokio::select! {
         served = axum::serve(listener, api.router(&context)) => served?,

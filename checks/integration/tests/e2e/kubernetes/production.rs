@@ -1,22 +1,45 @@
-//! The recommended manifest, the Dockerfile and the program that it builds must agree with each other.
+//! The manifests, the Dockerfile and the programs must agree with each other. `.ci/kubernetes` applies the manifests to
+//! a real API server.
 
 use yaml_rust2::{Yaml, YamlLoader};
 
-const MANIFEST: &str = include_str!("../../../../../docs/operations/kubernetes/witness.yaml");
 const DOCKERFILE: &str = include_str!("../../../../../Dockerfile");
 const PACKAGE: &str = include_str!("../../../../../examples/containers/Cargo.toml");
-const PROGRAM: &str = include_str!("../../../../../examples/containers/replica.rs");
+const REPLICA: &str = include_str!("../../../../../examples/containers/replica.rs");
+const MEMBER: &str = include_str!("../../../../../examples/containers/member.rs");
+const TUTORIAL: &str = include_str!("../../../../../examples/tutorial/src/bin/member.rs");
+
+const MANIFESTS: [Manifest; 3] = [
+    Manifest {
+        text: include_str!("../../../../../docs/operations/kubernetes/witness.yaml"),
+        programs: &[REPLICA, TUTORIAL],
+    },
+    Manifest { text: include_str!("../../../../../docs/operations/kubernetes/deployment.yaml"), programs: &[MEMBER] },
+    Manifest { text: include_str!("../../../../../docs/operations/kubernetes/statefulset.yaml"), programs: &[MEMBER] },
+];
 
 /// How long a shutdown may take beyond its grace period; see "Shutdown" in deploying.md.
 const EXIT_SECONDS: i64 = 7;
 
-fn spec(kind: &str) -> Yaml {
-    let documents = YamlLoader::load_from_str(MANIFEST).unwrap();
-    documents.iter().find(|it| it["kind"].as_str() == Some(kind)).expect(kind)["spec"].clone()
+struct Manifest {
+    text: &'static str,
+    /// The programs that the book deploys with it.
+    programs: &'static [&'static str],
 }
 
-fn pod() -> Yaml {
-    spec("Deployment")["template"]["spec"].clone()
+impl Manifest {
+    fn spec(&self, kind: &str) -> Option<Yaml> {
+        let documents = YamlLoader::load_from_str(self.text).unwrap();
+        Some(documents.iter().find(|it| it["kind"].as_str() == Some(kind))?["spec"].clone())
+    }
+
+    fn workload(&self) -> Yaml {
+        self.spec("Deployment").or_else(|| self.spec("StatefulSet")).unwrap()
+    }
+
+    fn pod(&self) -> Yaml {
+        self.workload()["template"]["spec"].clone()
+    }
 }
 
 /// The rest of the last line of the Dockerfile that begins with this text.
@@ -25,37 +48,86 @@ fn instruction(start: &str) -> &'static str {
 }
 
 #[test]
-fn one_host_or_one_drain_cannot_stop_all_replicas() {
-    let deployment = spec("Deployment");
-    let budget = spec("PodDisruptionBudget");
-    assert_eq!(budget["selector"], deployment["selector"]);
-    assert!((1..deployment["replicas"].as_i64().unwrap()).contains(&budget["maxUnavailable"].as_i64().unwrap()));
+fn pods_are_restricted_and_run_as_the_user_of_the_image() {
+    for manifest in MANIFESTS {
+        let pod = manifest.pod();
+        let context = &pod["securityContext"];
+        assert_eq!(context["runAsNonRoot"].as_bool(), Some(true));
+        assert_eq!(context["seccompProfile"]["type"].as_str(), Some("RuntimeDefault"));
+        let user = context["runAsUser"].as_i64().unwrap();
+        let group = context["runAsGroup"].as_i64().unwrap();
+        assert_eq!(format!("{user}:{group}"), instruction("USER "));
+        assert_eq!(pod["automountServiceAccountToken"].as_bool(), Some(false));
 
-    let spread = &pod()["topologySpreadConstraints"][0];
-    assert_eq!(spread["labelSelector"], deployment["selector"]);
-    assert_eq!(spread["topologyKey"].as_str(), Some("kubernetes.io/hostname"));
-    assert_eq!(spread["maxSkew"].as_i64(), Some(1));
+        let context = &pod["containers"][0]["securityContext"];
+        assert_eq!(context["allowPrivilegeEscalation"].as_bool(), Some(false));
+        assert_eq!(context["capabilities"]["drop"][0].as_str(), Some("ALL"));
+        assert_eq!(context["readOnlyRootFilesystem"].as_bool(), Some(true));
+    }
+}
+
+#[test]
+fn the_programs_read_each_variable_of_their_manifest() {
+    for manifest in MANIFESTS {
+        for variable in manifest.pod()["containers"][0]["env"].as_vec().unwrap() {
+            let name = format!("{:?}", variable["name"].as_str().unwrap());
+            assert!(manifest.programs.iter().all(|program| program.contains(&name)), "a program ignores {name}");
+        }
+    }
+}
+
+#[test]
+fn one_host_or_one_drain_cannot_stop_all_replicas() {
+    for manifest in MANIFESTS {
+        let workload = manifest.workload();
+        let budget = manifest.spec("PodDisruptionBudget").unwrap();
+        assert_eq!(budget["selector"], workload["selector"]);
+        assert_eq!(budget["maxUnavailable"].as_i64(), Some(1));
+        assert!(workload["replicas"].as_i64().unwrap() > 1);
+
+        let spread = &manifest.pod()["topologySpreadConstraints"][0];
+        assert_eq!(spread["labelSelector"], workload["selector"]);
+        assert_eq!(spread["topologyKey"].as_str(), Some("kubernetes.io/hostname"));
+        assert_eq!(spread["maxSkew"].as_i64(), Some(1));
+    }
 }
 
 #[test]
 fn a_replica_has_resources_and_is_not_throttled() {
-    let resources = &pod()["containers"][0]["resources"];
-    assert!(resources["requests"]["cpu"].as_str().is_some());
-    assert!(resources["requests"]["memory"].as_str().is_some());
-    assert!(resources["limits"]["cpu"].is_badvalue());
+    for manifest in MANIFESTS {
+        let resources = &manifest.pod()["containers"][0]["resources"];
+        assert!(resources["requests"]["cpu"].as_str().is_some());
+        assert!(resources["requests"]["memory"].as_str().is_some());
+        assert!(resources["limits"]["cpu"].is_badvalue());
+    }
+}
+
+#[test]
+fn the_memory_budget_is_half_of_the_limit() {
+    let [witness, ..] = MANIFESTS;
+    let container = &witness.pod()["containers"][0];
+    // Without a limit, Kubernetes would pass the memory of the host.
+    assert!(container["resources"]["limits"]["memory"].as_str().is_some());
+    let limit = container["env"].as_vec().unwrap().iter().find(|it| it["name"].as_str() == Some("MEMORY_LIMIT"));
+    assert_eq!(limit.unwrap()["valueFrom"]["resourceFieldRef"]["resource"].as_str(), Some("limits.memory"));
+    assert!(witness.programs.iter().all(|program| program.contains(".memory_budget(bytes / 2)")));
 }
 
 #[test]
 fn the_hook_and_the_shutdown_end_before_the_kill() {
-    let pod = pod();
-    let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
-    assert_eq!(hook[0].as_str(), Some("sleep"));
     assert!(instruction("FROM ").starts_with("debian:"), "the image must have `sleep`");
-    let delay: i64 = hook[1].as_str().unwrap().parse().unwrap();
+    for manifest in MANIFESTS {
+        let pod = manifest.pod();
+        let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
+        assert_eq!(hook[0].as_str(), Some("sleep"));
+        let delay: i64 = hook[1].as_str().unwrap().parse().unwrap();
 
-    let (_, rest) = PROGRAM.split_once("Shutdown::graceful(Duration::from_secs(").unwrap();
-    let grace: i64 = rest.split_once(')').unwrap().0.parse().unwrap();
-    assert!(delay + grace + EXIT_SECONDS < pod["terminationGracePeriodSeconds"].as_i64().unwrap());
+        for program in manifest.programs {
+            let (_, rest) = program.split_once("Shutdown::graceful(Duration::from_secs(").unwrap();
+            let grace: i64 = rest.split_once(')').unwrap().0.parse().unwrap();
+            assert!(delay + grace + EXIT_SECONDS < pod["terminationGracePeriodSeconds"].as_i64().unwrap());
+        }
+    }
 }
 
 #[test]
