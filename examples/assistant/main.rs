@@ -97,7 +97,11 @@ async fn configure(database: &str) -> Result<ClusterConfig, Failure> {
         config = config.memory_budget(bytes / 2);
     }
     let config = if database.contains("://") {
-        config.storage(PostgresStorage::connect(database).await?).witness()
+        let mut storage = PostgresStorage::builder(database);
+        if let Ok(path) = env::var("DATABASE_PASSWORD_FILE") {
+            storage = storage.password_file(path); // read for each connection, so it can be rotated
+        }
+        config.storage(storage.connect().await?).witness()
     } else {
         config.storage(SqliteStorage::open(database)?)
     };

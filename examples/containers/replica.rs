@@ -39,9 +39,13 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
     let variable = |name, default: &str| env::var(name).unwrap_or_else(|_| default.into());
     let url = env::var("DATABASE_URL").map_err(|_| "DATABASE_URL is not set")?;
+    let mut storage = PostgresStorage::builder(&url);
+    if let Ok(path) = env::var("DATABASE_PASSWORD_FILE") {
+        storage = storage.password_file(path); // read for each connection, so it can be rotated
+    }
 
     let mut config = ClusterConfig::builder("shop")
-        .storage(PostgresStorage::connect(&url).await?)
+        .storage(storage.connect().await?)
         .witness() // members find each other through the database, and it decides who continues after a failure
         .listen(variable("LISTEN", "127.0.0.1:0"))
         .health_checks(variable("HEALTH", "")) // the address that serves /livez and /readyz

@@ -23,6 +23,7 @@ spec:
           nodeTaintsPolicy: Honor               # a failed or drained host does not count
           labelSelector: { matchLabels: { app: shop } }
           matchLabelKeys: [pod-template-hash]   # nor do the pods that a rollout replaces
+      volumes: [{ name: secret, secret: { secretName: shop } }]
       containers:
         - name: shop
           image: shop:1
@@ -35,6 +36,7 @@ spec:
             limits: { memory: 512Mi }
           lifecycle:
             preStop: { exec: { command: [sleep, "5"] } }
+          volumeMounts: [{ name: secret, mountPath: /etc/shop, readOnly: true }]
           env:
             - { name: LISTEN, value: "0.0.0.0:7711" }
             - { name: HEALTH, value: "0.0.0.0:7712" }
@@ -42,6 +44,7 @@ spec:
               valueFrom: { resourceFieldRef: { resource: limits.memory } }
             - name: DATABASE_URL
               valueFrom: { secretKeyRef: { name: shop, key: database-url } }
+            - { name: DATABASE_PASSWORD_FILE, value: /etc/shop/database-password }
             - name: SECRET
               valueFrom: { secretKeyRef: { name: shop, key: secret } }
           livenessProbe:

@@ -104,6 +104,20 @@ fn the_witness_template_is_safe_and_runs_locally() {
     assert_safe_and_runs_locally(|| replica(&url));
 }
 
+#[tokio::test]
+async fn the_witness_template_reads_its_password_from_a_file() {
+    let Some(server) = Server::shared().await else { return };
+    // The server asks only this role for a password.
+    server.session("postgres").await.batch_execute("CREATE ROLE secret LOGIN PASSWORD 'mounted'").await.unwrap();
+    let url = server.create("mounted", "OWNER TO secret").await.replace("test@", "secret@");
+    let file = server.folder.0.join("database-password");
+    fs::write(&file, "mounted").unwrap();
+
+    let mut command = replica(&url);
+    command.env("DATABASE_PASSWORD_FILE", file);
+    stop(&start(command));
+}
+
 fn pages_and_programs(path: &Path) -> Vec<PathBuf> {
     if path.is_dir() {
         return fs::read_dir(path).unwrap().flat_map(|entry| pages_and_programs(&entry.unwrap().path())).collect();

@@ -43,6 +43,7 @@ fn the_program_of_the_guide_needs_no_seeds() {
             command.envs(
                 variables.iter().map(|it| (it["name"].as_str().unwrap(), it["value"].as_str().unwrap_or(secret))),
             );
+            command.env_remove("DATABASE_PASSWORD_FILE"); // this server needs no password
             command.env("MEMORY_LIMIT", (512 << 20).to_string());
             command.env("DATABASE_URL", url(&[database])).env(IS_REPLICA, "1");
             Node::launch(command, &[thread::current().name().unwrap(), "--exact", "--nocapture"])

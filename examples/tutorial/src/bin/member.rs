@@ -17,13 +17,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().init();
     let mut terminate = signal(SignalKind::terminate())?;
     let variable = |name| env::var(name).map_err(|_| format!("{name} is not set"));
+    let mut storage = PostgresStorage::builder(&variable("DATABASE_URL")?);
+    if let Ok(path) = variable("DATABASE_PASSWORD_FILE") {
+        storage = storage.password_file(path); // read for each connection, so it can be rotated
+    }
     let [accounts, orders] = shop::kinds(Courier::default());
     let mut config = ClusterConfig::builder("shop")
         .listen(variable("LISTEN")?)
         .secret(variable("SECRET")?)
         .require_encryption()
         .health_checks(variable("HEALTH").unwrap_or_default())
-        .storage(PostgresStorage::connect(&variable("DATABASE_URL")?).await?)
+        .storage(storage.connect().await?)
         .witness()
         .kind(accounts)
         .kind(orders);
