@@ -32,7 +32,7 @@ const COMMIT_FUNCTION: &[u8] = b"gristmill_commit";
 const DISTRIBUTED_COMMIT: &[u8] = b"UPDATE gristmill_state";
 
 /// Follows the commit function if the statements of several grains share its transaction.
-const SHARED_TIMEOUT: &[u8] = b"SET LOCAL statement_timeout";
+const SHARED_TIMEOUT: &[u8] = b"SELECT set_config('statement_timeout'";
 
 /// Part of the query that members send only while there is an old snapshot.
 const HORIZON_QUERY: &[u8] = b"FROM pg_locks";

@@ -62,7 +62,8 @@ impl Work for TerminateSilent {
     }
 
     async fn run(&self, session: Session<'_>) -> Result<(), Failure> {
-        let text = format!("{}{TERMINATE}", session.comment);
+        // See `declare_timeout` for the semicolon.
+        let text = format!("{}; {TERMINATE}", session.comment);
         for message in with_timeout(Statement::timeout(0), session.client.simple_query(&text)).await?? {
             if let SimpleQueryMessage::Row(row) = message {
                 let client = row.get(0).unwrap_or_default();

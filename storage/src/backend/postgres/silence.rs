@@ -20,7 +20,7 @@ use std::time::Duration;
 /// Before that, and while it sends a result, it may be using a slow link.
 pub(super) const TERMINATE: &str = r"SET LOCAL ROLE NONE;
     SELECT COALESCE(host(client_addr), 'local'), pg_terminate_backend(pid)
-    FROM pg_stat_activity JOIN pg_roles ON pg_roles.oid = usesysid
+    FROM pg_stat_activity
     WHERE datname = current_database() AND starts_with(query, '/* gristmill ')
         AND state <> 'idle' AND wait_event_type = 'Client'
         AND extract(epoch FROM now() - state_change) > COALESCE(
@@ -29,13 +29,15 @@ pub(super) const TERMINATE: &str = r"SET LOCAL ROLE NONE;
                 THEN 3 ELSE 60 END
         )
         AND (pg_has_role(usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE'))
-        AND (NOT rolsuper OR current_setting('is_superuser')::boolean)";
+        AND (NOT (SELECT rolsuper FROM pg_roles WHERE oid = usesysid) OR current_setting('is_superuser')::boolean)";
 
 /// The names and values of the settings for a session that no pooler shares. The pool closes idle connections sooner.
 pub(super) const SESSION_SETTINGS: &str = "VALUES ('idle_session_timeout', '60s'), ('tcp_user_timeout', '10s'),
     ('tcp_keepalives_idle', '5'), ('tcp_keepalives_interval', '1'), ('tcp_keepalives_count', '5')";
 
-/// The timeout for the [`transaction_settings`] of queries and scripts, whose responses may take much longer.
+const KEEPALIVES: &str = "SET LOCAL tcp_keepalives_idle = 2; SET LOCAL tcp_keepalives_interval = 1";
+
+/// The timeout for the settings of queries and scripts, whose responses may take much longer.
 pub(super) const LINK_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// A statement that may take longer to send has to declare its timeout, and must not be prepared: a session counts as
@@ -43,13 +45,16 @@ pub(super) const LINK_TIMEOUT: Duration = Duration::from_secs(9);
 pub(super) const MAX_UNDECLARED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Extends the comment of a connection by the time that the client waits for each response.
+///
+/// The semicolon leaves the comments in `pg_stat_activity`, but separates them from the next statement. Before
+/// PostgreSQL 16, `pg_stat_statements` would otherwise keep a `BEGIN` and a `COMMIT` for each connection.
 pub(super) fn declare_timeout(comment: &str, timeout: Duration) -> String {
-    format!("{comment}/* gristmill timeout {} */ ", timeout.as_secs())
+    format!("{comment}/* gristmill timeout {} */; ", timeout.as_secs())
 }
 
 /// Extends the comment of a connection for a read that blocks commits, although it has no transaction id.
 pub(super) fn declare_locks(comment: &str) -> String {
-    format!("{comment}/* gristmill locks */ ")
+    format!("{comment}/* gristmill locks */; ")
 }
 
 /// Returns the statements that let the server end a silent transaction by itself, a second after the client's timeout.
@@ -57,6 +62,17 @@ pub(super) fn transaction_settings(timeout: Duration) -> String {
     let seconds = timeout.as_secs() + 1;
     format!(
         "SET LOCAL idle_in_transaction_session_timeout = '{seconds}s'; SET LOCAL tcp_user_timeout = '{seconds}s';
-        SET LOCAL tcp_keepalives_idle = 2; SET LOCAL tcp_keepalives_interval = 1"
+        {KEEPALIVES}"
+    )
+}
+
+/// Like [`transaction_settings`], and sets the timeout of statements. Both depend on the caller's deadline, and
+/// `pg_stat_statements` would keep a `SET` for each value. A write needs `SET`, because a `SELECT` takes its snapshot.
+pub(super) fn query_settings(timeout: Duration, statement_timeout: Duration) -> String {
+    let seconds = timeout.as_secs() + 1;
+    let milliseconds = statement_timeout.as_millis().max(1);
+    format!(
+        "{KEEPALIVES}; SELECT set_config('idle_in_transaction_session_timeout', '{seconds}s', TRUE),
+        set_config('tcp_user_timeout', '{seconds}s', TRUE), set_config('statement_timeout', '{milliseconds}', TRUE)"
     )
 }

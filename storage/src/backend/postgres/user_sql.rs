@@ -5,6 +5,7 @@
 
 pub(super) mod errors;
 mod pipeline;
+mod query;
 pub(super) mod session;
 
 use std::error::Error as StdError;
@@ -21,11 +22,12 @@ use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement as Prepar
 
 use self::errors::{commit_failure, user_failure};
 use self::pipeline::{Ended, commit_all};
+use self::query::QueryText;
 use super::compartment::{Compartment, Fingerprint, Workers};
 use super::database::Database;
 use super::failure::{Failure, ends_session, with_timeout};
 use super::sharing::SchemaCheck;
-use super::silence::{LINK_TIMEOUT, declare_timeout, transaction_settings};
+use super::silence::{LINK_TIMEOUT, declare_timeout, query_settings, transaction_settings};
 use super::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work};
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
@@ -123,7 +125,7 @@ impl Transaction<'_> {
             Ok(())
         };
         let timeout = self.statement_timeout_ms();
-        let set_timeout = format!("{comment}SET LOCAL statement_timeout = {timeout}");
+        let set_timeout = format!("{comment}{}", set_statement_timeout(timeout));
         let mut steps = vec![first.boxed()];
         for own in rest {
             let step = async move { own.send(session, None).await?.try_for_each(|_| ready(Ok(()))).await };
@@ -221,26 +223,35 @@ impl Work for Select {
         let comment = &declare_timeout(session.comment, limit);
         let session = Session { comment, ..session };
 
-        let timeout = remaining.min(TRANSFER_TIMEOUT / 2).as_millis().max(1);
-        let settings = transaction_settings(limit.min(LINK_TIMEOUT));
-        let begin_text = format!("{BEGIN_READ}; {settings}; SET LOCAL statement_timeout = {timeout}");
+        let timeout = remaining.min(TRANSFER_TIMEOUT / 2);
+        let settings = query_settings(limit.min(LINK_TIMEOUT), timeout);
+        let begin_text = format!("{BEGIN_READ}; {settings}");
         let reset = begin(self.changes_session(), session, &begin_text).await?;
 
-        // Only the simple query protocol returns text, and only the extended one takes values. A cursor combines both.
-        let declare = format!("{comment}DECLARE gristmill NO SCROLL CURSOR FOR ");
+        let QueryText { declare, fetch } = QueryText::new(comment, &self.sql);
         let mut found = Vec::new();
-        let fetch = format!("{comment}FETCH ALL FROM gristmill");
         let fetch = async {
             found = client.simple_query(&fetch).await?;
             Ok(())
         };
-        let steps = vec![execute(client, &declare, &self.sql, None).boxed(), fetch.boxed()];
+        let declare = declare.as_deref().map(|declare| execute(client, declare, &self.sql, None).boxed());
+        let steps = declare.into_iter().chain([fetch.boxed()]).collect();
         match commit_all(session, steps, &reset, limit, &mut Vec::new()).await? {
             Ended::Committed => {}
             Ended::StepFailed(_, error) => return Err((self.dialect.user_failure)(error)),
             Ended::CommitFailed(error) => return Err((self.dialect.commit_failure)(error)),
         }
         Ok(rows_of(&found))
+    }
+}
+
+/// `pg_stat_statements` would keep a `SET` for each size of a batch. But only a `SET` reaches the workers of Citus,
+/// which have to know of a longer timeout.
+fn set_statement_timeout(milliseconds: usize) -> String {
+    if milliseconds < STATEMENT_TIMEOUT_MS {
+        format!("SELECT set_config('statement_timeout', '{milliseconds}', TRUE)")
+    } else {
+        format!("SET LOCAL statement_timeout = {milliseconds}")
     }
 }
 
@@ -264,7 +275,8 @@ async fn begin(
     text: &str,
 ) -> Result<String, Failure> {
     let reset = if changes_session { session::reset(client, comment).await? } else { String::new() };
-    let begun = with_timeout(Statement::timeout(0), client.batch_execute(&format!("{comment}{text}"))).await;
+    // See `declare_timeout` for the semicolon.
+    let begun = with_timeout(Statement::timeout(0), client.batch_execute(&format!("{comment}; {text}"))).await;
     begun.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
     Ok(reset)
 }

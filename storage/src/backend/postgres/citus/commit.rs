@@ -26,7 +26,10 @@ use crate::backend::postgres::user_sql::{Dialect, Transaction};
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 
 /// The number of rows in one `INSERT`, whose number of values is limited.
-const ROWS_PER_INSERT: usize = 1_000;
+const ROWS_PER_INSERT: usize = 1_024;
+
+/// A larger `INSERT` has a multiple of this number of rows, because `pg_stat_statements` has an entry for each length.
+const ROWS_PER_STEP: usize = 32;
 
 /// The `statement_timeout` with which a transaction begins.
 const TIMEOUT_SECONDS: usize = 2;
@@ -329,5 +332,7 @@ fn inserts(table: &str, mut rows: Vec<Values>, part: Part, ending: &str) -> Vec<
         }
         Statement::write(format!("INSERT INTO {table} VALUES {}{ending}", tuples.join(", ")), values, 0)
     };
-    rows.chunks_mut(ROWS_PER_INSERT).map(insert).collect()
+    let rounded = rows.len() - rows.len() % ROWS_PER_STEP;
+    let (steps, rest) = rows.split_at_mut(rounded);
+    steps.chunks_mut(ROWS_PER_INSERT).chain(rest.chunks_mut(ROWS_PER_STEP)).map(insert).collect()
 }
