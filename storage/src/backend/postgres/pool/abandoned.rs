@@ -123,9 +123,9 @@ impl AbandonedTransactions {
         let values: Vec<_> =
             pending.iter().map(|CheckedEntry { number, writes }| format!("({number}, {writes})")).collect();
         let select = async |what: &str| {
-            // After SET ROLE the statements of the login role would be hidden.
+            // After SET ROLE the statements of the login role would be hidden. See `declare_timeout` for the `;`.
             let text = format!(
-                "{}SET LOCAL ROLE NONE; SELECT {what} FROM (VALUES {}) AS abandoned (number, writes)
+                "{}; SET LOCAL ROLE NONE; SELECT {what} FROM (VALUES {}) AS abandoned (number, writes)
                 JOIN pg_stat_activity ON state <> 'idle' AND starts_with(query, '{}' || number || ' ')",
                 session.comment,
                 values.join(", "),
