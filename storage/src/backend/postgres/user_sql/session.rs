@@ -69,11 +69,14 @@ impl Work for Script {
         // One message, so that a pooler keeps it on one connection even if the script ends the transaction itself.
         let script =
             format!("{comment}BEGIN; {settings}; {LIMIT_LOCK_WAITS}; {SCRIPT_LOCK}; {}\n; COMMIT; {reset}", self.0);
-        // An error skips the rest of its message.
-        let after_error = format!("{comment}ROLLBACK; {reset}");
-        let (done, _) =
-            with_timeout(TRANSFER_TIMEOUT, join(client.batch_execute(&script), client.batch_execute(&after_error)))
-                .await?;
+        // An error skips the rest of its message. Outside of a transaction, `ROLLBACK` would log a warning, so it is
+        // sent only if an aborted one refuses the reset. Until then, a pooler keeps the connection.
+        let after_error = async {
+            if client.batch_execute(&format!("{comment}{reset}")).await.is_err() {
+                drop(client.batch_execute(&format!("{comment}ROLLBACK; {reset}")).await);
+            }
+        };
+        let (done, ()) = with_timeout(TRANSFER_TIMEOUT, join(client.batch_execute(&script), after_error)).await?;
         done.map_err(|error| match Failure::from(&error) {
             lost @ Failure { fault: Fault::UnknownOutcome(_), .. } => lost,
             // Do not retry: part of the script may have been committed.
