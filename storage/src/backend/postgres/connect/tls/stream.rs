@@ -4,7 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::Socket;
@@ -104,6 +104,14 @@ impl tokio_postgres::tls::TlsStream for Encrypted {
         certificate
             .and_then(|certificate| Certificate::parse(certificate)?.fingerprint())
             .map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
+    }
+}
+
+/// When a program ends, its runtime drops the connections that are still open. Without a `close_notify` alert, the
+/// server would log each of them as reset.
+impl Drop for Encrypted {
+    fn drop(&mut self) {
+        let _ = Pin::new(&mut self.0).poll_shutdown(&mut Context::from_waker(Waker::noop()));
     }
 }
 
