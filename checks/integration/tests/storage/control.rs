@@ -202,7 +202,7 @@ async fn silent_reserved_connection_is_replaced() {
     let storage = PostgresStorage::connect(&server.create("silent", "").await).await.unwrap();
     let admin = server.session("silent").await;
     increment(&storage).await.unwrap();
-    let writer = "SELECT pid::text FROM pg_stat_activity WHERE query LIKE '/* gristmill %SELECT gristmill_commit%'";
+    let writer = "SELECT pid::text FROM pg_stat_activity WHERE query LIKE '/* gristmill %gristmill_commit%'";
     let pid: String = admin.query_one(writer, &[]).await.unwrap().get(0);
     let signal =
         |name: &str| assert!(std::process::Command::new("kill").args([name, &pid]).status().unwrap().success());
