@@ -71,7 +71,7 @@ async fn cached_sequence_prevents_the_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_setup_names_the_engine() {
     let Some(server) = Server::shared().await else { return };
-    let url = disguised(&server, "unusable", "CockroachDB CCL v24.1.0", "CREATE TABLE pg_tables (other INT)").await;
+    let url = disguised(&server, "unusable", "CockroachDB CCL v24.1.0", "CREATE TABLE pg_namespace (other INT)").await;
     let error = PostgresStorage::connect(&url).await.unwrap_err().to_string();
     assert!(error.contains(r#"not PostgreSQL but "CockroachDB CCL v24.1.0""#), "{error}");
 }

@@ -185,6 +185,18 @@ async fn migration_ends_sharing_at_once() {
 }
 
 #[tokio::test]
+async fn replaced_schema_outside_the_path_ends_sharing() {
+    let Some(database) = Database::new("sharing_schema").await else { return };
+    let storage = database.reset("CREATE TABLE other.sales (id BIGINT)").await;
+    let insert = "INSERT INTO other.sales VALUES ($1)";
+    assert!(database.ever_shares(&storage, insert, 0..20).await);
+    let migration = "ALTER SCHEMA other RENAME TO former; CREATE SCHEMA other;
+        CREATE TABLE other.sales (id BIGINT, at TIMESTAMPTZ DEFAULT now())";
+    database.session.batch_execute(migration).await.unwrap();
+    assert!(!database.shares(&storage, insert, 20).await);
+}
+
+#[tokio::test]
 async fn batch_notices_the_migration_that_it_waited_for() {
     let Some(database) = Database::new("sharing_waited").await else { return };
     let migrator = database.server.session("sharing_waited").await;

@@ -36,14 +36,12 @@ const FIND: &str = r#"WITH visible AS (
         (SELECT nspname::text FROM visible) AS visible_schema,
         EXISTS (SELECT FROM visible WHERE path IS NULL) AS is_legacy,
         EXISTS (
-            SELECT FROM pg_tables
-            WHERE schemaname = current_schema() AND tablename IN ('gristmill_state', 'gristmill_rows')
+            SELECT FROM pg_class WHERE oid IN (to_regclass('gristmill_state'), to_regclass('gristmill_rows'))
+                AND relnamespace = to_regnamespace(quote_ident(current_schema()))
         ) AS has_part,
         EXISTS (
-            SELECT FROM pg_proc JOIN pg_namespace ON pg_namespace.oid = pronamespace
-            WHERE proname = 'gristmill_commit_1' AND (
-                nspname = current_schema() OR pronamespace IN (SELECT relnamespace FROM visible WHERE is_inherited)
-            )
+            SELECT FROM unnest(ARRAY[current_schema(), (SELECT nspname FROM visible WHERE is_inherited)]) AS name
+            WHERE to_regproc(quote_ident(name) || '.gristmill_commit_1') IS NOT NULL
         ) AS has_rows"#;
 
 /// Returns a `GRANT` if the user may not use the first existing schema in the path, which PostgreSQL silently skips.
@@ -88,7 +86,8 @@ const MISSING_PRIVILEGES: &str = "WITH objects AS (
     WHERE FALSE = ANY (granted)
     UNION ALL
     SELECT format('ALTER TABLE %s.%s DISABLE ROW LEVEL SECURITY', schema, name), name = 'gristmill_state' FROM objects
-    WHERE kind = 'TABLE' AND row_security_active(object) AND object NOT IN (SELECT polrelid FROM pg_policy)";
+    WHERE kind = 'TABLE' AND row_security_active(object)
+        AND (SELECT count(*) FROM pg_policy WHERE polrelid = object) = 0";
 
 /// Creates the tables of states and reminders if they are missing. `state` is the script for the former.
 ///

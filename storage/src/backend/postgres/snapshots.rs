@@ -43,11 +43,12 @@ const OLDEST: &str =
         UNION ALL SELECT xmin FROM pg_replication_slots
     ) AS snapshots (oldest) WHERE oldest IS NOT NULL ORDER BY 3 DESC LIMIT 1";
 
-/// The reference to `last` makes the server read the sequence before the locks.
+/// The reference to `last` makes the server read the sequence before the locks. In databases that were copied
+/// from one template, the sequence has the same OID.
 const APPENDING: &str = "SELECT last, ARRAY(
         SELECT virtualtransaction FROM pg_locks
         WHERE relation = 'gristmill_appended'::regclass AND mode = 'RowExclusiveLock' AND pid <> pg_backend_pid()
-            AND last >= 0
+            AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND last >= 0
     ) FROM (SELECT COALESCE(pg_sequence_last_value('gristmill_appended'), 0) OFFSET 0) AS sequence (last)";
 
 pub(super) struct SnapshotMonitor {

@@ -5,6 +5,8 @@
 //!
 //! Objects of all catalogs are identified by their OID alone: a collision only makes the search visit more. OIDs below
 //! 16384 are built in.
+//!
+//! A database may have thousands of schemas with the same names in each, so a lookup by name includes the schema.
 
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Oid, Type};
@@ -14,26 +16,42 @@ use crate::backend::postgres::failure::{Failure, error_chain};
 use crate::backend::postgres::statement::{Session, Statement, Values, Work as _};
 use crate::error::StorageError;
 
+/// Pairs each `word` of a statement with each `schema` in which it may name an object: those in the search path, and
+/// those that the statement names. `$1` has the [joined](Names::joined) names of each statement.
+macro_rules! candidates {
+    () => {
+        "unnest((SELECT $1)) AS joined, LATERAL (
+            SELECT to_regnamespace(quote_ident(unnest(string_to_array(joined, '\"')::name[] || current_schemas(TRUE))))
+        ) AS schemas (schema), unnest(string_to_array(joined, '\"')::name[]) AS word WHERE schema::oid > 0"
+    };
+}
+
 /// The checksum of the catalog rows for the names in `$1` and the objects in `$2`. It is a sum, so that one statement
 /// can check those of a whole batch. Each default, constraint, rule, policy, partition and column of a user's type
-/// has a row in `pg_depend`. The subqueries hide the lengths of the arrays, so that the server keeps its plan.
+/// has a row in `pg_depend`. The dependents of a type are left out, because they include every column of that type.
+/// The subqueries hide the lengths of the arrays, so that the server keeps its plan.
 macro_rules! checksum {
     () => {
-        "((SELECT COALESCE(sum((
+        concat!(
+            "((SELECT COALESCE(sum((
             SELECT sum(hashtext(version)) FROM (
-                SELECT concat(oid::regclass, xmin) FROM pg_class WHERE relname = word
-                UNION ALL SELECT xmin::text FROM pg_proc WHERE proname = word
+                SELECT concat(oid::regclass, xmin) FROM pg_class WHERE relname = word AND relnamespace = schema
+                UNION ALL SELECT xmin::text FROM pg_proc WHERE proname = word AND pronamespace = schema
             ) AS found (version)
-        )), 0) FROM unnest((SELECT $1::name[])) AS word) + (SELECT COALESCE(sum((
-            SELECT sum(hashtext(version::text)) FROM (
-                SELECT xmin FROM pg_depend
-                WHERE refclassid IN ('pg_class'::regclass, 'pg_type'::regclass) AND refobjid = id
-                UNION ALL SELECT xmin FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = id
-                UNION ALL SELECT xmin FROM pg_trigger WHERE tgrelid = id
-                UNION ALL SELECT xmin FROM pg_type WHERE oid = id
-                UNION ALL SELECT xmin FROM pg_proc WHERE oid = id
+        )), 0) FROM ",
+            candidates!(),
+            " AND schema <> 'pg_catalog'::regnamespace) + (SELECT COALESCE(sum((
+            SELECT sum(hashtext(version)) FROM (
+                SELECT xmin::text FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = id
+                UNION ALL SELECT xmin::text FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = id
+                UNION ALL SELECT xmin::text FROM pg_trigger WHERE tgrelid = id
+                UNION ALL SELECT xmin::text FROM pg_proc WHERE oid = id
+                UNION ALL SELECT concat(xmin, ARRAY(
+                    SELECT xmin FROM pg_constraint WHERE conrelid = 0 AND contypid = id ORDER BY conname
+                )) FROM pg_type WHERE oid = id
             ) AS found (version)
         )), 0) FROM unnest((SELECT $2)) AS id WHERE id >= 16384))::bigint"
+        )
     };
 }
 
@@ -49,11 +67,13 @@ const RESOLVE: &str = concat!(
     checksum!(),
     " AS checksum, current_setting('transaction_isolation') <> 'read committed' AS runs_alone,
     ARRAY(
-        WITH schemas AS (SELECT oid FROM pg_namespace WHERE nspname = ANY ($1::name[] || current_schemas(TRUE)))
-        SELECT oid FROM pg_class WHERE relname = ANY ($1::name[]) AND relnamespace IN (TABLE schemas)
-        UNION SELECT oid FROM pg_proc WHERE proname = ANY ($1::name[]) AND pronamespace IN (TABLE schemas)
-        UNION SELECT oid FROM pg_type
-        WHERE typname = ANY ($1::name[]) AND typnamespace IN (TABLE schemas) AND typtype = 'd'
+        SELECT unnest(ARRAY(
+            SELECT oid FROM pg_class WHERE relname = word AND relnamespace = schema
+            UNION ALL SELECT oid FROM pg_proc WHERE proname = word AND pronamespace = schema
+            UNION ALL SELECT oid FROM pg_type WHERE typname = word AND typnamespace = schema AND typtype = 'd'
+        )) FROM ",
+    candidates!(),
+    "
         UNION SELECT id FROM (
             SELECT oprcode::oid FROM pg_operator WHERE oid >= 16384
             UNION SELECT castfunc FROM pg_cast WHERE oid >= 16384
@@ -66,6 +86,7 @@ const RESOLVE: &str = concat!(
 ///
 /// The user can exempt an object with a comment, except for its deferred constraints: no timeout applies to them.
 /// A deferred constraint has an internal trigger. Bits 2 to 4 of `tgtype` are the events other than `TRUNCATE`.
+/// `confrelid` has no index, so foreign keys are found through `pg_depend`.
 const INSPECT: &str = concat!(
     "SELECT ",
     checksum!(),
@@ -75,7 +96,8 @@ const INSPECT: &str = concat!(
         UNION ALL SELECT FROM pg_trigger WHERE tgrelid = ANY (ids) AND NOT tgisinternal AND tgtype & 28 <> 0
         UNION ALL SELECT FROM pg_rewrite WHERE ev_class = ANY (ids) AND rulename <> '_RETURN'
         UNION ALL SELECT FROM pg_class WHERE oid = ANY (ids) AND (relkind = 'f' OR relpersistence = 't')
-        UNION ALL SELECT FROM pg_constraint WHERE confrelid = ANY (ids) AND $4 AND 'd' IN (confupdtype, confdeltype)
+        UNION ALL SELECT FROM pg_constraint
+        WHERE oid = ANY (constraints) AND confrelid = ANY (ids) AND $4 AND 'd' IN (confupdtype, confdeltype)
         UNION ALL SELECT FROM pg_proc WHERE oid = ANY (ids) AND provolatile <> 'i' AND CASE
             WHEN oid >= 16384 THEN probin IS NULL OR proname !~ '^(uuid_generate|gen_random)_'
             ELSE proname ~ '^(now$|transaction_timestamp|set_config|txid_|query_to_xml|pg_)'
@@ -84,8 +106,8 @@ const INSPECT: &str = concat!(
     ) AS runs_alone,
     ARRAY(
         SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ids)
-        UNION SELECT conrelid FROM pg_constraint
-        WHERE confrelid = ANY (ids) AND ($4 AND confupdtype IN ('c', 'n') OR $5 AND confdeltype IN ('c', 'n'))
+        UNION SELECT conrelid FROM pg_constraint WHERE oid = ANY (constraints) AND confrelid = ANY (ids)
+            AND ($4 AND confupdtype IN ('c', 'n') OR $5 AND confdeltype IN ('c', 'n'))
         UNION SELECT atttypid FROM pg_attribute WHERE attrelid = ANY (ids) AND atttypid >= 16384
         UNION SELECT unnest(ARRAY[typbasetype, typelem, typrelid]) FROM pg_type WHERE oid = ANY (ids) AND oid >= 16384
         UNION SELECT unnest(ARRAY[aggtransfn, aggfinalfn])::oid FROM pg_aggregate WHERE aggfnoid = ANY (ids)
@@ -93,7 +115,8 @@ const INSPECT: &str = concat!(
     ARRAY(
         SELECT concat(adbin) FROM pg_attrdef WHERE adrelid = ANY (ids) AND $3
         UNION ALL SELECT concat(typdefaultbin) FROM pg_type WHERE oid = ANY (ids) AND $3
-        UNION ALL SELECT concat(conbin) FROM pg_constraint WHERE conrelid = ANY (ids) OR contypid = ANY (ids)
+        UNION ALL SELECT concat(conbin) FROM pg_constraint WHERE conrelid = ANY (ids)
+        UNION ALL SELECT concat(conbin) FROM pg_constraint WHERE conrelid = 0 AND contypid = ANY (ids)
         UNION ALL SELECT concat(ev_action) FROM pg_rewrite WHERE ev_class = ANY (ids)
         UNION ALL SELECT concat(polqual, polwithcheck) FROM pg_policy WHERE polrelid = ANY (ids)
         UNION ALL SELECT concat(proargdefaults) FROM pg_proc WHERE oid = ANY (ids)
@@ -103,7 +126,10 @@ const INSPECT: &str = concat!(
             SELECT FROM pg_description
             WHERE objoid = id AND objsubid = 0 AND description LIKE '%gristmill: shared transactions%'
         )
-    ) AS unmarked (ids)"
+    ) AS unmarked (ids), LATERAL (
+        SELECT array_agg(objid) FILTER (WHERE classid = 'pg_constraint'::regclass) FROM pg_depend
+        WHERE refclassid = 'pg_class'::regclass AND refobjid = ANY (ids)
+    ) AS dependent (constraints)"
 );
 
 /// The keywords that set each flag of [`INSPECT`]. A deletion updates rows through `ON DELETE SET NULL`.
@@ -112,6 +138,7 @@ const FLAGS: [&[&str]; 3] = [&["insert", "default"], &["update", "delete"], &["d
 /// What must stay unchanged for statements to share a transaction.
 #[derive(Default)]
 pub(super) struct Dependencies {
+    /// The joined names of each statement.
     names: Vec<String>,
     objects: Vec<Oid>,
     checksum: i64,
@@ -120,8 +147,8 @@ pub(super) struct Dependencies {
 impl Dependencies {
     /// Returns `None` if a statement with these names needs a transaction of its own.
     pub(super) async fn of(names: &Names, session: Session<'_>) -> Result<Option<Self>, Failure> {
-        let mut found = Self { names: names.to_vec(), ..Self::default() };
-        let mut statement = Statement::read(RESOLVE, values(names.to_vec(), Vec::new()));
+        let mut found = Self { names: vec![names.joined()], ..Self::default() };
+        let mut statement = Statement::read(RESOLVE, values(found.names.clone(), Vec::new()));
         loop {
             let rows = statement.run(session).await?.rows;
             if column(&rows, "runs_alone")? {

@@ -35,8 +35,9 @@ impl Names {
         names.iter().any(|name| self.0.contains(*name))
     }
 
-    pub(super) fn to_vec(&self) -> Vec<String> {
-        self.0.iter().cloned().collect()
+    /// Separates the names by double quotes, which none of them contains.
+    pub(super) fn joined(&self) -> String {
+        Vec::from_iter(self.0.iter().map(String::as_str)).join("\"")
     }
 
     /// Returns the text after the first token, or `None` for `'now'` and for rare syntax that could hide a name.
