@@ -16,6 +16,7 @@ mod killed;
 mod libpq;
 mod logins;
 mod migration;
+mod monitoring;
 mod optional_objects;
 mod ownership;
 mod reminders;
@@ -33,6 +34,7 @@ mod sqlite_rows;
 mod sqlite_wal;
 mod stale;
 mod state;
+mod tenants;
 mod user_errors;
 mod withdrawal;
 
