@@ -1,6 +1,7 @@
 //! Layer 2: the types of a single call: its message, its reply or error, and the [`ActivationHandle`] that receives it.
 
 mod activation;
+pub(crate) mod awaited;
 #[cfg(feature = "serde")]
 pub(crate) mod blob;
 #[cfg(feature = "serde")]
@@ -35,7 +36,7 @@ pub(crate) use self::activation::{
 pub use self::error::{ErrorCode, GrainError};
 use self::metadata::{MetadataKey, MetadataValue};
 pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
-pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, RefusedKey, Running};
+pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, RefusedKey, Running, is_same_activation};
 use self::trace::w3c;
 
 /// A protobuf message that is sent with its name, for example to a topic. Implemented for every type that implements

@@ -227,8 +227,8 @@ impl GrainContext {
     /// The cluster context, for calling other grains.
     ///
     /// Grains are not reentrant. A call that leads back to a grain that is waiting for it fails immediately with
-    /// [`RequestError::CallCycle`](crate::RequestError). Two cases are not detected, and deadlock until the deadline:
-    /// two grains that call each other on behalf of different callers, and a cycle through `on_activate`.
+    /// [`RequestError::CallCycle`](crate::RequestError). Two grains that call each other on behalf of different
+    /// callers, or through `on_activate`, deadlock until shortly before the deadline. The error then names both.
     #[must_use]
     pub const fn cluster(&self) -> &ClusterContext {
         &self.cluster

@@ -394,7 +394,7 @@ impl Running {
 
 /// Whether a call to `grain` would reach this entry of its call chain.
 #[inline]
-fn is_same_activation(
+pub(crate) fn is_same_activation(
     caller: &ClusterIdentity,
     grain: &ClusterIdentity,
     destination: impl Fn() -> Option<MemberId>,

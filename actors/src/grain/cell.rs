@@ -12,6 +12,7 @@
 
 mod arrival;
 mod backlog;
+mod deadlock;
 mod deletion;
 mod errors;
 mod mailbox;
@@ -76,6 +77,8 @@ pub(super) struct Cell {
     inner: Mutex<CellState>,
     /// Set under the lock. The task then exits at its next poll.
     stopped: AtomicBool,
+    /// The next poll of user code checks for a [`deadlock`].
+    checks_deadlock: AtomicBool,
     this: Weak<Self>,
     make: GrainFactory,
     context: GrainContext,
@@ -151,6 +154,7 @@ impl Cell {
                 reclaim_sweeps: 0,
             }),
             stopped: AtomicBool::new(false),
+            checks_deadlock: AtomicBool::new(false),
         })
     }
 
@@ -267,7 +271,7 @@ impl Cell {
         {
             driver.raise_priority();
         }
-        let deadline = envelope.local_deadline();
+        let deadline = deadlock::check_time(&envelope).or_else(|| envelope.local_deadline());
         let is_tick = is_reserved && envelope.is_tick();
         queue.push_back(envelope);
         if inner.is_busy() {
@@ -410,6 +414,8 @@ impl ActivationHandle for Cell {
             let others = [next, work.deadline(), expire(&mut work.queue, now, &mut expired)];
             next = others.into_iter().flatten().min();
         }
+        next = next.into_iter().chain(self.request_deadlock_check(work.as_deref(), &inner, now)).min();
+        let checker = inner.waker.as_ref().filter(|_| self.checks_deadlock.load(Ordering::Relaxed)).cloned();
         inner.expires = next;
         let failure = if inner.activated {
             Failure::NotDelivered(NotDeliveredReason::Expired, String::new())
@@ -419,6 +425,9 @@ impl ActivationHandle for Cell {
         drop(inner);
         drop(work);
 
+        if let Some(checker) = checker {
+            checker.wake();
+        }
         if let Some(caller) = running {
             caller.fail(Failure::DeadlinePassed { sent: true });
         }

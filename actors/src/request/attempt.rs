@@ -16,6 +16,7 @@ use super::GrainRef;
 use super::error::AttemptError;
 use super::message::{Expect, Outgoing};
 use super::redeliver::serve_backlog;
+use crate::call::awaited::GrainMethod;
 use crate::call::metadata::Values;
 use crate::call::reserved::WITH;
 use crate::call::{
@@ -133,6 +134,15 @@ impl Attempts<'_> {
         }
         let delivered = handle.deliver(envelope);
         delivered.map(|()| begun).map_err(|(reason, _)| Failure::NotDelivered(reason, String::new()).into())
+    }
+
+    pub(super) fn target(&self) -> GrainMethod {
+        GrainMethod { grain: Arc::clone(&self.grain.identity), method: self.message.owned_name() }
+    }
+
+    /// Whether the call blocks a turn of its caller, and needs a turn of its target.
+    pub(super) fn is_between_turns(&self) -> bool {
+        !self.message.is_read() && self.context.as_ref().is_some_and(|context| !context.callers.is_empty())
     }
 
     pub(super) fn name(&self) -> SmolStr {

@@ -20,6 +20,7 @@ use super::observed::Observed;
 use super::retry::Attempt;
 use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
+use crate::call::awaited;
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
 use crate::call::reserved::JOB;
 use crate::call::{Answered, CallMode, EarlierCommits, RefusedKey, Reply, Running};
@@ -109,7 +110,19 @@ impl Future for Delivery<'_> {
     type Output = Result<Reply, RequestError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { state, attempts, observed, keyed, .. } = self.get_mut();
+        let this = self.get_mut();
+        let polled = this.poll_reply(context);
+        if polled.is_pending() {
+            awaited::record(|| this.attempts.is_between_turns().then(|| this.attempts.target()));
+        }
+        polled
+    }
+}
+
+impl Delivery<'_> {
+    #[inline(always)]
+    fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<Reply, RequestError>> {
+        let Self { state, attempts, observed, keyed, .. } = self;
         // A task may make many concurrent calls. Once it exhausts its cooperative budget, Tokio wakes its futures in
         // reverse order, and rejected calls would be retried in that order. `unconstrained` prevents this.
         let reply = loop {

@@ -211,6 +211,10 @@ fn no_host() -> AttemptError {
 impl GrainRef {
     pub(super) fn error(&self, failure: Failure, after: Duration, attempts: u32) -> RequestError {
         let reason = match failure {
+            // The grain has found a deadlock.
+            Failure::NotDelivered(reason @ NotDeliveredReason::Expired, detail) if !detail.is_empty() => {
+                Undelivered::Refused { reason, detail }
+            }
             Failure::NotDelivered(NotDeliveredReason::Overloaded | NotDeliveredReason::Expired, _)
             | Failure::Unresolved(Unresolved::Overloaded) => return RequestError::Overloaded,
             Failure::Unresolved(Unresolved::UnknownKind) => {

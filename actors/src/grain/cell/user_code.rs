@@ -4,13 +4,14 @@ use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::time::Sleep;
 
 use super::Cell;
-use crate::call::{Envelope, ErrorCode, GrainError, Reply, Running};
+use crate::call::{Envelope, ErrorCode, GrainError, Reply, Running, awaited};
 use crate::grain::panic_message;
 use crate::runtime::sync::lock;
 
@@ -68,7 +69,20 @@ impl<'a> Execution<'a> {
             running.forget_callers();
         }
 
-        match Running::run(self.running, self.method, || catch_unwind(AssertUnwindSafe(|| code.poll(cx)))) {
+        let checks_deadlock = self.has_waited && self.cell.checks_deadlock.load(Ordering::Relaxed);
+        if checks_deadlock {
+            self.cell.checks_deadlock.store(false, Ordering::Relaxed);
+            awaited::begin_recording();
+        }
+        let polled = Running::run(self.running, self.method, || catch_unwind(AssertUnwindSafe(|| code.poll(cx))));
+        if checks_deadlock {
+            let awaited = awaited::end_recording();
+            if matches!(polled, Ok(Poll::Pending)) {
+                self.cell.refuse_deadlocked_calls(self.method, &awaited);
+            }
+        }
+
+        match polled {
             Ok(Poll::Ready(output)) => Poll::Ready(Ok(output)),
             Ok(Poll::Pending) => self.poll_timeout(cx).map(Err),
             Err(panic) => {
