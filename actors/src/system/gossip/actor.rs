@@ -12,12 +12,12 @@ use gristmill_messages::{MemberId, TopologyHash, logging};
 use gristmill_transport::Lane;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::time::Instant;
 
 use crate::node::peers::ContactError;
 use crate::node::{GossipExport, GossipMessage, Node, PeerRequest, PlacementMessage, Role, Values, refuse_unknown};
 use crate::runtime::environment::random;
 use crate::runtime::tasks::spawn_boxed;
+use crate::runtime::timer::deadline_in;
 use crate::system::gossip::keys::{heartbeat, topology_hash, topology_value};
 use crate::system::gossip::watchers::Watchers;
 use crate::telemetry::event::{ClusterEvent, TopologyApplyError};
@@ -291,7 +291,7 @@ impl GossipState {
 async fn send(node: &Node, to: MemberId, delta: Delta) -> Result<DeltaAck, ContactError> {
     let gone = || ContactError::Unreachable("it is not in the topology".into());
     let member = node.view.load().topology().member(to).cloned().ok_or_else(gone)?;
-    let deadline = Instant::now() + node.config.timing.gossip.request_timeout;
+    let deadline = deadline_in(node.config.timing.gossip.request_timeout);
     node.telemetry.metrics.gossip_sent_entries.add(delta.entries.len() as u64);
     let request = GossipRequest::from(delta);
     if node.telemetry.metrics.is_on() {

@@ -7,6 +7,7 @@ use gristmill_core::topology::Topology;
 use gristmill_messages::{TopologyVersion, full_name};
 use gristmill_transport::{IncomingRequest, Peer, Responder, Target};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::*;
 use crate::cluster::config::ClusterConfig;
