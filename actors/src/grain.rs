@@ -30,7 +30,7 @@ mod moving;
 mod own_call;
 mod reminder;
 pub(crate) mod service;
-mod settings;
+pub(crate) mod settings;
 pub(crate) mod stream;
 #[cfg(feature = "serde")]
 pub(crate) mod struct_grain;

@@ -104,6 +104,9 @@ pub(crate) const BULK_HANDOVER: &str = "gristmill:10";
 /// The kind by which a host advertises that it fetches and offers the memory of moving grains.
 pub(crate) const MOVES: &str = gristmill_core::placement::moves::MARKER;
 
+/// The markers that every host advertises, as far as it has room for them.
+pub(crate) const HOST_MARKERS: [&str; 3] = [LIVE_TOPICS, BULK_HANDOVER, MOVES];
+
 /// The only kind of a drained member, apart from [`WITNESS_KIND`].
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
@@ -113,7 +116,7 @@ pub(crate) fn is_reserved(kind: &str) -> bool {
 
 /// Whether a kind has no grains, and a cluster needs no member that hosts it.
 pub(crate) fn is_marker(kind: &str) -> bool {
-    [FORMAT_8, LIVE_TOPICS, BULK_HANDOVER, MOVES, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
+    [FORMAT_8, DRAINED].contains(&kind) || HOST_MARKERS.contains(&kind) || kind.starts_with(INDEXES)
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The configuration of a node. A [`ClusterConfig`] is always valid, because the builder validates it.
 
 mod host;
+mod peers;
+mod warnings;
 
 use std::fmt;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -8,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::Downing;
-use gristmill_core::placement::activations;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, KindName};
 use gristmill_messages::logging;
@@ -17,7 +18,7 @@ use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, T
 
 pub(crate) use self::host::reachable;
 use crate::call::GrainError;
-use crate::call::reserved::{DRAINED, INDEXES, STORED_TOPIC_KIND, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND};
+use crate::call::reserved::{DRAINED, INDEXES, STORED_TOPIC_KIND, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND, is_reserved};
 use crate::call::trace::Propagator;
 use crate::cluster::Shutdown;
 use crate::cluster::resources::ResourceGuard;
@@ -26,6 +27,7 @@ use crate::grain::intercept::{IncomingCall, Interceptor};
 use crate::node::index::AnyIndex;
 use crate::node::settings::{Hosting, OnEviction, Settings, Timing};
 use crate::node::store::Store;
+use crate::persistence::index_status;
 use crate::runtime::control::ControlRuntime;
 use crate::system::admin::health::Health;
 use crate::system::provider::address::{HOST_AND_PORT, is_connectable, is_host_and_port, is_loopback, normalize};
@@ -35,6 +37,9 @@ use crate::system::topic;
 use crate::telemetry::event::{EventStream, Events};
 
 const DEFAULT_EVENT_BUFFER: usize = 1_024;
+
+/// The buffer is allocated at once, and this many events take about 100 GB.
+const MAX_EVENT_BUFFER: usize = 1 << 30;
 
 /// Four times the largest message.
 const DEFAULT_MAX_STATE_SIZE: usize = 64 * 1024 * 1024;
@@ -102,6 +107,7 @@ impl ClusterConfig {
                 resources: ResourceGuard::default(),
             },
             seeds: Vec::new(),
+            replaced_seeds: false,
             interceptors: Interceptors::default(),
             blank_secret: false,
             short_secret: false,
@@ -153,6 +159,7 @@ pub struct ClusterConfigBuilder {
     config: ClusterConfig,
     /// The addresses passed to [`seeds`](Self::seeds), kept for validation.
     seeds: Vec<Address>,
+    replaced_seeds: bool,
     interceptors: Interceptors,
     blank_secret: bool,
     short_secret: bool,
@@ -204,6 +211,7 @@ impl ClusterConfigBuilder {
     /// The discovery provider. Default: [`SeedNodes`] without seeds, so the node forms its own cluster.
     pub fn provider(mut self, provider: impl ClusterProvider) -> Self {
         self.config.provider = Arc::new(provider);
+        self.replaced_seeds |= !self.seeds.is_empty();
         self.seeds.clear();
         self
     }
@@ -422,7 +430,7 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// Validates the configuration.
+    /// Validates the configuration. A setting that has no effect, or conflicts with another one, logs a warning.
     ///
     /// # Errors
     /// Returns the first invalid field.
@@ -434,8 +442,11 @@ impl ClusterConfigBuilder {
         self.check_security()?;
         check_kinds(&self.config)?;
         check_settings(&self.config)?;
+        let rule = "it is allocated at once: choose a few thousand";
+        check("event_buffer", self.event_buffer, self.event_buffer <= MAX_EVENT_BUFFER, rule)?;
+        warnings::warn_of_settings(&self);
 
-        let Self { mut config, interceptors, event_buffer, .. } = self;
+        let Self { mut config, seeds, interceptors, event_buffer, .. } = self;
         for kind in &mut config.kinds {
             kind.intercept_first(&interceptors.0);
         }
@@ -443,6 +454,8 @@ impl ClusterConfigBuilder {
         config.settings.intercepted = intercepted.map(|kind| kind.name().clone()).collect();
         config.settings.hosting = hosting(&config.kinds);
         add_reserved_kinds(&mut config)?;
+        peers::check_peer_limits(&config, &seeds)?;
+        warnings::warn_of_omitted_markers(&config);
         config.events = Events::new(event_buffer);
         config.health = Health::default();
         Ok(config)
@@ -515,11 +528,13 @@ fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
         check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
         check("kind", name, name != WITNESS_KIND, "this name is reserved for the witness")?;
         check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
+        let is_free = !is_reserved(name) && name != index_status::KIND;
+        check("kind", name, is_free, "this name is reserved for the library: choose another one")?;
+        check("kind", name, !name.contains('\0'), "no grain of it could be called: remove the NUL")?;
 
         let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
         check("kind", name, is_new, "a member hosts each kind once")?;
         check_placement(kind)?;
-        warn_of_long_turns(kind);
         let rule = "its grains store their state: call storage(), or use #[grain(memory)]";
         check("kind", name, !kind.needs_storage || config.settings.storage.is_some(), rule)?;
 
@@ -546,17 +561,6 @@ fn check_placement(kind: &Kind) -> Result<(), ConfigError> {
         check("singleton", &grain, (kind.accepts_name)(&grain.identity), rule)?;
     }
     Ok(())
-}
-
-fn warn_of_long_turns(kind: &Kind) {
-    let settings = kind.settings();
-    let default = activations::Config::lan().drain_timeout;
-    if settings.deactivation_timeout.is_none() && settings.turn_timeout.is_some_and(|turn| turn > default) {
-        logging::warn!(
-            kind = %kind.name(),
-            "a grain that moves is stopped after {default:?}, before its turn_timeout: set deactivation_timeout"
-        );
-    }
 }
 
 fn hosting(kinds: &[Kind]) -> Hosting {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::{BULK_HANDOVER, DRAINED, FORMAT_8, LIVE_TOPICS, MOVES, STORED_TOPIC_KIND, WITNESS_KIND};
+use crate::call::reserved::{DRAINED, FORMAT_8, HOST_MARKERS, STORED_TOPIC_KIND, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
@@ -122,7 +122,7 @@ impl Instance {
         if kinds.iter().any(|kind| kind.as_str() == STORED_TOPIC_KIND) && kinds.len() < Topology::MAX_KINDS {
             kinds.push(FORMAT_8.into());
         }
-        for marker in [LIVE_TOPICS, BULK_HANDOVER, MOVES] {
+        for marker in HOST_MARKERS {
             if hosts && kinds.len() < Topology::MAX_KINDS {
                 kinds.push(marker.into());
             }

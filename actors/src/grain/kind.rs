@@ -14,7 +14,7 @@ use crate::grain::cell::{Cell, GrainFactory};
 use crate::grain::hosted::{HostedCall, HostedHandle};
 use crate::grain::intercept::{IncomingCall, Intercepted, Interceptor};
 use crate::grain::message_types::MessageTypes;
-use crate::grain::settings::{KindSettings, OnPanic};
+use crate::grain::settings::{DEFAULT_WRITE_BEHIND_DELAY, KindSettings, OnPanic};
 use crate::grain::{Grain, GrainContext, panic_message};
 use crate::node::context::ClusterContext;
 use crate::node::index::key::Key;
@@ -42,6 +42,8 @@ pub struct Kind {
     pub(crate) needs_storage: bool,
     /// It is a struct kind whose memory moves.
     pub(crate) is_movable: bool,
+    pub(crate) has_jobs: bool,
+    pub(crate) has_write_behind: bool,
 }
 
 /// The state of an index that [`Kind::index`] adds. This trait exists only to improve the compiler's error message.
@@ -112,7 +114,7 @@ impl Kind {
             idle_after: Some(Duration::from_secs(60)),
             activation_timeout: Some(Duration::from_secs(60)),
             turn_timeout: None,
-            write_behind_delay: Duration::from_secs(5),
+            write_behind_delay: DEFAULT_WRITE_BEHIND_DELAY,
             deactivation_timeout: None,
             has_on_deactivate: !is_reserved(name.as_str()),
             step_timeout: None,
@@ -129,6 +131,8 @@ impl Kind {
             declared_indexes: None,
             needs_storage: false,
             is_movable: false,
+            has_jobs: false,
+            has_write_behind: false,
             settings: Arc::new(settings),
             factory,
             singletons: BTreeSet::new(),

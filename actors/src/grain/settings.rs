@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use crate::grain::message_types::MessageTypes;
 
+pub(crate) const DEFAULT_WRITE_BEHIND_DELAY: Duration = Duration::from_secs(5);
+
 /// The policy for an activation after a panic in `receive`. The caller receives an error in either case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]

@@ -76,6 +76,8 @@ impl StructKind {
         kind.indexes = indexes().into_iter().map(|index| index.0).collect();
         kind.declared_indexes = Some(kind.indexes.len());
         kind.is_movable = self.definition.movable.is_some();
+        kind.has_jobs = self.definition.has_jobs();
+        kind.has_write_behind = self.definition.has_write_behind;
         kind.needs_storage = format.is_some();
         Arc::make_mut(&mut kind.settings).has_on_deactivate = self.definition.on_deactivate.is_some();
         kind
