@@ -370,6 +370,14 @@ impl GrainContext {
         self.counters.is_counted().then(|| running.register(&self.identity, method, work, since))
     }
 
+    fn is_activating(&self) -> bool {
+        self.phase.load(Ordering::Acquire) == ACTIVATING
+    }
+
+    fn is_committing(&self) -> bool {
+        self.known_driver().is_some_and(|driver| !driver.is_settled())
+    }
+
     /// Records an error of this grain in the telemetry and in the span.
     fn record_error(&self, method: &str, span: Option<&CallSpan>, outcome: Outcome, error: &dyn Display) {
         self.cluster.instance().telemetry.failure(&self.identity, method, outcome, error);

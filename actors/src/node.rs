@@ -35,7 +35,7 @@ pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivere
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
     DeliveryMessage, GossipExport, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage, PlacementMessage,
-    Published, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
+    Published, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 use self::tables::failed_starts::FailedStarts;

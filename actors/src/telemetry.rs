@@ -35,6 +35,8 @@ pub(crate) struct Telemetry {
     pub(crate) events: Events,
     /// Limits the warnings of [`warn_throttled`].
     pub(crate) warnings: Throttle,
+    /// Limits the warnings about timeouts, which would crowd out the others.
+    pub(crate) timeouts: Throttle,
     /// Limits the warnings about lost data of other versions.
     #[cfg(feature = "serde")]
     pub(crate) losses: throttle::Distinct,
@@ -76,6 +78,7 @@ impl Telemetry {
             statistics,
             events,
             warnings: Throttle::default(),
+            timeouts: Throttle::default(),
             #[cfg(feature = "serde")]
             losses: throttle::Distinct::default(),
             durable_calls: Mutex::default(),

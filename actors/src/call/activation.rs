@@ -103,6 +103,9 @@ pub(crate) struct ActivationStatus {
     pub(crate) waiting: usize,
     pub(crate) mailbox: usize,
     pub(crate) is_busy: bool,
+    pub(crate) is_activating: bool,
+    /// A finished turn is not stored yet.
+    pub(crate) is_committing: bool,
     /// The method and the start of the running turn.
     pub(crate) running: Option<(SmolStr, Instant)>,
 }

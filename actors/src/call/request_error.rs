@@ -4,7 +4,7 @@ use gristmill_core::KindName;
 use gristmill_core::request::{NotDeliveredReason, Unresolved};
 use gristmill_messages::{ClusterIdentity, InvalidIdentity};
 
-use crate::call::{ErrorCode, GrainError};
+use crate::call::{ErrorCode, GrainError, Running};
 
 /// The error of a call to a grain. Each variant states whether the grain may have run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +45,8 @@ pub enum RequestError {
     /// retried as far as the retry budget allows. Retry later.
     #[error("overloaded")]
     Overloaded,
-    /// The grain may have run: no reply arrived before the deadline. Retrying may run it twice.
+    /// The grain may have run: no reply arrived before the deadline. Retrying may run it twice. The log of the calling
+    /// node says what the grain was doing.
     #[error("no answer within {after:?}")]
     DeadlineExceeded {
         /// The timeout of the call.
@@ -160,8 +161,8 @@ impl From<RequestError> for GrainError {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::Rejected(error) => error,
-            error if error.may_have_run() => Self::new(ErrorCode::Unknown, error.to_string()),
-            error => Self::new(ErrorCode::Aborted, error.to_string()),
+            error if error.may_have_run() => Self::new(ErrorCode::Unknown, Running::with_target(error.to_string())),
+            error => Self::new(ErrorCode::Aborted, Running::with_target(error.to_string())),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The context of the grain whose code runs on the current thread. Calls and storage operations inherit from it.
 
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use gristmill_storage::internal::{Caller, Priority};
 use gristmill_transport::watch;
 use tokio::time::Instant;
 
+use super::awaited::GrainMethod;
 use super::metadata::Values;
 use super::trace::CallSpan;
 use crate::runtime::blocking;
@@ -85,6 +87,15 @@ pub(crate) struct Running {
     pub(crate) job_depth: u32,
     /// The calls with an idempotency key that the turn or the job has made.
     pub(crate) keyed_calls: RefusalLog<RefusedKey>,
+    /// Its last call that got no reply.
+    pub(crate) unanswered: Option<Box<UnansweredCall>>,
+}
+
+/// Supplies the target of a call, for which the released variants of its error have no field.
+#[derive(Debug)]
+pub(crate) struct UnansweredCall {
+    target: GrainMethod,
+    error: String,
 }
 
 /// A call with an idempotency key that was refused.
@@ -153,6 +164,7 @@ impl Running {
             job: None,
             job_depth: 0,
             keyed_calls: RefusalLog::default(),
+            unanswered: None,
         }
     }
 
@@ -246,6 +258,30 @@ impl Running {
     /// `None` if no grain is running.
     pub(crate) fn with_keyed_calls<T>(access: impl FnOnce(&mut RefusalLog<RefusedKey>) -> T) -> Option<T> {
         RUNNING.with_borrow_mut(|running| running.as_mut().map(|running| access(&mut running.keyed_calls)))
+    }
+
+    /// The running grain and its method.
+    pub(crate) fn method() -> Option<GrainMethod> {
+        let grain = RUNNING.with_borrow(|running| Some(Arc::clone(&running.as_ref()?.grain)))?;
+        Some(GrainMethod { grain, method: blocking::current_method().into() })
+    }
+
+    pub(crate) fn note_unanswered(target: GrainMethod, error: &dyn Display) {
+        RUNNING.with_borrow_mut(|running| {
+            if let Some(running) = running {
+                running.unanswered = Some(Box::new(UnansweredCall { target, error: error.to_string() }));
+            }
+        });
+    }
+
+    /// Adds the target to the text of an error, if the last unanswered call of the running grain has ended with it.
+    pub(crate) fn with_target(error: String) -> String {
+        let explained = RUNNING.with_borrow(|running| {
+            let running = running.as_ref()?;
+            let call = running.unanswered.as_ref().filter(|call| call.error == error)?;
+            Some(format!("{error} ({} was waiting for {})", running.grain, call.target))
+        });
+        explained.unwrap_or(error)
     }
 
     pub(crate) fn job_depth() -> u32 {

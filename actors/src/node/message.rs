@@ -20,6 +20,8 @@ use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::tables::topics::misses::Misses;
+use crate::call::awaited::GrainMethod;
+use crate::call::request_error::RequestError;
 use crate::node::inbox::PeerRequest;
 use crate::node::tables::locations::Pid;
 use crate::runtime::ractor_features::local_message;
@@ -188,11 +190,22 @@ pub(crate) enum PlacementMessage {
     },
     /// Find the local activation of a grain.
     Find(ClusterIdentity, oneshot::Sender<Option<ActivationId>>),
+    /// Ask the member of a grain what it is doing, and log that.
+    LogTimeout(Box<TimedOutCall>),
     /// Count the local activations by kind.
     Count(oneshot::Sender<BTreeMap<KindName, usize>>),
 }
 
 local_message!(PlacementMessage);
+
+/// A call of this node that has timed out or was shed.
+pub(crate) struct TimedOutCall {
+    pub(crate) target: GrainMethod,
+    pub(crate) caller: Option<GrainMethod>,
+    pub(crate) error: RequestError,
+    /// The error of the attempt before the last one.
+    pub(crate) retried: Option<RequestError>,
+}
 
 pub(crate) enum PidCacheMessage {
     /// Locate a grain after a cache miss.

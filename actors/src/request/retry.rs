@@ -11,9 +11,9 @@ use super::error::{AttemptError, is_full_mailbox};
 use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
-use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND};
-use crate::call::{ErrorCode, KEYED, Reply};
-use crate::node::{Dequeued, Dispatched, Node, Pid, Retries};
+use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND, is_reserved};
+use crate::call::{ErrorCode, KEYED, Reply, Running};
+use crate::node::{Dequeued, Dispatched, Node, Pid, PlacementMessage, Retries, TimedOutCall};
 use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 
@@ -78,7 +78,7 @@ impl Attempts<'_> {
             attempt = match attempt {
                 Attempt::Queued(mut ticket) => {
                     let dequeued = ticket.wait().await;
-                    self.leave_queue(dequeued, &mut retries)?
+                    self.leave_queue(dequeued, &mut retries).inspect_err(|error| self.report(error, &retries))?
                 }
                 Attempt::Dispatched(sent) => match self.reply(sent).await {
                     Ok(reply) => return Ok(reply),
@@ -86,7 +86,7 @@ impl Attempts<'_> {
                 },
                 Attempt::Failed(error) => {
                     let view = view.get_or_insert_with(|| self.grain.cluster.node().view_applied.subscribe());
-                    let after = self.backoff(&mut retries, error)?;
+                    let after = self.backoff(&mut retries, error).inspect_err(|error| self.report(error, &retries))?;
                     if !after.is_zero() {
                         // The next attempt may find another owner as soon as the topology changes.
                         drop(timeout(after, view.changed()).await);
@@ -125,13 +125,13 @@ impl Attempts<'_> {
             policy.max = policy.max.min(policy.min.saturating_mul(2));
         }
         let request = Request::new(node.clock.at(self.deadline), policy, self.idempotent);
-        Retries { request, clock: node.clock, topology: node.view.load().topology().hash() }
+        Retries { request, clock: node.clock, topology: node.view.load().topology().hash(), retried: None }
     }
 
     /// Handles a failed attempt. Returns the backoff before the next one, or the error of the call.
     pub(super) fn backoff(&mut self, retries: &mut Retries, error: AttemptError) -> Result<Duration, RequestError> {
         let node = self.grain.cluster.node();
-        let Retries { request, clock, topology } = retries;
+        let Retries { request, clock, topology, retried } = retries;
         let failure = match self.reclassify(error) {
             AttemptError::Retryable(failure) => failure,
             AttemptError::Final(error) => return Err(self.final_error(error, request)),
@@ -156,15 +156,42 @@ impl Attempts<'_> {
         if std::mem::replace(topology, current) != current {
             request.topology_changed();
         }
-        match request.handle(clock.now(), failure, random(), may_add_load) {
+        match request.handle(clock.now(), failure.clone(), random(), may_add_load) {
             Effect::GiveUp(failure) => Err(self.error(failure, request.attempts())),
             Effect::Retry { after, refresh } => {
                 node.telemetry.metrics.retries.add_one();
+                *retried = Some(Box::new(failure));
                 if refresh && let Some(tried) = self.tried {
                     node.pids.remove(self.grain.hash, tried);
                 }
                 Ok(after)
             }
+        }
+    }
+
+    /// Passes on what the error of a call cannot hold: its target to the calling grain, and its cause to the log.
+    fn report(&self, error: &RequestError, retries: &Retries) {
+        let lacks_cause = match error {
+            RequestError::DeadlineExceeded { .. }
+            | RequestError::Overloaded
+            | RequestError::NotDelivered { reason: Undelivered::DeadlinePassed { .. }, .. } => true,
+            RequestError::NotDelivered { .. } | RequestError::UnknownOutcome { .. } => false,
+            _ => return,
+        };
+        if is_reserved(&self.grain.identity.kind) || self.message.name().starts_with('+') {
+            return;
+        }
+        Running::note_unanswered(self.target(), error);
+
+        let node = self.grain.cluster.node();
+        if lacks_cause
+            && node.telemetry.timeouts.admit()
+            && let Some(parts) = node.parts()
+        {
+            let attempts = retries.request.attempts() - 1;
+            let retried = retries.retried.clone().map(|failure| self.error(*failure, attempts));
+            let call = TimedOutCall { target: self.target(), caller: Running::method(), error: error.clone(), retried };
+            parts.placement.send(PlacementMessage::LogTimeout(Box::new(call)));
         }
     }
 

@@ -4,3 +4,4 @@ pub(crate) mod health;
 pub(crate) mod operator;
 pub mod report;
 pub(crate) mod request;
+pub(crate) mod timeouts;

@@ -241,6 +241,7 @@ impl Cell {
         running.origin.clone_from(&message.origin);
         running.earlier = earlier;
         running.keyed_calls = RefusalLog::default();
+        running.unanswered = None;
         if let Some(span) = self.context.span(message) {
             running.span = Some(span);
         }

@@ -86,6 +86,8 @@ pub(crate) struct Retries {
     pub(crate) clock: Clock,
     /// The topology at the last failure.
     pub(crate) topology: TopologyHash,
+    /// The last failure that was retried, which a timeout would hide.
+    pub(crate) retried: Option<Box<Failure>>,
 }
 
 /// The result that a caller receives when its message leaves the queue.

@@ -54,7 +54,7 @@ pub(crate) struct AdminRequest {
     /// If not empty, the receiver forwards the request to its peer with this id.
     #[prost(string, tag = "1")]
     pub(crate) client: String,
-    #[prost(oneof = "AdminRequestBody", tags = "2, 3, 4")]
+    #[prost(oneof = "AdminRequestBody", tags = "2, 3, 4, 5")]
     pub(crate) body: Option<AdminRequestBody>,
 }
 
@@ -66,6 +66,9 @@ pub(crate) enum AdminRequestBody {
     Grain(ClusterIdentity),
     #[prost(message, tag = "4")]
     Command(OperatorCommand),
+    /// Unlike the report on a grain, it does not read the storage backend.
+    #[prost(message, tag = "5")]
+    Status(ClusterIdentity),
 }
 
 /// Only the field that corresponds to the request is set.
@@ -78,6 +81,9 @@ pub(crate) struct AdminResponse {
     /// Set if a command was refused.
     #[prost(message, optional, tag = "4")]
     pub(crate) refusal: Option<CommandRefusal>,
+    /// What the grain is doing, for the log.
+    #[prost(string, optional, tag = "5")]
+    pub(crate) status: Option<String>,
 }
 
 // "Inquiry" and "Findings" are the names on the wire, and must not change.
@@ -146,6 +152,7 @@ async fn answer(node: &Arc<Node>, AdminRequest { client, body }: AdminRequest) -
     match body {
         AdminRequestBody::Node(wanted) => response.node = Some(node_report::report(node, wanted).await),
         AdminRequestBody::Grain(grain) => response.grain = Some(grain_report::report(node, &grain).await),
+        AdminRequestBody::Status(grain) => response.status = Some(grain_report::describe_status(node, &grain).await),
         AdminRequestBody::Command(OperatorCommand { action: None, .. }) => return Err(ReportError::OlderVersion),
         AdminRequestBody::Command(command) => response.refusal = command.execute(node).err(),
     }

@@ -15,6 +15,7 @@ use crate::runtime::tasks::spawn_blocking;
 use crate::runtime::timer::Timer;
 use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
+use crate::system::admin::timeouts::log_timeout;
 use crate::system::placement::Directory;
 use crate::system::placement::protocol::DrainRequest;
 use crate::system::placement::shutdown_status::{STATUS_QUERY, answer_shutdown_status};
@@ -91,6 +92,7 @@ impl Actor for PlacementActor {
                 directory.step(node, InternalInput::ExtendShutdown(extension));
             }
             PlacementMessage::Find(grain, reply) => _ = reply.send(directory.find(&grain)),
+            PlacementMessage::LogTimeout(call) => log_timeout(node, *call),
             PlacementMessage::Count(reply) => drop(reply.send(directory.counts())),
         }
         Ok(())

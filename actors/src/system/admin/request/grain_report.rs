@@ -8,8 +8,9 @@ use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use crate::call::ActivationStatus;
 use crate::node::store::Store;
 use crate::node::{Node, PlacementMessage};
 use crate::runtime::clock::milliseconds;
@@ -143,9 +144,36 @@ pub(super) async fn report(node: &Node, grain: &ClusterIdentity) -> GrainReport 
     }
 }
 
-async fn activation(node: &Node, grain: &ClusterIdentity) -> Option<Activation> {
+/// Says what a call to the grain would wait for.
+pub(super) async fn describe_status(node: &Node, grain: &ClusterIdentity) -> String {
+    if !node.lease.holds(Instant::now(), &mut None) {
+        return "its member is paused until it has renewed its lease".into();
+    }
+    let Some(status) = status(node, grain).await else {
+        return "the grain is not active on its owner, and may be moving".into();
+    };
+    let mut activities = Vec::new();
+    if status.is_activating {
+        activities.push("waits for its activation".into());
+    } else if let Some((method, since)) = status.running {
+        activities.push(format!("has been running `{}` for {:.1?}", truncated(method), since.elapsed()));
+    }
+    if status.is_committing {
+        activities.push("waits for a commit".into());
+    }
+    if activities.is_empty() {
+        activities.push(if status.is_busy { "is busy" } else { "runs no turn" }.into());
+    }
+    format!("the grain {}; queued messages: {}", activities.join(" and "), status.waiting)
+}
+
+async fn status(node: &Node, grain: &ClusterIdentity) -> Option<ActivationStatus> {
     let found = node.parts()?.placement.ask(|reply| PlacementMessage::Find(grain.clone(), reply)).await??;
-    let status = node.activation_handle(found)?.status();
+    Some(node.activation_handle(found)?.status())
+}
+
+async fn activation(node: &Node, grain: &ClusterIdentity) -> Option<Activation> {
+    let status = status(node, grain).await?;
     Some(Activation {
         since: time_of_day().saturating_sub(milliseconds(status.since.elapsed())),
         epoch: status.epoch.get(),
