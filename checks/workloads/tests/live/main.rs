@@ -1,6 +1,7 @@
 //! The rules of live grains, on simulated real nodes. `.ci/defects` plants a defect for each.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
+mod configuration;
 mod deactivation_timeout;
 mod errors;
 mod following;
@@ -19,6 +20,7 @@ mod recovery;
 mod services;
 mod singletons;
 mod supervision;
+mod timeouts;
 mod timers;
 mod topics;
 mod unsaved;

@@ -1,5 +1,6 @@
 //! The defects that the tests of live grains must find. The rule of each is the name of its test.
 
+mod causes;
 mod errors;
 mod handover;
 mod hooks;
@@ -23,6 +24,7 @@ use crate::table::Defect;
 
 pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
     [
+        causes::DEFECTS,
         errors::DEFECTS,
         handover::DEFECTS,
         hooks::DEFECTS,
