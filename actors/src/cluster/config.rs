@@ -520,6 +520,7 @@ fn check_connectable(field: &'static str, address: &Address) -> Result<(), Confi
 
 fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
     check("kind", config.kinds.len(), config.kinds.len() < Topology::MAX_KINDS, "a member hosts at most 1,023")?;
+    let has_indexes = config.kinds.iter().any(|kind| !kind.indexes.is_empty());
     for (index, kind) in config.kinds.iter().enumerate() {
         let name = kind.name().as_str();
         check("kind", name, is_name(name), NAME_RULE)?;
@@ -528,7 +529,8 @@ fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
         check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
         check("kind", name, name != WITNESS_KIND, "this name is reserved for the witness")?;
         check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
-        let is_free = !is_reserved(name) && name != index_status::KIND;
+        // Without an index, a kind of that name works, and released programs may have one.
+        let is_free = !is_reserved(name) && (name != index_status::KIND || !has_indexes);
         check("kind", name, is_free, "this name is reserved for the library: choose another one")?;
         check("kind", name, !name.contains('\0'), "no grain of it could be called: remove the NUL")?;
 

@@ -11,11 +11,15 @@ use super::{ClusterConfig, ClusterConfigBuilder};
 use crate::call::reserved::HOST_MARKERS;
 use crate::grain::Kind;
 use crate::grain::settings::{DEFAULT_WRITE_BEHIND_DELAY, OnPanic};
+use crate::persistence::index_status;
 
 pub(super) fn warn_of_settings(builder: &ClusterConfigBuilder) {
     warn_of_ignored_settings(builder);
     warn_of_conflicts(&builder.config);
     for kind in &builder.config.kinds {
+        if kind.name().as_str() == index_status::KIND {
+            logging::warn!(kind = %kind.name(), "this name is reserved for the status of indexes: choose another one");
+        }
         warn_of_long_turns(kind);
         warn_of_zero_timeouts(kind);
         warn_of_ignored_kind_settings(kind);

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use gristmill::durable::Job;
+use gristmill::query::Index;
 use gristmill::{
     Call, ClusterConfig, ClusterConfigBuilder, Downing, Grain, GrainContext, GrainError, Kind, MemoryStorage, Reply,
     Timing, TransportConfig,
@@ -39,6 +40,20 @@ impl Busy {
     }
 }
 
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Indexed {
+    count: u64,
+}
+
+#[gristmill::grain]
+impl Indexed {
+    const BY_COUNT: Index<IndexedClient, Self, u64> = Index::new("by_count", |indexed| Some(indexed.count));
+
+    fn count(&self) -> u64 {
+        self.count
+    }
+}
+
 fn kind(name: &str) -> Kind {
     Kind::new(name.to_owned(), || Nothing)
 }
@@ -71,10 +86,13 @@ async fn kinds_of_the_library_are_rejected() {
     let cluster = TestCluster::builder().members(1).configure(ClusterConfigBuilder::witness).start().await;
     let topology = cluster.member(0).context().topology();
     let hosted = topology.members()[0].kinds.iter().map(gristmill_core::KindName::as_str);
-    for name in hosted.chain(["gristmill", "gristmill/drained", "gristmill/index/a/b"]) {
+    for name in hosted.chain(["gristmill/drained", "gristmill/index/a/b"]) {
         let error = node().kind(kind(name)).build().expect_err(name);
         assert!(error.rule.contains("reserved"), "{error}");
     }
+    assert!(warnings(node().kind(kind("gristmill"))).contains("reserved"));
+    let indexed = stored().kind(Kind::of::<Indexed>()).kind(kind("gristmill"));
+    assert!(indexed.build().unwrap_err().rule.contains("reserved"));
     node().kind(kind("gristmill-shop")).build().unwrap();
 }
 
