@@ -45,6 +45,7 @@ use axum::Router;
 use axum::http::HeaderValue;
 use axum::http::request::Parts;
 use futures_util::FutureExt as _;
+use futures_util::future::select;
 use gristmill::ClusterContext;
 use gristmill::calls::{MetadataKey, MetadataValue};
 use gristmill::generated::contract::Contract;
@@ -119,13 +120,18 @@ impl Api {
         self
     }
 
-    /// Ends all streams when `signal` completes, with an event after which browsers reconnect.
+    /// Ends all streams when `signal` completes, with an event after which browsers reconnect. Of several signals, the
+    /// first to complete ends them.
     ///
     /// Pass the signal that you pass to axum's `with_graceful_shutdown`, which waits for every open response. Without
     /// it, a stream lasts until it is complete, its reader leaves, its grain moves or this node stops.
     #[doc(alias = "shutdown")]
     pub fn end_streams_on(mut self, signal: impl Future<Output = ()> + Send + 'static) -> Self {
-        self.settings.shutdown = Some(signal.boxed().shared());
+        let mut signal = signal.boxed();
+        if let Some(earlier) = self.settings.shutdown.take() {
+            signal = select(earlier, signal).map(drop).boxed();
+        }
+        self.settings.shutdown = Some(signal.shared());
         self
     }
 

@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 use futures_util::StreamExt as _;
 use gristmill::GrainRef;
 use gristmill::generated::with_trace_headers;
+use percent_encoding::percent_decode_str;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
@@ -49,7 +50,16 @@ pub(crate) fn with_trace_context(grain: GrainRef, headers: &HeaderMap) -> GrainR
     with_trace_headers(grain, |name| headers.get_all(name).into_iter().map(|value| value.to_str().ok()))
 }
 
-pub(crate) fn query_arguments(request: &Parts, method: &Method) -> Result<Bytes, Failure> {
+pub(crate) async fn query_arguments(
+    request: &Parts,
+    body: Body,
+    method: &Method,
+    limit: usize,
+) -> Result<Bytes, Failure> {
+    // `Query` would replace the invalid bytes.
+    if percent_decode_str(request.uri.query().unwrap_or_default()).decode_utf8().is_err() {
+        return Err(invalid_arguments("the query is not percent-encoded UTF-8"));
+    }
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&request.uri).map_err(invalid_arguments)?;
     let mut unused = Vec::from_iter(&method.arguments);
     let mut members = Vec::new();
@@ -61,6 +71,9 @@ pub(crate) fn query_arguments(request: &Parts, method: &Method) -> Result<Bytes,
         }
         let value = json(argument, method.constraints.get(&name), &text).map_err(invalid_arguments)?;
         members.push(format!("{}:{value}", Value::from(name)));
+    }
+    if let Some(name) = argument_in_body(&unused, body, limit).await {
+        return Err(invalid_arguments(format!("`{name}` is in the body of a GET: put it in the query, or use POST")));
     }
     accept(method, format!("{{{}}}", members.join(",")).as_bytes())
 }
@@ -88,6 +101,15 @@ pub(crate) async fn body_arguments(
         return Err(Failure::unsupported_encoding());
     }
     accept(method, &json)
+}
+
+/// Finds an argument that the query lacks and the body has. Anything else in the body of a GET has no meaning.
+async fn argument_in_body<'a>(missing: &[&'a Parameter], body: Body, limit: usize) -> Option<&'a str> {
+    if missing.is_empty() {
+        return None;
+    }
+    let sent: Value = serde_json::from_slice(&read_body(body, limit).await.ok()?).ok()?;
+    missing.iter().map(|argument| argument.name.as_str()).find(|name| sent.get(name).is_some_and(|it| !it.is_null()))
 }
 
 async fn read_body(body: Body, limit: usize) -> Result<Vec<u8>, Failure> {

@@ -74,7 +74,7 @@ impl Route {
         let arguments = if is_post {
             request::body_arguments(&request, body, method, self.settings.body_limit).await?
         } else {
-            request::query_arguments(&request, method)?
+            request::query_arguments(&request, body, method, self.settings.body_limit).await?
         };
 
         if !method.is_stream() {

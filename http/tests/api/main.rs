@@ -7,6 +7,7 @@ mod document;
 mod errors;
 #[path = "../../examples/http_bank/grains.rs"]
 mod grains;
+mod ignored_input;
 mod keys;
 mod streams;
 mod values;
