@@ -29,6 +29,7 @@
 
 mod events;
 mod failure;
+mod limits;
 mod method;
 mod openapi;
 mod problem;

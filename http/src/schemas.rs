@@ -10,6 +10,8 @@ use schemars::transform::transform_subschemas;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
+use crate::limits::schema_with_limits;
+
 pub(crate) const COMPONENTS: &str = "#/components/schemas/";
 
 /// The prefix of references to input schemas, until [`Schemas::complete`] has named them.
@@ -45,12 +47,12 @@ impl Schemas {
 
     /// Returns the schema of a `T` in a request.
     pub(crate) fn input<T: JsonSchema>(&mut self) -> Value {
-        refined(self.input.subschema_for::<T>().into())
+        refined(schema_with_limits(&mut self.input, SchemaGenerator::subschema_for::<T>).schema)
     }
 
     /// Returns the schema of a `T` in a response.
     pub(crate) fn output<T: JsonSchema>(&mut self) -> Value {
-        refined(self.output.subschema_for::<T>().into())
+        refined(schema_with_limits(&mut self.output, SchemaGenerator::subschema_for::<T>).schema)
     }
 
     pub(crate) fn tuple_elements<'a>(&'a self, input: &'a Value) -> Option<&'a Vec<Value>> {

@@ -3,6 +3,7 @@
 //! The keywords that describe the structure of a Rust type become a graph. `jsonschema` evaluates all others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use gristmill_messages::logging;
 use jsonschema::{Draft, PatternOptions, PatternSyntax, Validator};
@@ -11,9 +12,14 @@ use schemars::generate::{Contract, SchemaSettings};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
+use crate::limits::schema_with_limits;
 use crate::schemas::refined;
 
 const ANNOTATIONS: [&str; 6] = ["title", "description", "examples", "deprecated", "readOnly", "$comment"];
+
+/// Formats of strings that OpenAPI defines as hints, and those of schemars for types that parse their text.
+const DESCRIPTIVE_FORMATS: [&str; 6] =
+    ["binary", "byte", "password", "partial-date-time", "partial-time", "zoned-date-time"];
 
 /// schemars has this pattern for `Decimal` and `BigDecimal`.
 const DECIMAL_PATTERN: &str = r"^-?\d+(\.\d+)?([eE]\d+)?$";
@@ -73,8 +79,14 @@ impl Schema {
         let mut settings = SchemaSettings::draft2020_12();
         settings.contract = contract;
         let mut generator = settings.into_generator();
-        let root = root(&mut generator);
-        Self::compile(type_name, root.into(), generator.definitions())
+        let root = schema_with_limits(&mut generator, root);
+        if !root.has_all_limits {
+            logging::warn!(
+                "`{type_name}` is so large that a constraint on a field whose type is a newtype has no effect: put \
+                 such constraints inside the newtype"
+            );
+        }
+        Self::compile(type_name, root.schema, generator.definitions())
     }
 
     #[expect(clippy::indexing_slicing, reason = "only the compiler of this schema creates its ids")]
@@ -132,13 +144,14 @@ impl Compiler<'_> {
     fn node(&mut self, keywords: Map<String, Value>) -> Node {
         let mut node = Node::default();
         let mut limits = Map::new();
+        let mut format = None;
         for (keyword, value) in keywords {
             match (keyword.as_str(), value) {
                 ("type", value) => node.types = self.validator(json!({ keyword: value })),
                 ("enum" | "const", value) if node.names.is_none() => {
                     node.names = self.validator(json!({ keyword: value }))
                 }
-                ("format", value) => node.format = self.validator(json!({ keyword: value })),
+                ("format", value) => format = Some(value),
                 ("uniqueItems", value) => node.unique_items = self.validator(json!({ keyword: value })),
                 ("pattern", value) if value == DECIMAL_PATTERN => {
                     node.limits.extend(self.validator(json!({ keyword: ANY_DECIMAL })));
@@ -168,8 +181,18 @@ impl Compiler<'_> {
                 }
             }
         }
+        node.format = format.and_then(|format| self.format(&format, &node));
         self.add_limits(&mut node, limits);
         node
+    }
+
+    fn format(&self, format: &Value, node: &Node) -> Option<Validator> {
+        let may_be_string = node.types.as_ref().is_none_or(|types| types.is_valid(&"".into()));
+        if let Some(format) = format.as_str().filter(|format| may_be_string && !is_known(format)) {
+            let name = self.type_name;
+            logging::warn!("the format `{format}` in `{name}` is unknown and not enforced: replace it with a pattern");
+        }
+        self.validator(json!({ "format": format }))
     }
 
     fn add_properties(&mut self, node: &mut Node, properties: Map<String, Value>) {
@@ -231,6 +254,8 @@ impl Compiler<'_> {
             .with_draft(Draft::Draft202012)
             .offline()
             .should_validate_formats(true)
+            // schemars has this format, and JSON Schema lacks it.
+            .with_format("ip", |text: &str| text.parse::<IpAddr>().is_ok())
             // `Url` writes characters that RFC 3986 lacks, and jiff writes signs and fractions that RFC 3339 lacks.
             .with_format("uri", has_scheme)
             .with_format("duration", |text: &str| text.trim_start_matches('-').starts_with('P'));
@@ -250,6 +275,12 @@ impl Compiler<'_> {
         let name = self.type_name;
         logging::error!("a constraint of `{name}` is published but not enforced; correct its schema: {problem}");
     }
+}
+
+fn is_known(format: &str) -> bool {
+    format == "ip"
+        || DESCRIPTIVE_FORMATS.contains(&format)
+        || jsonschema::options().is_known_format(Draft::Draft202012, format)
 }
 
 fn has_scheme(uri: &str) -> bool {

@@ -9,6 +9,7 @@ mod errors;
 mod grains;
 mod ignored_input;
 mod keys;
+mod named_types;
 mod streams;
 mod values;
 
