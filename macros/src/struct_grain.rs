@@ -3,6 +3,7 @@
 mod block;
 mod client;
 mod contract;
+mod duplicates;
 mod hook;
 mod host;
 mod method;
@@ -26,7 +27,12 @@ pub(crate) fn expand(options: TokenStream, mut item: ItemImpl, has_serde: bool) 
     let mut errors = Vec::new();
     let generated = Block::parse(options, &mut item, &mut errors).map(|block| {
         if has_serde {
-            return TokenStream::from_iter([client::expand(&block), host::expand(&block), contract::expand(&block)]);
+            return TokenStream::from_iter([
+                client::expand(&block),
+                host::expand(&block),
+                contract::expand(&block),
+                duplicates::expand(&block, &item),
+            ]);
         }
         let this = text(&block.this);
         let problem = format!("the grain `{this}` needs the feature `serde`: cargo add gristmill --features serde");

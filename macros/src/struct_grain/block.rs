@@ -163,7 +163,7 @@ fn state_name(item: &ItemImpl) -> syn::Result<Ident> {
 }
 
 impl Constant {
-    fn new(item: &ImplItemConst) -> Self {
+    pub(super) fn new(item: &ImplItemConst) -> Self {
         let conditions = item.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg")).cloned().collect();
         Self { ident: item.ident.clone(), conditions }
     }

@@ -30,6 +30,11 @@ fn unused_and_deprecated_requests_cause_warnings() {
 }
 
 #[test]
+fn names_that_occur_twice_are_reported() {
+    check("rustc", "names");
+}
+
+#[test]
 fn unusual_grains_compile_without_warnings() {
     let has_clippy = command("clippy-driver").arg("--version").output().is_ok_and(|output| output.status.success());
     if !has_clippy {
