@@ -12,8 +12,8 @@ pub use self::rule::{RecurrenceError, Rule, TimeOfDay, Unit};
 /// The time of a run that is beyond the calendar. It is in the year 9987.
 pub const NEVER: u64 = 253_000_000_000_000;
 
-/// A calendar rule has at most one run in a day. Without this gap, a member with other time zone data could place the
-/// run that was just sent an hour later, and send it again.
+/// The least time between the runs of a rule with one time of day. Without it, a member with other time zone data could
+/// place the run that was just sent an hour later, and send it again.
 const MIN_CALENDAR_GAP: u64 = 12 * 60 * 60 * 1_000;
 
 /// The bounds of the delay after which a series checks again whether its previous run has ended.
@@ -42,7 +42,7 @@ impl Timetable {
     /// # Errors
     /// The rule is invalid.
     pub fn new(rule: Rule, now: u64, calendar: Calendar) -> Result<Self, RecurrenceError> {
-        let mut timetable = Self { anchor: rule.start.unwrap_or(now), rule, next: 0 };
+        let mut timetable = Self { anchor: rule.start.unwrap_or(now), rule: rule.into_stored(), next: 0 };
         timetable.next = timetable.time_after(now, calendar)?;
         Ok(timetable)
     }
@@ -85,30 +85,37 @@ impl Timetable {
         if self.rule.is_interval() {
             return Ok(self.time_after(now.saturating_sub(self.rule.count), calendar)?.max(self.next));
         }
-        let mut due = self.next;
-        loop {
-            let following = self.run_after(due, calendar)?;
-            if following > now {
-                return Ok(due);
-            }
-            due = following;
+        let mut due = self.run_after(self.next, calendar)?;
+        if due > now {
+            return Ok(self.next);
         }
+        // A binary search, because a rule may have missed a run in each minute. None is between `latest` and `now`.
+        let mut latest = now;
+        while due < latest {
+            let middle = due.midpoint(latest);
+            match self.time_after(middle, calendar)? {
+                following if following <= now => due = following,
+                _ => latest = middle,
+            }
+        }
+        Ok(due)
     }
 
     fn run_after(&self, due: u64, calendar: Calendar) -> Result<u64, RecurrenceError> {
-        let gap = if self.rule.is_interval() { 0 } else { MIN_CALENDAR_GAP };
+        let gap = if self.rule.unwrapped().has_one_time_of_day() { MIN_CALENDAR_GAP } else { 0 };
         self.time_after(due.saturating_add(gap), calendar)
     }
 
     fn time_after(&self, time: u64, calendar: Calendar) -> Result<u64, RecurrenceError> {
+        let rule = self.rule.unwrapped();
         // A stored rule may be damaged, or come from a later version.
-        self.rule.validate()?;
+        rule.validate()?;
         let earliest = time.saturating_add(1).max(self.anchor);
-        let found = if self.rule.is_interval() {
-            let periods = (earliest - self.anchor).div_ceil(self.rule.count);
-            self.anchor.saturating_add(periods.saturating_mul(self.rule.count))
+        let found = if rule.is_interval() {
+            let periods = (earliest - self.anchor).div_ceil(rule.count);
+            self.anchor.saturating_add(periods.saturating_mul(rule.count))
         } else {
-            calendar(&self.rule, self.anchor, earliest)?
+            calendar(&rule, self.anchor, earliest)?
         };
         Ok(found.min(NEVER))
     }

@@ -9,15 +9,18 @@ use gristmill_core::work::recurrence::{RecurrenceError, Rule, TimeOfDay, Timetab
 
 use crate::runtime::clock::{CALENDAR, milliseconds};
 
+/// An invalid day that stands for an empty list, which would otherwise mean the day of the start.
+const NO_DAY: u32 = u32::MAX;
+
 /// When a [recurring call](crate::Turn::every) runs: at an interval, or by a calendar rule in a time zone.
 ///
-/// The calendar rules `days`, `weeks` and `months` need the Cargo feature `calendar`, which compiles the IANA time zone
-/// database into the program. They take the day and the local time from their [start](Self::starting), unless
-/// [`on`](Self::on) and [`at`](Self::at) set them. A local time that daylight saving time skips is moved forward by the
-/// length of the gap. One that occurs twice runs the first time.
+/// The calendar rules `days`, `weeks`, `months` and `cron` need the Cargo feature `calendar`, which compiles the IANA
+/// time zone database into the program. The first three take the day and the local time from their
+/// [start](Self::starting), unless [`on`](Self::on) and [`at`](Self::at) name some. A local time that daylight saving
+/// time skips is moved forward by the length of the gap. One that occurs twice runs the first time.
 ///
 /// An invalid rule fails the turn that schedules it. [`next_after`](Self::next_after) checks it in advance.
-#[doc(alias("cron", "periodic", "schedule"))]
+#[doc(alias("periodic", "schedule"))]
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "a rule does nothing until it is passed to `turn.every`"]
 pub struct Recurrence(Rule);
@@ -46,21 +49,42 @@ impl Recurrence {
         Self::calendar(Unit::Months, count, zone)
     }
 
-    /// Sets the days of a weekly rule, from 1 (Monday) to 7, or of a monthly rule, from 1 to 31.
+    /// Runs at the times of a cron expression such as `*/15 9-17 * * MON-FRI`, in an IANA time zone.
+    ///
+    /// The five fields are those of Vixie cron: minute, hour, day of the month, month and day of the week. Sunday is 0
+    /// or 7. If neither day field begins with `*`, a day needs to match only one of them. An expression that matches
+    /// every hour also runs in an hour that daylight saving time repeats.
+    ///
+    /// Unlike cron, the series makes up all missed runs, unless [`catch_up`](Self::catch_up) is `false`.
+    #[cfg(feature = "calendar")]
+    #[doc(alias = "crontab")]
+    pub fn cron(expression: &str, zone: &str) -> Self {
+        // Other spacing must not make it another rule, which would restart the series.
+        let cron = Vec::from_iter(expression.split_whitespace()).join(" ");
+        Self(Rule { cron, ..Self::calendar(Unit::Cron, 1, zone).0 })
+    }
+
+    /// Adds days to a weekly rule, from 1 (Monday) to 7, or to a monthly rule, from 1 to 31.
     pub fn on(self, days: impl IntoIterator<Item = u8>) -> Self {
-        let days: BTreeSet<_> = days.into_iter().map(u32::from).collect();
-        // An empty list would mean the day of the start, so it becomes an invalid one.
-        let days = if days.is_empty() { vec![0] } else { Vec::from_iter(days) };
+        let earlier = self.0.days.iter().copied().filter(|day| *day != NO_DAY);
+        let days: BTreeSet<_> = days.into_iter().map(u32::from).chain(earlier).collect();
+        let days = if days.is_empty() { vec![NO_DAY] } else { Vec::from_iter(days) };
         Self(Rule { days, ..self.0 })
     }
 
-    /// Sets the local time of a calendar rule.
-    pub fn at(self, hour: u8, minute: u8) -> Self {
-        Self(Rule { time: Some(TimeOfDay { hour: hour.into(), minute: minute.into() }), ..self.0 })
+    /// Adds a local time to a daily, weekly or monthly rule. With `.at(9, 0).at(17, 0)`, it runs twice on each of its
+    /// days.
+    pub fn at(mut self, hour: u8, minute: u8) -> Self {
+        let time = TimeOfDay { hour: hour.into(), minute: minute.into() };
+        if let Err(position) = self.0.times.binary_search(&time) {
+            self.0.times.insert(position, time);
+        }
+        self
     }
 
     /// Sets the time from which the periods count, and before which nothing runs. The default is the time at which the
-    /// series is first scheduled. Times that are not in the future then do not run.
+    /// series is first scheduled. Times that are not in the future then do not run. A rule has one start, so this
+    /// replaces an earlier one.
     pub fn starting(self, start: SystemTime) -> Self {
         Self(Rule { start: Some(epoch_milliseconds(start)), ..self.0 })
     }

@@ -17,6 +17,7 @@ mod moves;
 mod planned_ends;
 mod presence;
 mod recovery;
+mod schedules;
 mod services;
 mod singletons;
 mod supervision;

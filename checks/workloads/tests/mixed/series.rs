@@ -12,7 +12,7 @@ pub(crate) const FEATURE: Feature = Feature {
     operations: &[operation!(run_a_series).rarity(3)],
     final_operations: &[],
     rules: rules::RULES,
-    expected_counts: &["series: run", "series: cancelled"],
+    expected_counts: &["series: run", "series: cron run", "series: cancelled"],
 };
 
 const TARGETS: [&str; 2] = [HOLDER, "other"];

@@ -12,6 +12,7 @@ mod movable;
 mod moves;
 mod planned_ends;
 mod recovery;
+mod schedules;
 mod spreading;
 mod startup;
 mod subscriptions;
@@ -36,6 +37,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         moves::DEFECTS,
         planned_ends::DEFECTS,
         recovery::DEFECTS,
+        schedules::DEFECTS,
         spreading::DEFECTS,
         startup::DEFECTS,
         subscriptions::DEFECTS,

@@ -38,7 +38,8 @@ impl Meter {
             return;
         }
         let start = *self.started.entry(series.clone()).or_insert_with(|| turn.now());
-        let rule = Recurrence::interval(PERIOD).starting(start).catch_up(true);
+        let rule = if is_cron(&series) { Recurrence::cron("* * * * *", "UTC") } else { Recurrence::interval(PERIOD) };
+        let rule = rule.starting(start).catch_up(true);
         turn.every(rule).named(&series).send(MeterClient::new(turn, target).measure(series.clone(), revision));
     }
 
@@ -54,4 +55,9 @@ impl Meter {
             turn.send(MeterClient::new(turn, HOLDER).cancel(series));
         }
     }
+}
+
+/// Whether the series runs at each full minute, instead of after each [`PERIOD`].
+pub(crate) fn is_cron(series: &str) -> bool {
+    series.ends_with("-3")
 }
