@@ -2,11 +2,13 @@
 
 mod rules;
 
+use std::time::Duration;
+
 use tokio::time::sleep;
 
 use crate::caller::Caller;
 use crate::feature::{Feature, operation};
-use crate::grains::meter::{HOLDER, MeterClient, PERIOD};
+use crate::grains::meter::{HOLDER, MeterClient, PERIOD, is_cron};
 
 pub(crate) const FEATURE: Feature = Feature {
     operations: &[operation!(run_a_series).rarity(3)],
@@ -24,6 +26,9 @@ async fn run_a_series(mut caller: Caller) {
     for _ in 0..2 {
         drop(holder.schedule(series.clone(), target.into(), caller.random.range(0..2)).await);
         sleep(PERIOD + caller.random.milliseconds(0..300)).await;
+    }
+    if is_cron(&series) {
+        sleep(Duration::from_mins(1)).await;
     }
     if caller.random.one_in(2) {
         drop(holder.cancel(series).await);
