@@ -46,7 +46,7 @@ pub struct Fault {
     pub action: Action,
     /// The member that it affects, or affects first.
     pub member: usize,
-    /// The receiver for [`Action::CutLink`]. If it equals `member`, it stands for the client.
+    /// The other end for a fault of a link. If it equals `member`, it stands for the client.
     pub peer: usize,
     /// How long it lasts, how late a commit is, or how wrong a clock is.
     pub duration: Duration,
@@ -116,6 +116,8 @@ actions! {
     UpgradeAll: "upgrade-all", None;
     RollingRollback: "rolling-rollback", Some(FaultKind::Rollback);
     RollbackAll: "rollback-all", Some(FaultKind::Rollback);
+    RefuseLink: "refuse-link", Some(FaultKind::Network);
+    HangDataLane: "hang-data-lane", Some(FaultKind::Network);
 }
 
 impl Action {
@@ -128,6 +130,7 @@ impl Action {
     #[must_use]
     pub const fn is_random(self) -> bool {
         !matches!(self, Self::CrashInRealTime | Self::CallerCrash | Self::GrainOutage)
+            && !matches!(self, Self::RefuseLink | Self::HangDataLane)
     }
 
     /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
@@ -188,6 +191,8 @@ impl fmt::Display for Fault {
             Action::Partition => write!(f, "{member} is partitioned from the other members for {time:?}"),
             Action::Disconnect => write!(f, "{member} reaches no other host for {time:?}"),
             Action::CutLink => write!(f, "packets from {member} to {} are dropped for {time:?}", self.peer()),
+            Action::RefuseLink => write!(f, "connections from {member} to {} are refused for {time:?}", self.peer()),
+            Action::HangDataLane => write!(f, "the data lane from {member} to {} hangs for {time:?}", self.peer()),
             Action::SlowNetwork => write!(f, "packets from {member} are delayed for {time:?}"),
             Action::ResetConnections => write!(f, "the connections of {member} are reset"),
             Action::ClockAhead => write!(f, "the clock of {member} is {time:?} ahead for {SKEW_DURATION:?}"),

@@ -13,6 +13,9 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
+use gristmill_messages::remote::frame::MessageType;
+use gristmill_messages::remote::{Frame, Lane};
+use prost::Message as _;
 use tokio::io::ReadBuf;
 
 use super::host::{Host, ProcessId};
@@ -35,6 +38,9 @@ pub(super) struct Network {
     listeners: BTreeMap<Host, Listener>,
     /// By sender and receiver.
     cut_until: BTreeMap<(Host, Host), Duration>,
+    /// By the host that connects and the one that listens, like `hung_until`.
+    refused_until: BTreeMap<(Host, Host), Duration>,
+    hung_until: BTreeMap<(Host, Host), Duration>,
     slow_until: BTreeMap<Host, Duration>,
     random: Random,
     pub(super) arrivals: Queue<Arrival>,
@@ -69,6 +75,10 @@ struct Pipe {
     received: BytesMut,
     unread: usize,
     writes: u64,
+    /// Its sender has opened the connection, for the data lane.
+    opens_data_lane: bool,
+    /// It discards all further data without an error, like a stuck proxy.
+    is_hung: bool,
     is_shut_down: bool,
     has_reader: bool,
     /// What the reader gets after `received`.
@@ -132,6 +142,9 @@ impl Network {
         if now < self.end_of_cut(from.host, to) || now < self.end_of_cut(to, from.host) {
             return Ok(None);
         }
+        if self.refused_until.get(&(from.host, to)).is_some_and(|until| now < *until) {
+            return Err(ErrorKind::ConnectionRefused.into());
+        }
         let peer = self.listeners.get(&to).ok_or(ErrorKind::ConnectionRefused)?.process;
         let socket = SocketId(self.pipes.len());
         self.pipes.push(Pipe::new(from));
@@ -172,7 +185,14 @@ impl Network {
         if self.incoming(socket).end == Some(End::Reset) || self.outgoing(socket).is_shut_down {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
+        let link = (self.owner(socket).host, self.peer_host(socket));
+        let hangs = self.hung_until.get(&link).is_some_and(|until| now < *until);
         let pipe = self.outgoing(socket);
+        pipe.opens_data_lane |= pipe.writes == 0 && requests_data_lane(bytes);
+        pipe.is_hung |= hangs && pipe.opens_data_lane;
+        if pipe.is_hung {
+            return Poll::Ready(Ok(bytes.len()));
+        }
         if pipe.unread >= WINDOW {
             pipe.writer = Some(waker.clone());
             return Poll::Pending;
@@ -204,6 +224,8 @@ impl Network {
             pipes: Vec::new(),
             listeners: BTreeMap::new(),
             cut_until: BTreeMap::new(),
+            refused_until: BTreeMap::new(),
+            hung_until: BTreeMap::new(),
             slow_until: BTreeMap::new(),
             random: Random::new(seed, "network"),
             arrivals: Queue::new(),
@@ -216,6 +238,22 @@ impl Network {
         *end = until.max(*end);
     }
 
+    /// Resets the connections between two hosts, and refuses those that `from` opens.
+    pub(super) fn refuse(&mut self, from: Host, to: Host, until: Duration) {
+        self.refused_until.insert((from, to), until);
+        for socket in self.sockets(from) {
+            if self.peer_host(socket) == to {
+                self.reset(socket);
+                self.reset(socket.peer());
+            }
+        }
+    }
+
+    /// A connection of the data lane that is used in this time never carries data again.
+    pub(super) fn hang(&mut self, from: Host, to: Host, until: Duration) {
+        self.hung_until.insert((from, to), until);
+    }
+
     pub(super) fn slow_down(&mut self, host: Host, until: Duration) {
         let end = self.slow_until.entry(host).or_default();
         *end = until.max(*end);
@@ -223,6 +261,8 @@ impl Network {
 
     pub(super) fn heal(&mut self) {
         self.cut_until.clear();
+        self.refused_until.clear();
+        self.hung_until.clear();
         self.slow_until.clear();
     }
 
@@ -355,6 +395,8 @@ impl Pipe {
             received: BytesMut::new(),
             unread: 0,
             writes: 0,
+            opens_data_lane: false,
+            is_hung: false,
             is_shut_down: false,
             has_reader: true,
             end: None,
@@ -362,6 +404,11 @@ impl Pipe {
             writer: None,
         }
     }
+}
+
+fn requests_data_lane(first_write: &[u8]) -> bool {
+    let frame = first_write.get(size_of::<u32>()..).and_then(|body| Frame::decode(body).ok()?.message_type);
+    matches!(frame, Some(MessageType::ConnectRequest(request)) if request.lane() == Lane::Data)
 }
 
 fn wake(waker: &mut Option<Waker>) {

@@ -70,6 +70,8 @@ impl BeginningFault<'_> {
                 self.degrade_database(Condition::Unreachable, Some(host));
             }
             Action::CutLink => self.shared.lock().network.cut(host, self.fault.peer(), self.last_for(duration)),
+            Action::RefuseLink => self.shared.lock().network.refuse(host, self.fault.peer(), self.last_for(duration)),
+            Action::HangDataLane => self.shared.lock().network.hang(host, self.fault.peer(), self.last_for(duration)),
             Action::SlowNetwork => self.shared.lock().network.slow_down(host, self.last_for(duration)),
             Action::ResetConnections => self.shared.lock().network.reset_connections(host),
             Action::ClockAhead => self.skew(Direction::Ahead),
