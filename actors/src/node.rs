@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use gristmill_core::membership::links::Links;
 use gristmill_core::membership::witness::StorageAccess;
 use gristmill_core::placement::moves::SealedParcel;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
@@ -68,7 +69,7 @@ use crate::runtime::counts::Counts;
 use crate::runtime::hash::ConcurrentMap;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
-use crate::telemetry::statistics::{Statistics, Withdrawal};
+use crate::telemetry::statistics::{BrokenLink, Statistics, Withdrawal};
 
 /// Whether a node owns grains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +78,13 @@ pub(crate) enum Role {
     Member,
     /// Only makes calls.
     Client,
+}
+
+/// Why a member withdraws.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WithdrawalCause {
+    Storage,
+    BrokenLink,
 }
 
 /// The reason and expiry of a block, as reported to the blocked member.
@@ -159,6 +167,9 @@ pub(crate) struct Node {
     pub(crate) roster_read_error: ArcSwapOption<String>,
     /// Notified when a read of the roster begins on the reserved connection, so that another can share its statement.
     pub(crate) roster_read_begun: Notify,
+    pub(crate) links: Mutex<Links>,
+    /// Written only by the check of the links.
+    pub(crate) broken_links: ArcSwap<BTreeMap<MemberId, BrokenLink>>,
     pub(crate) withdrawal: ArcSwapOption<Withdrawal>,
     /// Cancelled shortly before a grace period ends. The flushes that are still in flight then move with their grains.
     pub(crate) end_of_flushes: CancellationToken,
@@ -267,6 +278,8 @@ impl Node {
             storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),
             roster_read_error: ArcSwapOption::empty(),
             roster_read_begun: Notify::new(),
+            links: Mutex::default(),
+            broken_links: ArcSwap::default(),
             withdrawal: ArcSwapOption::empty(),
             end_of_flushes: CancellationToken::new(),
             end_of_commits: CancellationToken::new(),
@@ -377,9 +390,11 @@ impl Node {
         self.halt();
     }
 
-    /// Hands over the grains, because this member alone cannot read the storage backend.
-    pub(crate) fn withdraw(&self, reason: String) {
-        let withdrawal = Withdrawal { address: self.me.address.to_string(), since: wall_clock(), reason };
+    /// Hands over the grains, because other members can serve them and this one cannot.
+    pub(crate) fn withdraw(&self, cause: WithdrawalCause, reason: String) {
+        let has_broken_link = cause == WithdrawalCause::BrokenLink;
+        let withdrawal =
+            Withdrawal { address: self.me.address.to_string(), since: wall_clock(), reason, has_broken_link };
         self.withdrawal.store(Some(Arc::new(withdrawal)));
         if let Some(parts) = self.parts() {
             (parts.withdraw)();
@@ -396,6 +411,11 @@ impl Node {
     /// Whether this instance is a member that withdraws, or the client that follows it.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.withdrawal.load().is_some()
+    }
+
+    /// Whether it [is withdrawn](Self::is_withdrawn) because it cannot use the storage backend.
+    pub(crate) fn has_lost_storage(&self) -> bool {
+        self.withdrawal.load().as_ref().is_some_and(|withdrawal| !withdrawal.has_broken_link)
     }
 
     /// The backend as the control plane of this node uses it.

@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod gossip;
+pub(crate) mod links;
 pub(crate) mod member_list;
 pub(crate) mod placement;
 pub(crate) mod provider;

@@ -37,6 +37,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use gristmill_core::membership::links::LaneActivity;
 use gristmill_core::session::Peer;
 use gristmill_messages::logging;
 use tokio::io::AsyncWrite;
@@ -348,6 +349,13 @@ impl Connection {
     #[must_use]
     pub fn pending_calls(&self) -> usize {
         self.shared.traffic.pending_calls()
+    }
+
+    /// Returns the state by which a connection that hangs is recognized. For the `gristmill` crate only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn activity(&self) -> LaneActivity {
+        self.shared.traffic.activity()
     }
 
     /// Returns the number of inbound calls that have not been answered yet.

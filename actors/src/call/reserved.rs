@@ -17,6 +17,10 @@ pub(crate) const PULL: &str = "+pull";
 pub(crate) const CLOSE: &str = "+close";
 /// Tells a member that the sender still reads its streams. It is addressed to no activation.
 pub(crate) const HEARTBEAT: &str = "+heartbeat";
+/// Checks a link. The receiver rejects it.
+pub(crate) const PING: &str = "+ping";
+/// A call that passes through a third member.
+pub(crate) const RELAY: &str = "+relay";
 /// Gives a turn to a typed timer. It never leaves the node.
 pub(crate) const TICK: &str = "+tick";
 /// The name of the reply that opens a stream.

@@ -28,6 +28,7 @@ use crate::runtime::environment::random;
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::GossipActor;
+use crate::system::links::watch_links;
 use crate::system::member_list::{FollowerActor, MemberListActor};
 use crate::system::placement::{
     Directory, PidCacheActor, PlacementActor, enforce_memory_budget, keep_singletons_active,
@@ -211,6 +212,7 @@ impl Instance {
         let node = Arc::clone(&self.node);
         self.tasks.spawn("PID cache cleanup", sweep_pids(Arc::clone(&node)), monitor, TaskFailure);
         self.tasks.spawn("PID cache redirection", redirect_to_owners(Arc::clone(&node)), monitor, TaskFailure);
+        self.tasks.spawn("link check", watch_links(Arc::clone(&node)), monitor, TaskFailure);
         self.tasks.spawn("telemetry", run_telemetry(Arc::clone(&node)), monitor, TaskFailure);
 
         let gossip = self.spawn("gossip", GossipActor, Arc::clone(&node), root).await?;

@@ -123,6 +123,8 @@ impl Rejoin {
             }
             // The members that declared it dead are still running.
             Some(FenceReason::DeclaredDead { .. }) => (Some((old.me.id, Vec::new())), Duration::ZERO),
+            // So are those that it has left, even if it does not reach them.
+            None if old.is_withdrawn() && !config.settings.witness => (Some((old.me.id, Vec::new())), Duration::ZERO),
             None => (None, Duration::ZERO),
         };
 
@@ -164,12 +166,11 @@ fn record_drain(node: &Node, grains: usize, ended: &Result<(), ShutdownError>) {
 
 fn report_failed_attempt(old: &Node, error: &StartError) {
     logging::warn!(%error, "failed to rejoin; retrying");
-    if old.is_withdrawn() {
+    if old.has_lost_storage() {
         old.update_withdrawal(error.to_string());
-        return;
     }
-    // A fenced node already reports itself as unhealthy.
-    if old.fenced().is_none() && old.isolated().is_none() {
+    // A withdrawn or fenced node already reports itself as unhealthy.
+    if !old.is_withdrawn() && old.fenced().is_none() && old.isolated().is_none() {
         old.set_isolated(Some(error.to_string()));
     }
 }

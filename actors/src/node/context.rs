@@ -55,9 +55,9 @@ pub enum Unhealthy {
     /// continue.
     #[error("this member is rejoining because of an operator command")]
     Returning,
-    /// The member cannot use the storage backend, for this reason, and has handed its grains to members that can. Its
-    /// outgoing calls continue, and it rejoins when its access is back.
-    #[error("this member has withdrawn because it cannot use the storage backend: {0}")]
+    /// The member has handed its grains to the others, for this reason: it cannot use the storage backend, or its link
+    /// with another member is broken. Its outgoing calls continue, and it rejoins when the fault has ended.
+    #[error("this member has withdrawn because {0}")]
     Withdrawn(String),
 }
 
@@ -133,7 +133,7 @@ impl ClusterContext {
         }
         if node.is_restarting.load(Ordering::SeqCst) {
             let withdrawal = node.withdrawal.load_full();
-            return Err(withdrawal.map_or(Unhealthy::Returning, |it| Unhealthy::Withdrawn(it.reason.clone())));
+            return Err(withdrawal.map_or(Unhealthy::Returning, |it| Unhealthy::Withdrawn(it.explanation())));
         }
         if node.is_stopping() {
             return Err(Unhealthy::NotRunning);
@@ -227,7 +227,7 @@ impl ClusterContext {
 
     /// Whether this node answers its own queries. Otherwise it asks a member.
     pub(crate) fn reads_storage(&self) -> bool {
-        self.node.config.storage.is_some() && !self.node().is_withdrawn()
+        self.node.config.storage.is_some() && !self.node().has_lost_storage()
     }
 
     /// Returns a local activation, or `None` if it has ended.

@@ -8,14 +8,16 @@
 //! Each peer has two lanes, to avoid head-of-line blocking: control for system actors, and data for grains and topics.
 
 mod endpoint;
+mod relay;
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fnv::FnvBuildHasher;
 use gristmill_core::{Address, Member};
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{MemberId, Payload, full_name};
+use gristmill_messages::{ActivationId, MemberId, Payload, full_name};
 use gristmill_transport::{
     CallError, ConnectError, Connection, Handler, Lane, Local, Network, Outcome, Request, Target,
 };
@@ -26,8 +28,12 @@ use tokio::time::Instant;
 
 use self::endpoint::Dialer;
 pub(crate) use self::endpoint::{ContactError, Endpoint};
+pub(crate) use self::relay::RelayedCall;
 use crate::runtime::control::ControlRuntime;
 use crate::runtime::hash::ConcurrentMap;
+
+/// The target of messages for the node itself. No activation has this id.
+pub(crate) const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(NonZeroU64::MAX));
 
 /// The table of peers.
 pub(crate) struct Peers {
@@ -210,6 +216,25 @@ impl Peers {
         Ok(Arc::new(connection))
     }
 
+    /// Returns the connection for a request, and the request to send on it. Both are for a relay if the link is broken.
+    ///
+    /// Not for one-way messages to grains, which a relay could drop unnoticed.
+    pub(crate) async fn route(
+        &self,
+        endpoint: &Arc<Endpoint>,
+        lane: Lane,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<(Arc<Connection>, Request), ContactError> {
+        if let Some(connection) = endpoint.connected(lane) {
+            return Ok((connection, request));
+        }
+        let Some(relay) = endpoint.relay().map(|relay| self.endpoint(relay.id, &relay.address)) else {
+            return Ok((endpoint.connection(lane, deadline).await?, request));
+        };
+        Ok((relay.connection(lane, deadline).await?, RelayedCall::wrap(endpoint.peer(), request)))
+    }
+
     /// Sends a request to a system actor of a member.
     pub(crate) async fn ask<Q: Message + Name, A: Message + Name + Default>(
         &self,
@@ -232,8 +257,8 @@ impl Peers {
         request: &Q,
         deadline: Instant,
     ) -> Result<A, ContactError> {
-        let connection = endpoint.connection(lane, deadline).await?;
-        answer(connection.call(system_request(actor, request), deadline).await)
+        let (connection, request) = self.route(endpoint, lane, system_request(actor, request), deadline).await?;
+        answer(connection.call(request, deadline).await)
     }
 
     /// Like [`ask_peer`](Self::ask_peer), but returns `None` if the actor is known not to have received the request.
@@ -245,8 +270,8 @@ impl Peers {
         request: &Q,
         deadline: Instant,
     ) -> Option<Result<A, ContactError>> {
-        let connection = endpoint.connection(lane, deadline).await.ok()?;
-        match connection.call(system_request(actor, request), deadline).await {
+        let (connection, request) = self.route(endpoint, lane, system_request(actor, request), deadline).await.ok()?;
+        match connection.call(request, deadline).await {
             Ok(Outcome::NotDelivered { .. }) | Err(CallError::NotSent { .. }) => None,
             outcome => Some(answer(outcome)),
         }
@@ -261,8 +286,13 @@ impl Peers {
         message: &Q,
         deadline: Instant,
     ) -> Result<(), ContactError> {
-        let connection = endpoint.connection(lane, deadline).await?;
-        Ok(connection.notify(system_request(actor, message), deadline).await?)
+        let request = system_request(actor, message);
+        let (connection, request) = match actor {
+            // The membership has its own indirect probes, and draws conclusions from failed connections.
+            SystemActor::MemberList => (endpoint.connection(lane, deadline).await?, request),
+            _ => self.route(endpoint, lane, request, deadline).await?,
+        };
+        Ok(connection.notify(request, deadline).await?)
     }
 }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, Payload};
-use gristmill_transport::{IncomingRequest, Lane, Request, Target};
+use gristmill_transport::{IncomingRequest, Lane, Request};
 use prost::Message;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -34,11 +34,10 @@ use super::GrainRef;
 use super::redeliver::serve_backlog;
 use crate::call::reserved::FLUSH;
 use crate::call::{Answered, Envelope, ReplyTo};
+use crate::node::peers::NO_ACTIVATION;
 use crate::node::{Node, Pid, not_delivered};
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
-
-pub(super) const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(NonZeroU64::MAX));
 
 /// The maximum number of forwarding members through which a flush follows the messages. The limit breaks cycles.
 const MAX_HOPS: u32 = 3;

@@ -242,11 +242,13 @@ impl QueueSender {
             }
             Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
         };
-        let connection = endpoint.connection(Lane::Data, deadline).await.map_err(unreachable_failure)?;
         let request = Request { target, message: name, data, context: message.context.clone() };
         if message.is_call {
+            let route = self.grain.cluster.node().peers.route(endpoint, Lane::Data, request, deadline);
+            let (connection, request) = route.await.map_err(unreachable_failure)?;
             return Ok(Dispatched::Remote(connection.begin_call(&request, deadline).await?));
         }
+        let connection = endpoint.connection(Lane::Data, deadline).await.map_err(unreachable_failure)?;
         connection.tell(request, self.grain.name(), deadline).await?;
         self.grain.cluster.node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
         Ok(Dispatched::OneWay)

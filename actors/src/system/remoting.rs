@@ -6,6 +6,7 @@
 
 mod actor;
 mod event;
+mod relay;
 mod router;
 
 pub(crate) use self::actor::{RemotingActor, RemotingArguments};

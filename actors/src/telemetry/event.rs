@@ -323,7 +323,7 @@ impl ClusterEvent {
             Self::Started { member } => info!(%member, "this node has joined"),
             Self::Rejoined { old, new } => info!(%old, %new, "this node has rejoined"),
             Self::WithdrawalEnded { old, new } => {
-                info!(%old, %new, "this member can use the storage backend again, and has rejoined")
+                info!(%old, %new, "this member has rejoined after its withdrawal")
             }
             Self::Ordered { operation, user, reason } => {
                 info!(?operation, user, reason, "received an operator command")

@@ -134,7 +134,9 @@ fn next_commands(problem: &Value) -> impl Iterator<Item = String> {
         (Some("version_fails"), _) => Some("members"),
         (Some("withdrawn"), _) | (_, Some("storage")) => Some("storage"),
         _ if calls.is_some() || grain.is_some() => None,
-        (Some("dead" | "last_member" | "isolated" | "handover" | "stalled" | "configuration"), _) => Some("events"),
+        (Some("dead" | "broken_link" | "last_member" | "isolated" | "handover" | "stalled" | "configuration"), _) => {
+            Some("events")
+        }
         (Some("state_lost" | "moved_state_lost" | "deactivation_failed" | "messages_lost"), _) | (_, Some("kind")) => {
             Some("errors")
         }

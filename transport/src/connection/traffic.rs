@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use gristmill_core::membership::links::LaneActivity;
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::not_delivered::Reason;
 use gristmill_messages::remote::{CancelRequest, DisconnectRequest};
@@ -55,6 +56,8 @@ struct State {
     phase: Phase,
     calls: Calls,
     requests: Requests,
+    /// The number of reads from the socket.
+    reads: u64,
 }
 
 /// A phase only changes to a later one.
@@ -172,6 +175,7 @@ impl Traffic {
                 queue: SendQueue::new(config.frame_limit),
                 calls: Calls::default(),
                 requests: Requests::default(),
+                reads: 0,
             }),
             ready: Notify::new(),
             called: Notify::new(),
@@ -294,6 +298,7 @@ impl Traffic {
     pub(super) fn dispatched(&self, parts: u32) {
         let is_open = self.change(|state| {
             state.requests.is_dispatching = false;
+            state.reads += 1;
             state.queue.acknowledge(parts);
             state.is_open()
         });
@@ -388,6 +393,11 @@ impl Traffic {
         lock(&self.state).calls.waiting()
     }
 
+    pub(super) fn activity(&self) -> LaneActivity {
+        let state = lock(&self.state);
+        LaneActivity { is_waiting: state.calls.has_unanswered(), reads: state.reads }
+    }
+
     pub(super) fn open_requests(&self) -> usize {
         lock(&self.state).requests.open()
     }
@@ -452,7 +462,7 @@ impl Traffic {
     /// for large calls, and then sends the disconnect frame. Without one, the queue is dropped. `last_read` identifies
     /// the last calls that the peer has read, if it reported them.
     pub(super) fn close(&self, disconnect: Option<Disconnect>, last_read: Option<LastRead>) {
-        let (unsent, lost) = self.change(|State { phase, queue, calls, requests }| {
+        let (unsent, lost) = self.change(|State { phase, queue, calls, requests, .. }| {
             let mut dropped_batch = None;
             if disconnect.is_none() {
                 dropped_batch = Some(queue.batch());

@@ -100,8 +100,8 @@ impl Instance {
     async fn release_storage(&self) {
         let (reply, released) = oneshot::channel();
         self.send_to_storage(StorageMessage::Release(reply));
-        // A member that withdraws cannot reach the backend. The others remove it from the owners.
-        if !self.node.is_withdrawn() {
+        // Otherwise the others remove it from the owners.
+        if !self.node.has_lost_storage() {
             drop(timeout(STOP_TIMEOUT, released).await);
         }
     }

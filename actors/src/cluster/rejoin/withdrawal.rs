@@ -1,4 +1,5 @@
-//! A member that alone cannot read the storage backend leaves, runs as a client, and rejoins once it can read again.
+//! A member that alone cannot read the storage backend, or that was elected because of a broken link, leaves, runs as
+//! a client, and rejoins once the fault has ended.
 //!
 //! Unlike an eviction or a drain, this happens without the consent of the program or of an operator. So the process can
 //! make calls throughout, and keeps its subscriptions and its shared values.
@@ -15,25 +16,26 @@ use super::{Rejoin, RejoinResult, addresses};
 use crate::cluster::StartError;
 use crate::cluster::instance::Instance;
 use crate::node::{DeliveryMessage, GossipExport, GossipMessage, Node, Role, TopicStream};
+use crate::runtime::sync::lock;
 use crate::runtime::tasks::spawn_boxed;
+use crate::system::links::{inherit_relays, links_restored};
 use crate::system::provider::SeedNodes;
 use crate::system::storage::access_restored;
 use crate::telemetry::statistics::{Level, Note, Subject};
+
+/// The grace period after a link has broken. The grains still work, so they get time to finish.
+const BROKEN_LINK_GRACE: Duration = Duration::from_secs(30);
 
 impl Rejoin {
     pub(in crate::cluster) async fn after_withdrawal(self, mut instance: Box<Instance>) -> RejoinResult {
         let member = Arc::clone(&instance.node);
         let config = instance.config.clone();
         record_withdrawal(&member);
-        let mut seeds = addresses(&member);
-        seeds.retain(|seed| *seed != member.me.address);
+        let seeds = client_seeds(&member);
         let mut gossip = export_gossip(&member).await;
         let mut streams = export_streams(&member).await;
 
-        // The grains wait for the backend, so a longer grace period would only delay their next activation. The
-        // drain waits longer only for their parcels.
-        let grace = config.settings.timing.membership.probe_interval;
-        cancel_commits_after(&member, grace);
+        let grace = begin_grace_period(&member);
         if let Err(error) = self.leave(&mut instance, grace).await {
             logging::info!(%error, "this member has withdrawn");
         }
@@ -41,6 +43,7 @@ impl Rejoin {
         match self.end.run_until_cancelled(self.start_client(&instance, seeds)).await {
             Some(Ok(mut client)) => {
                 import_gossip(&client.node, gossip.take());
+                inherit_relays(&client.node, &member);
                 member.succeeded_by(&client.node);
                 import_streams(&client.node, std::mem::take(&mut streams));
                 client.retain_previous(instance);
@@ -50,13 +53,20 @@ impl Rejoin {
             None => {}
         }
 
-        let restored = access_restored(&member, |error| instance.node.update_withdrawal(error));
-        self.end.run_until_cancelled(restored).await;
-        let Some(mut next) = self.join(&instance.node, &config, member.hosts(), &[]).await else {
+        let mut probation = lock(&member.links).probation();
+        if member.has_lost_storage() {
+            let restored = access_restored(&member, |error| instance.node.update_withdrawal(error));
+            self.end.run_until_cancelled(restored).await;
+        } else {
+            self.end.run_until_cancelled(links_restored(&instance.node, &mut probation)).await;
+        }
+        let known = addresses(&instance.node);
+        let Some(mut next) = self.join(&instance.node, &config, member.hosts(), &known).await else {
             self.finish_calls(&mut instance).await;
             return instance.stop().await.map(|()| None);
         };
 
+        lock(&next.node.links).returned(&probation);
         let latest = export_gossip(&instance.node).await;
         import_gossip(&next.node, gossip.or(latest));
         instance.node.succeeded_by(&next.node);
@@ -84,8 +94,21 @@ impl Rejoin {
     }
 }
 
+/// The other members, except those that it reaches only through one of them.
+fn client_seeds(member: &Node) -> Vec<Address> {
+    let broken = member.broken_links.load();
+    let is_relayed = |seed: &Address| broken.values().any(|link| link.relay.is_some() && link.peer == seed.as_str());
+    addresses(member).into_iter().filter(|seed| *seed != member.me.address && !is_relayed(seed)).collect()
+}
+
 fn record_withdrawal(node: &Node) {
     let reason = &node.withdrawal.load_full().unwrap_or_default().reason;
+    if !node.has_lost_storage() {
+        logging::warn!(peers = %reason, "a link between members stays broken: this one hands over its grains");
+        let note = Note::new(Subject::Grains, Level::Warning, "has withdrawn because of a broken link", reason);
+        node.telemetry.events.log.add(note);
+        return;
+    }
     logging::warn!(%reason, "only other members can use the storage backend: this one hands over its grains");
     node.telemetry.events.log.add(Note::new(
         Subject::Grains,
@@ -93,6 +116,18 @@ fn record_withdrawal(node: &Node) {
         "has withdrawn because it cannot use the storage backend",
         reason,
     ));
+}
+
+/// Returns its length.
+fn begin_grace_period(member: &Node) -> Duration {
+    if !member.has_lost_storage() {
+        return BROKEN_LINK_GRACE;
+    }
+    // The grains wait for the backend, so a longer grace period would only delay their next activation. The drain waits
+    // longer only for their parcels.
+    let grace = member.config.timing.membership.probe_interval;
+    cancel_commits_after(member, grace);
+    grace
 }
 
 /// A commit that waits for a connection would otherwise be sent after the outage. The grain's next activation would

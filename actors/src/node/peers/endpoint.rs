@@ -6,7 +6,8 @@ use std::{fmt, io};
 
 use arc_swap::ArcSwapOption;
 use futures_util::FutureExt as _;
-use gristmill_core::Address;
+use gristmill_core::membership::links::LaneActivity;
+use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
 use gristmill_transport::{
     CallError, ConnectError, Connection, Handler, Lane, Local, Network, PendingCall, RefusalKind, Request,
@@ -40,6 +41,8 @@ pub(crate) struct Endpoint {
 struct Dialing {
     dialer: Arc<Dialer>,
     lanes: [DialState; 2],
+    /// The member that passes requests on while a lane has no connection.
+    relay: Option<Member>,
 }
 
 #[derive(Default)]
@@ -169,7 +172,7 @@ impl From<CallError> for ContactError {
 impl Endpoint {
     /// Creates the endpoint of a member. It connects when the first message is sent.
     pub(super) fn member(peer: MemberId, address: &Address, dialer: &Arc<Dialer>) -> Arc<Self> {
-        let dialing = Dialing { dialer: Arc::clone(dialer), lanes: Default::default() };
+        let dialing = Dialing { dialer: Arc::clone(dialer), lanes: Default::default(), relay: None };
         Arc::new(Self {
             peer,
             address: Some(address.clone()),
@@ -241,6 +244,46 @@ impl Endpoint {
         self.lock().as_ref().is_some_and(|dialing| dialing.lanes.iter().any(|lane| !lane.waiters.is_empty()))
     }
 
+    /// The state of both lanes.
+    pub(crate) fn activity(&self) -> [LaneActivity; 2] {
+        [Lane::Data, Lane::Control].map(|lane| match self.connected(lane) {
+            Some(connection) => connection.activity(),
+            None => LaneActivity { is_waiting: self.is_wanted(lane), reads: 0 },
+        })
+    }
+
+    /// Whether a lane without a connection has been needed.
+    fn is_wanted(&self, lane: Lane) -> bool {
+        self.lock().as_ref().is_some_and(|dialing| {
+            let attempts = pick(dialing.lanes.each_ref(), lane);
+            attempts.failures > 0 || !attempts.waiters.is_empty() || dialing.relay.is_some()
+        })
+    }
+
+    pub(crate) fn relay(&self) -> Option<Member> {
+        self.lock().as_ref()?.relay.clone()
+    }
+
+    pub(crate) fn set_relay(&self, relay: Option<Member>) {
+        if let Some(dialing) = &mut *self.lock() {
+            dialing.relay = relay;
+        }
+    }
+
+    /// Lets the next request of each lane dial at once.
+    pub(crate) fn end_backoff(&self) {
+        for attempts in self.lock().iter_mut().flat_map(|dialing| &mut dialing.lanes) {
+            attempts.failed = None;
+        }
+    }
+
+    /// Dials if necessary, without waiting for the result.
+    pub(crate) fn begin_dial(self: &Arc<Self>, lane: Lane) {
+        if !self.is_dialing() {
+            self.dial(lane, oneshot::channel().0);
+        }
+    }
+
     /// Returns a live connection, dialing if necessary. During the backoff after a failure, returns that error
     /// immediately.
     pub(crate) async fn connection(
@@ -263,7 +306,7 @@ impl Endpoint {
     /// Starts a connection attempt, unless one is in flight. The attempt continues even if its callers stop waiting.
     fn dial(self: &Arc<Self>, lane: Lane, waiter: Waiter) {
         let mut dialing = self.lock();
-        let Some(Dialing { dialer, lanes }) = &mut *dialing else { return };
+        let Some(Dialing { dialer, lanes, .. }) = &mut *dialing else { return };
         let Some(address) = &self.address else { return };
         // An attempt may have just succeeded.
         if let Some(connection) = self.connected(lane) {

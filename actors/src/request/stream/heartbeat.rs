@@ -9,9 +9,8 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, sleep_until};
 
 use crate::call::reserved::HEARTBEAT;
-use crate::node::peers::ContactError;
+use crate::node::peers::{ContactError, NO_ACTIVATION};
 use crate::node::{Node, SourceNode};
-use crate::request::flush::NO_ACTIVATION;
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
 
@@ -37,8 +36,8 @@ async fn run(node: Arc<Node>, member: MemberId) {
 /// Uses the control lane, because calls may fill the data lane for a long time.
 async fn send(node: &Node, member: MemberId, deadline: Instant) -> Result<(), ContactError> {
     let Some(endpoint) = node.peers.known(member) else { return Ok(()) };
-    let connection = endpoint.connection(Lane::Control, deadline).await?;
     let message = SmolStr::new_static(HEARTBEAT);
     let request = Request { target: NO_ACTIVATION, message, data: Payload::default(), context: None };
+    let (connection, request) = node.peers.route(&endpoint, Lane::Control, request, deadline).await?;
     Ok(connection.notify(request, deadline).await?)
 }

@@ -60,7 +60,7 @@ impl Health {
     }
 
     /// Problems that do not keep the node from serving, one sentence each:
-    /// - A member has different settings.
+    /// - A member has different settings, or this node cannot reach it.
     /// - The certificate has expired, is in the last tenth of its validity period, or was replaced with unusable files.
     /// - The database can lose commits, or the member lacks privileges on it.
     /// - The [witness](crate::ClusterConfigBuilder::witness) is unavailable, or the member has
@@ -93,7 +93,7 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
 
     let outage = node.witness_outage.load_full();
     if let Some(withdrawal) = node.withdrawal.load_full() {
-        warnings.push(Unhealthy::Withdrawn(withdrawal.reason.clone()).to_string());
+        warnings.push(Unhealthy::Withdrawn(withdrawal.explanation()).to_string());
     } else if let Some(reason) = outage {
         warnings.push(format!("the witness is unavailable, so a failure would pause all members: {reason}"));
     }
@@ -103,6 +103,7 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
             warnings.push(format!("{}: {differences}", member.address));
         }
     }
+    warnings.extend(node.broken_links.load().values().map(ToString::to_string));
     warnings.extend(node.peers.local().certificate_problem());
     warnings
 }

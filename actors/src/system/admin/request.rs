@@ -168,8 +168,10 @@ async fn ask_peer(
     // The control lane avoids queueing behind the calls to an overloaded member.
     let lane = Lane::Control;
     let deadline = deadline_in(node.config.request_timeout);
-    let version = peer.connection(lane, deadline).await.map_err(unanswered)?.peer().version;
-    if version < MIN_PROTOCOL {
+    // Only a current member has a relay.
+    if peer.relay().is_none()
+        && peer.connection(lane, deadline).await.map_err(unanswered)?.peer().version < MIN_PROTOCOL
+    {
         return Err(ReportError::OlderVersion);
     }
     node.peers.ask_peer(peer, lane, SystemActor::Placement, admin_request, deadline).await.map_err(unanswered)

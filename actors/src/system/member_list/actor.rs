@@ -26,6 +26,7 @@ use crate::runtime::hash::HashSet;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::{Tasks, spawn_boxed};
 use crate::runtime::timer::Timer;
+use crate::system::links::{LinksRequest, answer_survey};
 use crate::system::member_list::publish::publish;
 use crate::system::member_list::witness::RosterStore;
 use crate::telemetry::event::{ClusterEvent, FenceReason};
@@ -134,6 +135,8 @@ impl MemberListState {
             refuse_unknown(&self.node, request);
         } else if request.is::<wire::StorageAccessRequest>() {
             self.answer_storage_access(request);
+        } else if request.is::<LinksRequest>() {
+            answer_survey(&self.node, request);
         } else if request.is::<wire::JoinRequest>() {
             self.receive_join(myself, request);
         } else {

@@ -10,10 +10,10 @@ use gristmill_transport::{
 use prost::Message as _;
 use ractor::{ActorRef, MessagingErr};
 
-use super::RemotingMessage;
 use super::event::ConnectionEvent;
+use super::{RemotingMessage, relay};
 use crate::call::outcome::Outcome;
-use crate::call::reserved::HEARTBEAT;
+use crate::call::reserved::{HEARTBEAT, RELAY};
 use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo};
 use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
@@ -72,6 +72,11 @@ impl Handler for Router {
             Target::Activation(activation) => match node.activation_handle(activation) {
                 Some(handle) => deliver(&node, &*handle, envelope(request)),
                 None if request.message == HEARTBEAT => node.stream_readers.heard(peer.member),
+                None if request.message == RELAY => {
+                    if let Some((caller, request)) = relay::receive(&node, peer, request) {
+                        self.request(&caller, request);
+                    }
+                }
                 None => reject_or_flush(&node, request),
             },
             Target::System(actor) => deliver_to_actor(&node, peer, actor, request),

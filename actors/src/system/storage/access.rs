@@ -19,8 +19,8 @@ use gristmill_transport::Lane;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::call::reserved::is_marker;
-use crate::node::Node;
 use crate::node::store::Store;
+use crate::node::{Node, WithdrawalCause};
 use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 
@@ -31,7 +31,7 @@ pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
         if let Err(reason) = checks.next(roster_access(&node, &storage)).await
             && should_withdraw(&node).await
         {
-            node.withdraw(reason);
+            node.withdraw(WithdrawalCause::Storage, reason);
             return;
         }
     }

@@ -134,7 +134,7 @@ impl Actor for ReminderActor {
             }
             ReminderMessage::Finish => {
                 // A member that withdraws would only wait for the backend.
-                state.is_graceful = !state.cluster.instance().is_withdrawn();
+                state.is_graceful = !state.cluster.instance().has_lost_storage();
                 return Ok(());
             }
         }

@@ -116,7 +116,7 @@ pub struct OperationsReport {
     pub error: Option<String>,
 }
 
-/// A member has handed over its grains, because it alone cannot use the backend.
+/// A member has handed over its grains, because it alone cannot use the backend, or because of a broken link.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Withdrawal {
     /// Its address as a member.
@@ -125,9 +125,24 @@ pub struct Withdrawal {
     /// When it withdrew.
     #[prost(uint64, tag = "2")]
     pub since: u64,
-    /// The latest error.
+    /// The latest error of the backend, or the addresses at the other ends of its broken links.
     #[prost(string, tag = "3")]
     pub reason: String,
+    /// The cause is not the backend.
+    #[prost(bool, tag = "4")]
+    pub has_broken_link: bool,
+}
+
+impl Withdrawal {
+    /// Completes "it has withdrawn because".
+    #[must_use]
+    pub fn explanation(&self) -> String {
+        if self.has_broken_link {
+            format!("its link with {} is broken", self.reason)
+        } else {
+            format!("it cannot use the storage backend: {}", self.reason)
+        }
+    }
 }
 
 impl StorageMonitor {

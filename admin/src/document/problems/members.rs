@@ -1,6 +1,6 @@
 //! Problems of nodes, and what follows from them.
 
-use gristmill::report::internal::{Withdrawal, event_text, has_witness};
+use gristmill::report::internal::{BrokenLink, Withdrawal, event_text, has_witness};
 use gristmill::report::{Level, NodeReport, kinds};
 use gristmill::{Member, Unhealthy};
 
@@ -38,7 +38,8 @@ pub(super) fn outages(facts: &Facts<'_>) -> Vec<Problem> {
 
 /// What nodes report about themselves.
 pub(super) fn warnings(facts: &Facts<'_>) -> Vec<Problem> {
-    facts.view.reports().flat_map(|(name, node)| reported(facts.view, name, &node.report)).collect()
+    let links = facts.view.reports().filter_map(|(name, node)| broken_link(facts, name, &node.report));
+    facts.view.reports().flat_map(|(name, node)| reported(facts.view, name, &node.report)).chain(links).collect()
 }
 
 fn lost_node(facts: &Facts<'_>, row: &Row<'_>) -> Option<Problem> {
@@ -144,13 +145,11 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
     }
 
     let mut warnings = report.warnings.clone();
-    if let Some(Withdrawal { address, since, reason }) = withdrawal(report) {
-        let effect = format!(
-            "It cannot use the storage backend, so the other members host its grains. Check its network, credentials \
-             and connection pool; it then rejoins by itself. Last error: {reason}"
-        );
+    warnings.retain(|warning| broken_links(report).all(|link| *warning != link.to_string()));
+    if let Some(withdrawal @ Withdrawal { address, since, .. }) = withdrawal(report) {
+        let effect = withdrawal_effect(withdrawal);
         add(Level::Warning, "withdrawn", &format!("has withdrawn as member {address}"), Some(*since), &effect);
-        let as_warning = Unhealthy::Withdrawn(reason.clone()).to_string();
+        let as_warning = Unhealthy::Withdrawn(withdrawal.explanation()).to_string();
         warnings.retain(|warning| *warning != as_warning);
     }
 
@@ -173,6 +172,40 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
     }
     all.extend(configuration(who, report, &warnings));
     all
+}
+
+fn withdrawal_effect(Withdrawal { reason, has_broken_link, .. }: &Withdrawal) -> String {
+    if *has_broken_link {
+        return format!(
+            "Its link with {reason} is broken, so the other members host its grains. Check the network between them; \
+             it then rejoins by itself."
+        );
+    }
+    format!(
+        "It cannot use the storage backend, so the other members host its grains. Check its network, credentials and \
+         connection pool; it then rejoins by itself. Last error: {reason}"
+    )
+}
+
+fn broken_links(report: &NodeReport) -> impl Iterator<Item = &BrokenLink> {
+    report.diagnostics.iter().flat_map(|diagnostics| &diagnostics.broken_links)
+}
+
+/// A peer that does not respond to anyone is a problem of its own.
+fn broken_link(facts: &Facts<'_>, who: &str, report: &NodeReport) -> Option<Problem> {
+    let responds =
+        |link: &&BrokenLink| link.relay.is_some() || survivors(facts).any(|it| it.address.as_str() == link.peer);
+    let links: Vec<_> = broken_links(report).filter(responds).collect();
+    let oldest = links.iter().min_by_key(|link| link.since)?;
+    let peers: Vec<_> = links.iter().map(|link| link.peer.as_str()).collect();
+    let (level, effect) = if links.iter().all(|link| link.relay.is_some()) {
+        (Level::Warning, "Another member relays its calls to the grains there, but one-way messages fail.")
+    } else {
+        (Level::Error, "Its calls to the grains there fail.")
+    };
+    let text = format!("cannot reach {}", peers.join(", "));
+    let effect = format!("{effect} Check the network between them. Last error: {}", oldest.error);
+    Some(Problem::new(level, "broken_link", About::Member(who), text).since(oldest.since).effect(effect))
 }
 
 fn configuration(who: &str, report: &NodeReport, warnings: &[String]) -> Option<Problem> {

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill::report::internal::{
-    BETWEEN_STEPS, CountedCalls, Diagnostics, Group, HotGrain, Increase, MethodCalls, OperationsReport, RunningCall,
-    Status, TopicBacklog, Withdrawal, event_text,
+    BETWEEN_STEPS, BrokenLink, CountedCalls, Diagnostics, Group, HotGrain, Increase, MethodCalls, OperationsReport,
+    RunningCall, Status, TopicBacklog, Withdrawal, event_text,
 };
 use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
 use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion, Unhealthy};
@@ -234,11 +234,28 @@ impl Cases {
 
         self.check(&[("isolated", "no route")], |it| it.report().isolated = Some("no route".into()));
         self.check(&[("configuration", "fsync is off")], |it| it.report().warnings.push("fsync is off".into()));
-        self.check(&[("withdrawn", "as member m7:1")], |it| {
-            let reason = String::from("wrong password");
-            it.report().warnings.push(Unhealthy::Withdrawn(reason.clone()).to_string());
-            it.diagnostics().withdrawal = Some(Withdrawal { address: "m7:1".into(), since: NOW, reason });
-        });
+        for (has_broken_link, reason, text) in
+            [(false, "wrong password", "as member m7:1"), (true, "m8:1", "with m8:1")]
+        {
+            self.check(&[("withdrawn", text)], |it| {
+                let withdrawal =
+                    Withdrawal { address: "m7:1".into(), since: NOW, reason: reason.into(), has_broken_link };
+                it.report().warnings.push(Unhealthy::Withdrawn(withdrawal.explanation()).to_string());
+                it.diagnostics().withdrawal = Some(withdrawal);
+            });
+        }
+        for (relay, expected) in [(Some("m7:1"), &[("broken_link", "cannot reach m8:1")][..]), (None, &[])] {
+            self.check(expected, |it| {
+                let link = BrokenLink {
+                    peer: "m8:1".into(),
+                    since: NOW,
+                    error: "no route".into(),
+                    relay: relay.map(Into::into),
+                };
+                it.report().warnings.push(link.to_string());
+                it.diagnostics().broken_links.push(link);
+            });
+        }
         self.check(&[("handover", "2 grains")], |it| it.report().held = 2);
         for (pause, ago, expected) in [(1_000, 0, &[("stalled", "1.0 s")][..]), (999, 0, &[]), (1_000, 30_000, &[])] {
             self.check(expected, |it| {

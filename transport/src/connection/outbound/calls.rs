@@ -33,6 +33,10 @@ impl Calls {
         self.unanswered < window
     }
 
+    pub(crate) const fn has_unanswered(&self) -> bool {
+        self.unanswered > 0
+    }
+
     pub(crate) const fn waiting(&self) -> usize {
         self.waiting.len()
     }

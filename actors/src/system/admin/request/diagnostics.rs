@@ -10,7 +10,8 @@ use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 use crate::telemetry::incidents::Increase;
 use crate::telemetry::statistics::{
-    Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal,
+    BrokenLink, Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall, StorageReport,
+    Withdrawal,
 };
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
@@ -89,6 +90,9 @@ pub struct Diagnostics {
     /// `None` without a memory budget.
     #[prost(message, optional, tag = "24")]
     pub memory: Option<MemoryReport>,
+    /// The members that it cannot reach directly.
+    #[prost(message, repeated, tag = "25")]
+    pub broken_links: Vec<BrokenLink>,
 }
 
 impl Diagnostics {
@@ -128,6 +132,7 @@ impl Diagnostics {
             lagging_timers: statistics.lagging_timers.recent(),
             lost_moved_states: statistics.lost_moved_states.recent(),
             memory: lock(&statistics.memory).clone(),
+            broken_links: node.broken_links.load().values().cloned().collect(),
         }
     }
 }
