@@ -16,6 +16,7 @@ const CALL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct Load {
     world: World,
     members: usize,
+    pub(crate) call_interval: Duration,
     probe: Probe,
     calls: Arc<Mutex<Calls>>,
 }
@@ -37,7 +38,7 @@ pub(crate) struct Answer {
 
 impl Load {
     pub(crate) fn new(world: &World, members: usize) -> Self {
-        Self { world: world.clone(), members, probe: Probe::new(), calls: Arc::default() }
+        Self { world: world.clone(), members, call_interval: CALL_INTERVAL, probe: Probe::new(), calls: Arc::default() }
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -84,7 +85,7 @@ impl Load {
                 Ok(said) => self.calls().answers.push(Answer { at: self.world.elapsed(), grain, said, caller }),
                 Err(error) => self.calls().errors.push(error.to_string()),
             }
-            sleep(CALL_INTERVAL).await;
+            sleep(self.call_interval).await;
         }
     }
 }

@@ -4,5 +4,6 @@
 mod cluster;
 mod faults;
 mod history;
+mod links;
 mod load;
 mod schedules;

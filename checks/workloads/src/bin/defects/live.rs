@@ -8,6 +8,7 @@ mod hosting;
 mod idle_actors;
 mod jobs;
 mod limits;
+mod links;
 mod movable;
 mod moves;
 mod planned_ends;
@@ -33,6 +34,7 @@ pub(crate) fn defects() -> impl Iterator<Item = &'static Defect> {
         idle_actors::DEFECTS,
         jobs::DEFECTS,
         limits::DEFECTS,
+        links::DEFECTS,
         movable::DEFECTS,
         moves::DEFECTS,
         planned_ends::DEFECTS,

@@ -11,6 +11,9 @@ use crate::table::Defect;
 /// A defect survives if none of these seeds finds it. `GRISTMILL_SEEDS` selects others.
 const SEEDS: &str = "2000";
 
+/// The scripted tests apart from those of live grains.
+const OTHER_SUITES: [&str; 4] = ["--test", "work", "--test", "membership"];
+
 pub(crate) struct Workload<'a> {
     folder: &'a Path,
 }
@@ -18,7 +21,7 @@ pub(crate) struct Workload<'a> {
 impl<'a> Workload<'a> {
     pub(crate) fn build(folder: &'a Path) -> io::Result<Self> {
         let workload = Self { folder };
-        if !workload.cargo_test("mixed").args(["--test", "live", "--test", "work", "--no-run"]).status()?.success() {
+        if !workload.cargo_test("mixed").args(["--test", "live", "--no-run"]).args(OTHER_SUITES).status()?.success() {
             return Err(io::Error::other("the source with the defects does not compile"));
         }
         Ok(workload)
@@ -34,7 +37,7 @@ impl<'a> Workload<'a> {
     /// Whether the test that the defect names fails with it. It must pass without.
     pub(crate) fn fails_its_test(&self, Defect { name, rule, .. }: &Defect) -> io::Result<bool> {
         let mut command = self.cargo_test("live");
-        command.args(["--test", "work", "--", "--exact", rule, "--include-ignored"]).env_remove("GRISTMILL_SEEDS");
+        command.args(OTHER_SUITES).args(["--", "--exact", rule, "--include-ignored"]).env_remove("GRISTMILL_SEEDS");
         let output = command.env_remove(SWITCH).output()?;
         let report = String::from_utf8_lossy(&output.stdout);
         if !report.contains("ok. 1 passed") {
