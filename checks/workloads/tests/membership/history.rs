@@ -69,9 +69,17 @@ impl History {
             let event = &entry.event;
             let view = views.entry(entry.by).or_insert_with(|| Some(View::default()));
             match event {
-                ClusterEvent::Started { .. } | ClusterEvent::Rejoined { .. } => *view = Some(View::default()),
+                ClusterEvent::Started { .. } | ClusterEvent::Rejoined { .. } | ClusterEvent::WithdrawalEnded { .. } => {
+                    *view = Some(View::default())
+                }
                 // Between two node instances, events of both may arrive.
                 ClusterEvent::Fenced { .. } => *view = None,
+                ClusterEvent::MemberStatusChanged {
+                    member,
+                    from: Some(MemberStatus::Leaving),
+                    to: MemberStatus::Removed,
+                    ..
+                } if member.address.as_str() == entry.by.host.address() => *view = None,
                 _ => {}
             }
             if let Some(view) = view {
@@ -111,7 +119,9 @@ impl History {
         let mut ids = BTreeSet::new();
         for process in healthy {
             ids.extend(self.events(*process).filter_map(|entry| match &entry.event {
-                ClusterEvent::Started { member: id } | ClusterEvent::Rejoined { new: id, .. } => Some(*id),
+                ClusterEvent::Started { member: id }
+                | ClusterEvent::Rejoined { new: id, .. }
+                | ClusterEvent::WithdrawalEnded { new: id, .. } => Some(*id),
                 _ => None,
             }));
         }

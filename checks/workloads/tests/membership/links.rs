@@ -77,16 +77,16 @@ fn member_with_several_broken_links_withdraws() {
 
 #[test]
 #[ignore = "long"]
-fn one_way_break_ends_in_a_withdrawal() {
+fn one_way_break_causes_a_single_withdrawal() {
     for action in [Action::RefuseLink, Action::HangDataLane] {
         for (member, peer) in [(0, 1), (1, 0)] {
             scenario(with_witness, 3, async |site| {
                 site.break_link(action, member, peer);
                 sleep(26 * SECOND).await;
-                assert!(matches!(site.withdrawn().await[..], [0 | 1]), "{}", take_log());
+                assert_eq!(site.withdrawn().await, [member], "{}", take_log());
                 site.assert_calls_succeed().await;
                 sleep(40 * SECOND).await;
-                assert!(site.withdrawn().await.len() <= 1 && site.returns() <= 1, "{}", take_log());
+                assert_eq!((site.withdrawn().await, site.returns()), (vec![member], 0), "{}", take_log());
             });
         }
     }

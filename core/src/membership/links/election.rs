@@ -42,7 +42,8 @@ pub(super) fn elect(hosts: &[Host]) -> Option<MemberId> {
     (2 * remaining.len() > hosts.len()).then_some(first)
 }
 
-/// Of the hosts whose kinds others have too, the one with the most broken links. In a tie, the youngest.
+/// Of the hosts whose kinds others have too, the one with the most broken links. A tie goes to one that has noticed
+/// the break itself, because it will also notice the repair, and then to the youngest.
 fn worst(hosts: &BTreeMap<MemberId, &Host>) -> Option<MemberId> {
     let mut links: BTreeMap<MemberId, BTreeSet<MemberId>> = BTreeMap::new();
     for host in hosts.values() {
@@ -54,6 +55,6 @@ fn worst(hosts: &BTreeMap<MemberId, &Host>) -> Option<MemberId> {
     let is_replaceable = |host: &&&Host| {
         host.kinds.iter().all(|kind| hosts.values().any(|other| other.id != host.id && other.kinds.contains(kind)))
     };
-    let ranks = hosts.values().filter(is_replaceable).filter_map(|host| Some((links.get(&host.id)?.len(), host.id)));
-    ranks.max().map(|(_, id)| id)
+    let rank = |host: &&Host| Some((links.get(&host.id)?.len(), !host.report.broken.is_empty(), host.id));
+    hosts.values().filter(is_replaceable).filter_map(rank).max().map(|(.., id)| id)
 }

@@ -54,13 +54,14 @@ fn break_lasts_after_fifteen_consecutive_rounds() {
 #[test]
 fn most_broken_links_decide_and_then_the_age() {
     assert_eq!(elected(&hosts(3, &[])), None);
-    assert_eq!(elected(&hosts(3, &[(0, 1)])), Some(1));
+    assert_eq!(elected(&hosts(3, &[(0, 1), (1, 0)])), Some(1));
+    assert_eq!(elected(&hosts(3, &[(0, 1)])), Some(0), "the other end has not noticed");
     assert_eq!(elected(&hosts(4, &[(0, 1), (1, 0), (2, 0)])), Some(0));
 }
 
 #[test]
 fn last_host_of_a_kind_stays() {
-    let mut hosts = hosts(3, &[(0, 1)]);
+    let mut hosts = hosts(3, &[(0, 1), (1, 0)]);
     hosts[1].kinds.push("order".into());
     assert_eq!(elected(&hosts), Some(0));
     hosts[0].kinds.push("wallet".into());
@@ -69,13 +70,13 @@ fn last_host_of_a_kind_stays() {
 
 #[test]
 fn no_member_withdraws_unless_a_majority_remains() {
-    assert_eq!(elected(&hosts(5, &[(0, 1), (2, 3)])), Some(3));
+    assert_eq!(elected(&hosts(5, &[(0, 1), (2, 3)])), Some(2));
     assert_eq!(elected(&hosts(4, &[(0, 1), (2, 3)])), None);
 }
 
 #[test]
 fn missing_report_prevents_a_withdrawal() {
-    let mut hosts = hosts(3, &[(0, 1)]);
+    let mut hosts = hosts(3, &[(0, 1), (1, 0)]);
     hosts[2].report = LinkReport::default();
     assert_eq!(elected(&hosts), None);
 }
@@ -83,7 +84,7 @@ fn missing_report_prevents_a_withdrawal() {
 #[test]
 fn candidate_withdraws_only_without_a_rival() {
     let mut links = Links::default();
-    let mut hosts = hosts(3, &[(0, 1)]);
+    let mut hosts = hosts(3, &[(0, 1), (1, 0)]);
     assert!(!links.surveyed(PEER, &hosts));
     assert!(links.report(true).is_candidate);
     hosts[0].report.is_candidate = true;
