@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use gristmill::durable::Job;
 use gristmill::storage::PostgresStorage;
-use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Kind, Turn};
+use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Kind, Shutdown, Turn};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -80,7 +80,7 @@ pub(crate) async fn run() {
         .kind(Kind::of::<Cart>().idle_after(None))
         .kind(Kind::of::<Canvas>().idle_after(None))
         .memory_budget(arguments.next().unwrap().parse().unwrap());
-    let (_member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+    let (member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
 
     for argument in arguments {
         let (shape, grains) = argument.split_once('=').unwrap();
@@ -88,6 +88,7 @@ pub(crate) async fn run() {
     }
     println!("activations {}", context.metrics().unwrap().activations);
     println!("peak {}", status("VmHWM:") - status("RssFile:"));
+    member.shutdown(Shutdown::graceful(Duration::from_secs(60))).await.unwrap();
 }
 
 async fn scan(context: &ClusterContext, shape: &str, grains: usize) {
