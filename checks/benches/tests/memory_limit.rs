@@ -72,8 +72,9 @@ impl Drop for Cgroup {
 impl Member {
     const SMALL: Self = Self { program: SYSTEM, budget: 64 * MIB, is_confined: true };
 
-    /// Fills `bytes` of memory with each shape, checks the peak, and returns the output.
-    async fn run(self, shapes: &[Shape], bytes: usize) -> Option<String> {
+    /// Fills `bytes` of memory with each shape, and continues until `active` grains stay. Checks the peak, and returns
+    /// the output.
+    async fn run(self, shapes: &[Shape], bytes: usize, active: usize) -> Option<String> {
         static RUNS: AtomicUsize = AtomicUsize::new(0);
         let name = format!("budget_{}", RUNS.fetch_add(1, Ordering::Relaxed));
         let server = Server::shared().await?;
@@ -82,7 +83,7 @@ impl Member {
 
         let scans: Vec<_> = shapes.iter().map(|shape| format!("{}={}", shape.name, bytes / shape.bytes)).collect();
         let mut command = group.as_ref().map_or_else(|| Command::new(self.program), |it| it.command(self.program));
-        command.arg(server.create(&name, "").await).arg(self.budget.to_string()).args(&scans);
+        command.arg(server.create(&name, "").await).arg(self.budget.to_string()).arg(active.to_string()).args(&scans);
         let output = command.output().unwrap();
         assert!(output.status.success(), "{scans:?}: {output:?}");
 
@@ -97,10 +98,9 @@ impl Member {
 
     /// Also checks that the member uses its budget, and has nothing to report.
     async fn holds(self, shape: Shape, times_the_budget: usize) {
-        let Some(output) = self.run(&[shape], times_the_budget * self.budget).await else { return };
-        let kept = figure(&output, "activations ") * shape.bytes;
-        println!("    its grains hold at least {:.2} of it", kept as f64 / self.budget as f64);
-        assert!(kept > self.budget / 5 && !output.contains("memory budget"), "{output}");
+        let active = self.budget / 5 / shape.bytes;
+        let Some(output) = self.run(&[shape], times_the_budget * self.budget, active).await else { return };
+        assert!(!output.contains("memory budget"), "{output}");
     }
 }
 
@@ -116,7 +116,7 @@ async fn resident_memory_corrects_the_estimate() {
 #[tokio::test]
 async fn memory_that_cannot_be_freed_is_reported() {
     let member = Member { is_confined: false, budget: 128 * MIB, ..Member::SMALL };
-    let Some(output) = member.run(&[MEMORY], member.budget / 4 * 7).await else { return };
+    let Some(output) = member.run(&[MEMORY], member.budget / 4 * 7, 0).await else { return };
     assert_eq!(output.matches("deactivations cannot free the memory").count(), 1, "{output}");
 }
 
@@ -137,6 +137,6 @@ async fn all_shapes_stay_in_the_container() {
         for shape in shapes {
             member.holds(shape, 10).await;
         }
-        member.run(&shapes, 2 * budget).await;
+        member.run(&shapes, 2 * budget, 0).await;
     }
 }

@@ -164,8 +164,9 @@ impl Correction {
         start: Sample,
         mut next_probe: Timestamp,
     ) -> Phase {
+        let cap = self.cap(start, process);
         // Either the grains or the application have changed, and only a probe can tell which.
-        let has_collapsed = self.cap(start, process) <= start.estimate / COLLAPSE_DIVISOR;
+        let has_collapsed = cap <= start.estimate / COLLAPSE_DIVISOR;
         if has_collapsed {
             self.probe_delay = MIN_PROBE_DELAY;
             next_probe = next_probe.min(now + MIN_PROBE_DELAY);
@@ -173,6 +174,9 @@ impl Correction {
 
         let has_room = if has_collapsed {
             sample.resident < process.hard_limit()
+        } else if cap <= start.estimate / 2 {
+            // It may have been a burst, whose memory the allocator has kept.
+            sample.resident < process.soft_limit()
         } else {
             sample.resident + self.band(sample, process) < process.soft_limit()
         };

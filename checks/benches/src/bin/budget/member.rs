@@ -1,4 +1,6 @@
-//! `PROGRAM URL BUDGET SHAPE=GRAINS…` fills grains of each shape in turn, and prints its peak memory.
+//! `PROGRAM URL BUDGET ACTIVE SHAPE=GRAINS…` fills grains of each shape in turn, and prints its peak memory.
+//!
+//! The budget may be lowered for a while, so it then fills more of them until `ACTIVE` grains are active at once.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -13,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 const CALLERS: usize = 32;
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Cart {
@@ -82,16 +85,16 @@ pub(crate) async fn run() {
         .memory_budget(arguments.next().unwrap().parse().unwrap());
     let (member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
 
+    let active = arguments.next().unwrap().parse().unwrap();
     for argument in arguments {
         let (shape, grains) = argument.split_once('=').unwrap();
-        scan(&context, shape, grains.parse().unwrap()).await;
+        scan(&context, shape, grains.parse().unwrap(), active).await;
     }
-    println!("activations {}", context.metrics().unwrap().activations);
     println!("peak {}", status("VmHWM:") - status("RssFile:"));
-    member.shutdown(Shutdown::graceful(Duration::from_secs(60))).await.unwrap();
+    member.shutdown(Shutdown::graceful(TIMEOUT)).await.unwrap();
 }
 
-async fn scan(context: &ClusterContext, shape: &str, grains: usize) {
+async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64) {
     let cart = |number| CartClient::new(context, format!("{shape}-{number}"));
     let fill = async |number: usize| match shape {
         "memory" => CanvasClient::new(context, number.to_string()).paint().await.unwrap(),
@@ -106,6 +109,9 @@ async fn scan(context: &ClusterContext, shape: &str, grains: usize) {
     for number in (0..grains).step_by(grains / 50) {
         assert_eq!(cart(number).fills().await.unwrap(), 1);
     }
+    let is_below = |_: &usize| context.metrics().unwrap().activations < active;
+    let refill = stream::iter((grains..).take_while(is_below)).for_each_concurrent(CALLERS, fill);
+    assert!(tokio::time::timeout(TIMEOUT, refill).await.is_ok(), "the budget stays unused");
 }
 
 fn status(field: &str) -> usize {

@@ -107,6 +107,20 @@ fn small_grains_regain_most_of_the_budget_after_large_ones() {
 }
 
 #[test]
+fn grains_regain_the_budget_after_a_burst() {
+    for burst in [20, 40, 60, 120] {
+        for mut member in Member::both(CONTAINER) {
+            member.scan(22, MINUTE);
+            member.of_application += burst * MIB;
+            member.check();
+            member.of_application -= burst * MIB;
+            member.scan(22, 10 * MINUTE);
+            assert!(member.percent_in_grains() >= 70, "{burst}: {}", member.percent_in_grains());
+        }
+    }
+}
+
+#[test]
 fn budget_above_the_limit_is_lowered_to_it() {
     for mut member in Member::both(BUDGET / 2) {
         member.scan(1, DAY);
