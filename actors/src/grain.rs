@@ -228,7 +228,8 @@ impl GrainContext {
     ///
     /// Grains are not reentrant. A call that leads back to a grain that is waiting for it fails immediately with
     /// [`RequestError::CallCycle`](crate::RequestError). Two grains that call each other on behalf of different
-    /// callers, or through `on_activate`, deadlock until shortly before the deadline. The error then names both.
+    /// callers deadlock until shortly before the deadline. The error then names both. A cycle through `on_activate`
+    /// only times out.
     #[must_use]
     pub const fn cluster(&self) -> &ClusterContext {
         &self.cluster
