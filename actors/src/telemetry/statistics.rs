@@ -95,6 +95,8 @@ pub(crate) struct Statistics {
     pub(crate) lagging_timers: ByMethod<LAGGING_TIMER_RETENTION>,
     /// `None` without a memory budget.
     pub(crate) memory: Mutex<Option<MemoryReport>>,
+    /// The resident memory of the process at the first check of that budget.
+    pub(crate) initial_resident: OnceLock<usize>,
     pub(crate) pauses: Mutex<Pauses>,
     /// The most recent topologies with their start times, oldest first.
     pub(crate) views: Mutex<VecDeque<(u64, Arc<Rendezvous>)>>,

@@ -31,7 +31,7 @@ const TRANSACTIONAL_ACTIVATION_BYTES: usize = 3_000;
 /// The task and the journal of a job that waits.
 const JOB_BYTES: usize = 8_000;
 
-/// A state, like the arguments of a job, is in memory as its encoding, and as a value that is assumed to be twice as large.
+/// A state, like the arguments of a job, is in memory as its encoding, and as a value of twice that size.
 const STATE_FACTOR: usize = 3;
 
 /// A check frees this fraction of the budget, in addition to the excess.

@@ -12,6 +12,9 @@ pub(crate) struct MemoryActivity {
     /// By how many bytes loads and commits have raised the estimate since the last check began.
     growth: AtomicUsize,
     has_grown: Notify,
+    /// The early wake-ups of jobs that are in flight.
+    #[cfg(feature = "serde")]
+    pub(crate) wake_ups: AtomicUsize,
 }
 
 impl MemoryActivity {

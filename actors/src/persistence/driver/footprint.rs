@@ -32,9 +32,10 @@ impl Driver {
     /// Called for each turn and read, but not for the ticks of typed timers.
     #[inline]
     pub(crate) fn record_use(&self) {
-        if let Some(footprint) = &self.footprint
-            && !footprint.ignores_next_use.swap(false, Relaxed)
-        {
+        let Some(footprint) = &self.footprint else { return };
+        if footprint.ignores_next_use.load(Relaxed) {
+            footprint.ignores_next_use.store(false, Relaxed);
+        } else {
             footprint.last_use.store(self.cluster.instance().memory.next_use(), Relaxed);
         }
     }

@@ -37,7 +37,7 @@ pub(crate) async fn enforce_memory_budget(node: Arc<Node>, directory: Arc<Direct
     loop {
         let (done, checked) = oneshot::channel();
         let checker = Arc::clone(&driver);
-        let process = sampler.measure();
+        let process = sampler.measure(&node);
         // There may be millions of grains.
         spawn_blocking(move || _ = done.send(checker.check(process)));
         let Ok(findings) = checked.await else {

@@ -41,6 +41,8 @@ const GROWTH_RETENTION: Duration = Duration::from_secs(5 * 60);
 pub struct Process {
     /// Its resident memory.
     pub resident: usize,
+    /// The same when the node started. A member that rejoins would otherwise get the budget on top of its last one.
+    pub initial: usize,
     /// The memory of its container, or else of its machine.
     pub limit: usize,
     /// Whether grains have just been loaded or have grown. If not, new memory is presumably the application's.
@@ -60,8 +62,8 @@ pub(super) struct Corrected {
 #[derive(Debug)]
 pub(super) struct Correction {
     budget: usize,
-    /// The lowest and the highest resident memory. The latter changes in steps, and has its time.
     lowest: usize,
+    /// The peak since the resident memory has passed the threshold, in steps.
     highest: usize,
     grown_at: Timestamp,
     phase: Phase,
@@ -111,8 +113,8 @@ impl Correction {
 
     pub(super) fn update(&mut self, now: Timestamp, process: Process, estimate: usize) -> Corrected {
         let step = self.step(process);
-        self.lowest = self.lowest.min(process.resident);
-        if process.resident > self.highest + step {
+        self.lowest = self.lowest.min(process.initial).min(process.resident);
+        if process.resident > self.highest + step || process.resident <= self.threshold(process) {
             self.highest = process.resident;
             self.grown_at = now;
         }
@@ -166,13 +168,14 @@ impl Correction {
     ) -> Phase {
         let cap = self.cap(start, process);
         // Either the grains or the application have changed, and only a probe can tell which.
-        let has_collapsed = cap <= start.estimate / COLLAPSE_DIVISOR;
-        if has_collapsed {
+        if cap <= start.estimate / COLLAPSE_DIVISOR {
             self.probe_delay = MIN_PROBE_DELAY;
             next_probe = next_probe.min(now + MIN_PROBE_DELAY);
         }
 
-        let has_room = if has_collapsed {
+        // Each cap is probed once, since a peak of the application may have set it while few grains were active.
+        let is_untested = self.probe_delay <= MIN_PROBE_DELAY * PROBE_BACKOFF;
+        let has_room = if is_untested {
             sample.resident < process.hard_limit()
         } else if cap <= start.estimate / 2 {
             // It may have been a burst, whose memory the allocator has kept.

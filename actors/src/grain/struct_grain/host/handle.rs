@@ -260,7 +260,11 @@ impl ActivationHandle for StructHandle {
         }
         match &self.jobs {
             Some(jobs) if jobs.is_reclaiming() => Reclaim::Storing,
-            Some(jobs) if self.has_running_job() => jobs.reclaim(),
+            Some(jobs) if self.has_running_job() => {
+                // A wake-up would wait behind a turn, or activate the grain again.
+                let is_ending = self.is_draining.load(Ordering::Acquire) || self.activation.driver.has_deleted();
+                if is_ending || self.cell.status().is_busy { Reclaim::Refused } else { jobs.reclaim() }
+            }
             _ => self.cell.reclaim(),
         }
     }

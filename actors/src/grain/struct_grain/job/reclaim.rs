@@ -7,24 +7,32 @@ use gristmill_core::placement::memory::Reclaim;
 use gristmill_core::transaction::job::Message;
 
 use super::runner::{own_grain, send};
-use super::supervisor::JobHost;
+use super::supervisor::{EarlyWakeUp, JobHost};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
+use crate::telemetry::warn_throttled;
+
+/// The early wake-ups that a member has in flight. Each is a call and a commit, and needs memory itself.
+const MAX_WAKE_UPS: usize = 1_024;
 
 impl JobHost {
     /// Runs the wake-up early if that frees all jobs. Until it is due, a member can start more jobs than it can hold.
     pub(crate) fn reclaim(self: &Arc<Self>) -> Reclaim {
-        if !self.are_all_waiting() {
+        if !self.are_all_waiting() || *lock(&self.early_wake_up) == EarlyWakeUp::Failed {
             return Reclaim::Refused;
         }
-        self.is_reclaiming.store(true, Ordering::Relaxed);
-        self.activation.context.cluster.instance().runtime.spawn(Arc::clone(self).wake_up_early());
+        let node = self.activation.context.cluster.instance();
+        if node.memory.wake_ups.load(Ordering::Relaxed) < MAX_WAKE_UPS {
+            node.memory.wake_ups.fetch_add(1, Ordering::Relaxed);
+            *lock(&self.early_wake_up) = EarlyWakeUp::InFlight;
+            node.runtime.spawn(Arc::clone(self).wake_up_early());
+        }
         Reclaim::Storing
     }
 
     pub(crate) fn is_reclaiming(&self) -> bool {
-        self.is_reclaiming.load(Ordering::Relaxed)
+        *lock(&self.early_wake_up) == EarlyWakeUp::InFlight
     }
 
     fn are_all_waiting(&self) -> bool {
@@ -37,8 +45,16 @@ impl JobHost {
 
     async fn wake_up_early(self: Arc<Self>) {
         self.activation.driver.ignore_next_use();
-        // After a failure, the next check asks again, and the scheduled wake-up remains.
-        drop(send(&own_grain(&self.activation.context), &Message::default()).await);
-        self.is_reclaiming.store(false, Ordering::Relaxed);
+        let context = &self.activation.context;
+        let node = context.cluster.instance();
+        let next = match send(&own_grain(context), &Message::default()).await {
+            Ok(_) => EarlyWakeUp::Possible,
+            Err(error) => {
+                warn_throttled!(node, identity = %context.identity, %error, "failed to free the jobs that only wait");
+                EarlyWakeUp::Failed
+            }
+        };
+        *lock(&self.early_wake_up) = next;
+        node.memory.wake_ups.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -50,8 +50,16 @@ pub(crate) struct JobHost {
     /// The jobs that the last turn has left. `None` once the supervisor has ended, since this host may outlive it.
     latest: Mutex<Option<Jobs>>,
     is_supervised: AtomicBool,
-    /// A wake-up for the memory budget is in flight.
-    pub(super) is_reclaiming: AtomicBool,
+    pub(super) early_wake_up: Mutex<EarlyWakeUp>,
+}
+
+/// The state of a wake-up for the memory budget.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EarlyWakeUp {
+    Possible,
+    InFlight,
+    /// The grain is left to its scheduled wake-ups, so that the budget turns to others.
+    Failed,
 }
 
 struct Supervisor {
@@ -75,7 +83,7 @@ impl JobHost {
             deleting_job: Mutex::default(),
             latest: Mutex::new(Some(Jobs::default())),
             is_supervised: AtomicBool::new(false),
-            is_reclaiming: AtomicBool::new(false),
+            early_wake_up: Mutex::new(EarlyWakeUp::Possible),
         })
     }
 

@@ -30,13 +30,15 @@ impl Sampler {
         Self { limit: process_memory::limit(), limit_read_at: Instant::now(), loaded_at: None }
     }
 
-    pub(super) fn measure(&mut self) -> Option<Process> {
+    pub(super) fn measure(&mut self, node: &Node) -> Option<Process> {
         if self.limit_read_at.elapsed() > LIMIT_INTERVAL {
             self.limit = process_memory::limit().or(self.limit);
             self.limit_read_at = Instant::now();
         }
         let is_loading = self.loaded_at.is_some_and(|at| at.elapsed() < LOAD_DURATION);
-        Some(Process { limit: self.limit?, resident: process_memory::resident()?, is_loading })
+        let resident = process_memory::resident()?;
+        let initial = *node.telemetry.statistics.initial_resident.get_or_init(|| resident);
+        Some(Process { resident, initial, limit: self.limit?, is_loading })
     }
 
     pub(super) async fn await_next_check(&mut self, node: &Node, checked: Checked) {

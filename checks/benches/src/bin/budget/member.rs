@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 const CALLERS: usize = 32;
+const EMPTY_GRAIN_BYTES: u64 = 3_000;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -103,8 +104,11 @@ async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64)
     };
     stream::iter(0..grains).for_each_concurrent(CALLERS, fill).await;
     if shape == "memory" {
-        // A measurement follows within a tenth of this.
-        return tokio::time::sleep(Duration::from_secs(1)).await;
+        // The estimate includes all grains once the budget has been checked again.
+        while context.metrics().unwrap().grain_memory_bytes < grains as u64 * EMPTY_GRAIN_BYTES {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        return;
     }
     for number in (0..grains).step_by(grains / 50) {
         assert_eq!(cart(number).fills().await.unwrap(), 1);

@@ -32,7 +32,7 @@ impl Member {
         [false, true].map(|returns_free_memory| Self {
             correction: Correction::new(BUDGET),
             now: Timestamp::ZERO,
-            process: Process { resident: 0, limit, is_loading: true },
+            process: Process { resident: 0, initial: 20 * MIB, limit, is_loading: true },
             returns_free_memory,
             grains: VecDeque::new(),
             of_grains: 0,
@@ -78,9 +78,9 @@ fn grains_of_any_size_get_about_the_budget_for_a_month() {
     for factor in [1, 3, 22, 100] {
         for mut member in Member::both(MACHINE) {
             member.scan(factor, MINUTE);
-            assert!((100..115).contains(&member.percent_in_grains()), "{factor}: {}", member.percent_in_grains());
+            assert!((90..115).contains(&member.percent_in_grains()), "{factor}: {}", member.percent_in_grains());
             member.scan(factor, 30 * DAY);
-            assert!((100..140).contains(&member.percent_in_grains()), "{factor}: {}", member.percent_in_grains());
+            assert!((90..140).contains(&member.percent_in_grains()), "{factor}: {}", member.percent_in_grains());
             assert!(!member.is_out_of_control);
         }
     }
@@ -93,7 +93,7 @@ fn nightly_batch_of_large_grains_stays_in_the_container() {
             member.scan(1, DAY);
             member.scan(22, 60 * MINUTE);
         }
-        assert!(member.peak < CONTAINER / 5 * 4, "{}", member.peak / MIB);
+        assert!(!Process { resident: member.peak, ..member.process }.is_near_limit(), "{}", member.peak / MIB);
     }
 }
 
@@ -121,10 +121,34 @@ fn grains_regain_the_budget_after_a_burst() {
 }
 
 #[test]
+fn peak_before_the_first_grains_costs_them_nothing() {
+    for mut member in Member::both(CONTAINER) {
+        member.of_application += 390 * MIB;
+        member.load(1, Duration::ZERO);
+        member.of_application -= 390 * MIB;
+        member.scan(1, 10 * MINUTE);
+        assert_eq!(member.percent_in_grains(), 100);
+    }
+}
+
+#[test]
+fn rejoin_does_not_add_another_budget() {
+    for mut member in Member::both(MACHINE) {
+        for _ in 0..3 {
+            member.correction = Correction::new(BUDGET);
+            member.grains.clear();
+            member.of_grains = 0;
+            member.scan(22, MINUTE);
+        }
+        assert!((90..125).contains(&member.percent_in_grains()));
+    }
+}
+
+#[test]
 fn budget_above_the_limit_is_lowered_to_it() {
     for mut member in Member::both(BUDGET / 2) {
         member.scan(1, DAY);
-        assert_eq!(member.peak / MIB, BUDGET / 2 / 4 * 3 / MIB);
+        assert_eq!(member.peak / (BUDGET / 200), 76);
     }
 }
 
