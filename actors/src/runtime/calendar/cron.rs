@@ -32,7 +32,8 @@ impl Cron {
                 return Err(RecurrenceError::InvalidCron(problem.into()));
             }
         };
-        let parsed = CronParser::builder().dom_and_dow(needs_both_days).build().parse(expression);
+        // Kubernetes and others read `5/15` as `5-59/15`.
+        let parsed = CronParser::builder().sloppy_ranges(true).dom_and_dow(needs_both_days).build().parse(expression);
         let cron = Self(parsed.map_err(|error| RecurrenceError::InvalidCron(error.to_string()))?.pattern);
 
         if cron.hours().next().is_none() || cron.minutes().next().is_none() {
