@@ -28,6 +28,7 @@ const MAPS: Shape = Shape { name: "maps", bytes: 70_000 };
 const UNSTORED: Shape = Shape { name: "unstored", bytes: 100_000 };
 const JOBS: Shape = Shape { name: "jobs", bytes: 45_000 };
 const WRITE_BEHIND: Shape = Shape { name: "write-behind", bytes: 70_000 };
+const HOOKS: Shape = Shape { name: "hooks", bytes: 100_000 };
 const MEMORY: Shape = Shape { name: "memory", bytes: 100_000 };
 
 #[derive(Clone, Copy)]
@@ -117,7 +118,7 @@ async fn resident_memory_corrects_the_estimate() {
 async fn memory_that_cannot_be_freed_is_reported() {
     let member = Member { is_confined: false, budget: 128 * MIB, ..Member::SMALL };
     let Some(output) = member.run(&[MEMORY], member.budget / 4 * 7, 0).await else { return };
-    assert_eq!(output.matches("deactivations cannot free the memory").count(), 1, "{output}");
+    assert_eq!(output.matches("memory that the budget does not free").count(), 1, "{output}");
 }
 
 #[tokio::test]
@@ -125,6 +126,17 @@ async fn memory_that_cannot_be_freed_is_reported() {
 async fn values_and_jobs_stay_in_the_container() {
     Member { program: MIMALLOC, ..Member::SMALL }.holds(VALUES, 3).await;
     Member::SMALL.holds(JOBS, 3).await;
+}
+
+#[tokio::test]
+#[ignore = "drill"]
+async fn queue_of_slow_hooks_stays_in_the_container() {
+    let member = Member { budget: 128 * MIB, ..Member::SMALL };
+    if Cgroup::create("trial", member.budget).is_none() {
+        println!("skipped: the machine allows no cgroup");
+        return;
+    }
+    member.run(&[HOOKS], 5 * member.budget, 0).await;
 }
 
 #[tokio::test]

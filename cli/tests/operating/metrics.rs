@@ -182,3 +182,13 @@ fn history(server: &TestServer) -> Option<(Value, f64)> {
     let sum = complete.iter().filter_map(Value::as_f64).sum::<f64>() * 60.0 + last.as_f64()? * running;
     (before["at"] == after["at"]).then(|| (before["at"].clone(), sum.round()))
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exceeded_memory_budget_is_exported() {
+    let node = Node::start(member().kind(Kind::of::<Room>()).memory_budget(7)).await;
+    let _stream = RoomClient::new(&node.context, "one").watch().await.unwrap();
+    let scrape = WAIT
+        .value_blocking(|| node.server.get("/metrics"), |it| it.text.contains("\ngristmill_memory_budget_exceeded 1"));
+    scrape.assert_text(200, "\ngristmill_corrected_memory_budget_bytes 7");
+    scrape.assert_text(200, "\ngristmill_memory_thrashing 0");
+}

@@ -13,6 +13,9 @@ use crate::grain::Kind;
 use crate::grain::settings::{DEFAULT_WRITE_BEHIND_DELAY, OnPanic};
 use crate::persistence::index_status;
 
+/// A smaller budget was probably meant in MiB.
+const MIN_MEMORY_BUDGET: usize = 20_000;
+
 pub(super) fn warn_of_settings(builder: &ClusterConfigBuilder) {
     warn_of_ignored_settings(builder);
     warn_of_conflicts(&builder.config);
@@ -56,6 +59,9 @@ fn warn_of_conflicts(ClusterConfig { settings, transport, listen, advertise, .. 
     }
     if transport.frame_limit <= settings.timing.gossip.max_bytes_per_message {
         logging::warn!("large shared values cannot spread: raise frame_limit above gossip.max_bytes_per_message");
+    }
+    if settings.memory_budget.is_some_and(|bytes| bytes < MIN_MEMORY_BUDGET) {
+        logging::warn!("memory_budget leaves room for hardly any grain: pass it in bytes");
     }
     if transport.max_connections < 2 {
         logging::warn!("a member needs two connections from each other member: raise max_connections");

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::activations::Input;
+use gristmill_core::placement::activations::internal::InternalInput;
 use gristmill_core::placement::memory::{Budget, Process, Reclaim, Thrashing};
 use gristmill_messages::ActivationId;
 use tokio::sync::oneshot;
@@ -58,7 +59,7 @@ impl BudgetDriver {
 
         // A grain could not be loaded again.
         let is_outage = self.is_outage();
-        let reclaim = |activation| if is_outage { Reclaim::Refused } else { self.reclaim(activation) };
+        let reclaim = |activation| if is_outage { Reclaim::Refused } else { self.reclaim(activation, process) };
         let checked = lock(&self.budget).check(node.clock.now(), process, activations, reclaim);
         let is_thrashing = lock(&self.thrashing).is_detected(node.clock.now());
         Findings { checked, process, is_outage, is_thrashing }
@@ -68,13 +69,19 @@ impl BudgetDriver {
         self.node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down())
     }
 
-    fn reclaim(&self, activation: ActivationId) -> Reclaim {
+    fn reclaim(&self, activation: ActivationId, process: Option<Process>) -> Reclaim {
         let Some(handle) = self.node.activation_handle(activation) else { return Reclaim::AlreadyDeactivating };
         let answer = handle.reclaim();
         if answer == Reclaim::Deactivating {
             self.node.telemetry.metrics.memory_deactivations.add_one();
             lock(&self.thrashing).deactivated(self.node.clock.now(), handle.identity().stable_hash());
             self.directory.step(&self.node, Input::Deactivate(activation, DeactivationReason::MemoryPressure));
+        }
+        // A grain keeps its memory while it is queued for its `on_deactivate`.
+        if matches!(answer, Reclaim::Deactivating | Reclaim::AlreadyDeactivating)
+            && process.is_some_and(Process::is_short_of_memory)
+        {
+            self.directory.step(&self.node, InternalInput::Expedite(activation));
         }
         answer
     }

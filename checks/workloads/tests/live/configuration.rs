@@ -182,3 +182,8 @@ fn settings_that_take_effect_cause_no_warning() {
     let builder = stored().kind(kind).intercept(|_| Ok(())).downing(Downing::Off);
     assert_eq!(warnings(builder.listen("0.0.0.0:7711").advertise("me:7711").seeds(["other:7711"])), "");
 }
+
+#[test]
+fn budget_in_mebibytes_is_a_warning() {
+    assert!(warnings(stored().memory_budget(256)).contains("pass it in bytes"));
+}

@@ -44,7 +44,8 @@ pub enum InternalInput {
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),
-    /// Another member has reported this activation as [awaited](InternalEvent::Awaited). Ignored while it serves.
+    /// Another member has reported this activation as [awaited](InternalEvent::Awaited), or its memory is needed.
+    /// Ignored while it serves.
     Expedite(ActivationId),
     /// Drains activations as [`Discarded`](DeactivationReason::Discarded), also those that are draining for
     /// another reason.

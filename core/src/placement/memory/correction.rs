@@ -8,6 +8,9 @@
 //! - It includes the rest of the application. So a *probe* lifts the cap from time to time, and measures what further
 //!   grains cost. The cap returns if, at that cost, all grains together exceed the budget.
 //!
+//! If the cap collapses twice from about the same estimate, the deactivations have not helped. That estimate is then a
+//! *floor*, so that an application whose own memory keeps growing does not lose its grains again and again.
+//!
 //! A probe that fails leaves the process slightly larger. Probes therefore back off, and end near the memory limit.
 
 #[cfg(test)]
@@ -29,6 +32,9 @@ const STEP_DIVISOR: usize = 64;
 
 /// A cap that has fallen to this fraction is probed soon. Each such probe may begin another band.
 const COLLAPSE_DIVISOR: usize = 4;
+
+/// How long a collapse is remembered.
+const COLLAPSE_RETENTION: Duration = Duration::from_secs(60 * 60);
 
 const MIN_PROBE_DELAY: Duration = Duration::from_secs(10);
 const PROBE_BACKOFF: u32 = 8;
@@ -68,6 +74,16 @@ pub(super) struct Correction {
     grown_at: Timestamp,
     phase: Phase,
     probe_delay: Duration,
+    last_collapse: Option<Collapse>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Collapse {
+    /// The start of its cap.
+    start: Sample,
+    at: Timestamp,
+    /// Zero unless it has repeated the one before.
+    floor: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -77,13 +93,19 @@ enum Phase {
     Probing { start: Sample },
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Sample {
     resident: usize,
     estimate: usize,
 }
 
 impl Process {
+    /// Whether memory has to be freed at once, even if many hooks then run together.
+    #[must_use]
+    pub const fn is_short_of_memory(self) -> bool {
+        self.resident > self.soft_limit()
+    }
+
     /// Above this, it does not matter whose memory it is.
     const fn soft_limit(self) -> usize {
         self.limit / 4 * 3
@@ -108,6 +130,7 @@ impl Correction {
             grown_at: Timestamp::ZERO,
             phase: Phase::BelowThreshold,
             probe_delay: MIN_PROBE_DELAY,
+            last_collapse: None,
         }
     }
 
@@ -118,11 +141,12 @@ impl Correction {
             self.highest = process.resident;
             self.grown_at = now;
         }
+        self.last_collapse.take_if(|collapse| now.since(collapse.at) > COLLAPSE_RETENTION);
         self.phase = self.next_phase(now, process, Sample { resident: process.resident, estimate });
 
         let (cap, next_resident) = match self.phase {
             Phase::BelowThreshold => (usize::MAX, self.threshold(process)),
-            Phase::Capped { start, .. } => (self.cap(start, process), process.resident + step),
+            Phase::Capped { start, .. } => (self.cap(start, process).max(self.floor(process)), process.resident + step),
             Phase::Probing { start } => (usize::MAX, start.resident + step),
         };
         let is_far_beyond = process.resident.saturating_sub(self.threshold(process)) > self.allowance(process) / 2;
@@ -148,7 +172,7 @@ impl Correction {
                 scale(sample.resident - start.resident, sample.estimate, added) < self.budget
             }
         };
-        if process.resident <= process.soft_limit() && (are_grains_cheap || !process.is_loading) {
+        if !process.is_short_of_memory() && (are_grains_cheap || !process.is_loading) {
             return Phase::Probing { start: sample };
         }
 
@@ -169,6 +193,7 @@ impl Correction {
         let cap = self.cap(start, process);
         // Either the grains or the application have changed, and only a probe can tell which.
         if cap <= start.estimate / COLLAPSE_DIVISOR {
+            self.record_collapse(now, start);
             self.probe_delay = MIN_PROBE_DELAY;
             next_probe = next_probe.min(now + MIN_PROBE_DELAY);
         }
@@ -188,6 +213,19 @@ impl Correction {
         } else {
             Phase::Capped { start, next_probe }
         }
+    }
+
+    fn record_collapse(&mut self, now: Timestamp, start: Sample) {
+        let floor = match self.last_collapse {
+            Some(last) if last.start == start => return,
+            Some(last) if start.estimate >= last.start.estimate / 4 * 3 => start.estimate,
+            _ => 0,
+        };
+        self.last_collapse = Some(Collapse { start, at: now, floor });
+    }
+
+    fn floor(&self, process: Process) -> usize {
+        self.last_collapse.filter(|_| !process.is_short_of_memory()).map_or(0, |collapse| collapse.floor)
     }
 
     fn cap(&self, start: Sample, process: Process) -> usize {

@@ -70,6 +70,26 @@ impl Canvas {
     }
 }
 
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Session {
+    #[serde(skip)]
+    cache: Arc<[u8]>,
+}
+
+#[gristmill::grain]
+impl Session {
+    /// The wait limits the rate to several times that of the queue of hooks.
+    async fn open(&mut self) {
+        self.cache = vec![1; 100_000].into();
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+
+    #[call(on_deactivate)]
+    async fn close(&mut self) {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+}
+
 fn lines() -> Vec<Value> {
     (0..100).map(|number| json!({ "product": format!("p{number}"), "quantity": number })).collect()
 }
@@ -83,6 +103,7 @@ pub(crate) async fn run() {
         .storage(storage.without_durability_warnings())
         .kind(Kind::of::<Cart>().idle_after(None))
         .kind(Kind::of::<Canvas>().idle_after(None))
+        .kind(Kind::of::<Session>().idle_after(None))
         .memory_budget(arguments.next().unwrap().parse().unwrap());
     let (member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
 
@@ -99,10 +120,14 @@ async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64)
     let cart = |number| CartClient::new(context, format!("{shape}-{number}"));
     let fill = async |number: usize| match shape {
         "memory" => CanvasClient::new(context, number.to_string()).paint().await.unwrap(),
+        "hooks" => SessionClient::new(context, number.to_string()).open().await.unwrap(),
         "write-behind" => cart(number).draft().await.unwrap(),
         _ => cart(number).fill(shape.to_owned()).await.unwrap(),
     };
     stream::iter(0..grains).for_each_concurrent(CALLERS, fill).await;
+    if shape == "hooks" {
+        return;
+    }
     if shape == "memory" {
         // The estimate includes all grains once the budget has been checked again.
         while context.metrics().unwrap().grain_memory_bytes < grains as u64 * EMPTY_GRAIN_BYTES {

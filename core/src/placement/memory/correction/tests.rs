@@ -168,6 +168,21 @@ fn grains_regain_the_budget_beside_a_large_cache() {
 }
 
 #[test]
+fn cache_that_keeps_growing_stops_costing_grains() {
+    for mut member in Member::both(MACHINE) {
+        for cache in 0..2_000 {
+            member.of_application += MIB;
+            member.now = member.now + Duration::from_secs(1);
+            for _ in member.grains.len()..100 {
+                member.load(1, Duration::ZERO);
+            }
+            member.check();
+            assert!(cache < 500 || member.grains.len() == 100, "{cache}: {}", member.grains.len());
+        }
+    }
+}
+
+#[test]
 fn growth_without_loads_costs_grains_only_near_the_limit() {
     for (limit, percent) in [(MACHINE, 100), (CONTAINER, 0)] {
         for mut member in Member::both(limit) {
