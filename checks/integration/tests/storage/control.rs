@@ -1,5 +1,7 @@
 //! The records of the control plane stay available, whatever the application does with the pool or its runtime.
 
+mod writes;
+
 use std::time::Duration;
 
 use deadpool_postgres::tokio_postgres::NoTls;
@@ -16,6 +18,9 @@ use tokio::time::{Instant, timeout};
 use crate::record;
 
 const DEADLINE: Duration = Duration::from_secs(10);
+
+/// Finds the reserved connection in `pg_stat_activity` after an [`increment`].
+pub(crate) const HAS_WRITTEN: &str = "query ~ '^/[*] gristmill .*(INTO|UPDATE) gristmill_state'";
 
 fn roster() -> ClusterIdentity {
     ClusterIdentity::new("control", "roster")
@@ -202,8 +207,8 @@ async fn silent_reserved_connection_is_replaced() {
     let storage = PostgresStorage::connect(&server.create("silent", "").await).await.unwrap();
     let admin = server.session("silent").await;
     increment(&storage).await.unwrap();
-    let writer = "SELECT pid::text FROM pg_stat_activity WHERE query LIKE '/* gristmill %gristmill_commit%'";
-    let pid: String = admin.query_one(writer, &[]).await.unwrap().get(0);
+    let writer = format!("SELECT pid::text FROM pg_stat_activity WHERE {HAS_WRITTEN}");
+    let pid: String = admin.query_one(&writer, &[]).await.unwrap().get(0);
     let signal =
         |name: &str| assert!(std::process::Command::new("kill").args([name, &pid]).status().unwrap().success());
     signal("-STOP");

@@ -281,14 +281,18 @@ impl Connector {
             Err(error) if error.code() == Some(&SqlState::PROTOCOL_VIOLATION) => {
                 let open = connect(&config, handshake).await?;
                 for (setting, value) in settings {
-                    let value = value.replace('\\', "\\\\").replace('\'', "''");
-                    open.client.batch_execute(&format!("SET {setting} = E'{value}'")).await?;
+                    open.client.batch_execute(&format!("SET {setting} = {}", literal(value))).await?;
                 }
                 Ok(open)
             }
             result => result,
         }
     }
+}
+
+/// Quotes a string for SQL, whatever `standard_conforming_strings` is.
+pub(super) fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 async fn connect(config: &Config, handshake: &Handshake) -> Result<OpenConnection, Error> {

@@ -1,5 +1,7 @@
 //! States and rows in ordinary tables of one server.
 
+mod contended;
+
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use tokio_postgres::types::Type;
 
+use self::contended::compare_and_set;
 use super::batch::commit::Commits;
 use super::batch::index_scan::IndexScans;
 use super::batch::load::{self, Loads, record};
@@ -21,7 +24,7 @@ use super::sequence::Sequence;
 use super::sharing::SqlTransactions;
 use super::snapshots::SnapshotMonitor;
 use super::statement::{Session, Statement, Work as _};
-use super::{bytes, number, schema, text};
+use super::{number, schema, text};
 use crate::commit::{Commit, NewState, Order, Record, StateChange};
 use crate::error::StorageError;
 use crate::grain_storage::StorageFuture;
@@ -165,8 +168,7 @@ impl Single {
     pub(super) async fn commit_on(&self, commit: &Commit, session: Session<'_>) -> Result<(), Failure> {
         match &commit.state {
             Some(StateChange { grain, old, new: NewState::Record(record) }) if commit.rows.is_empty() => {
-                let output = compare_and_set(grain, *old, record).run(session).await?;
-                if output.affected == 0 { Err(StorageError::StaleWriter.into()) } else { Ok(()) }
+                compare_and_set(grain, *old, record, session).await
             }
             _ => self.commits.batching.run(std::slice::from_ref(commit), session).await.map(drop),
         }
@@ -214,26 +216,4 @@ pub(super) async fn load_from_primary(
         return Err(Failure { fault: Fault::Retryable("the server is read-only".into()), closes_connection: true });
     }
     Ok(load::records(grains.len(), &rows))
-}
-
-/// Writes a record for which healthy members compete. The loser waits for the winner's commit and changes no row,
-/// where a commit function would leave an error in the server's log.
-fn compare_and_set(grain: &ClusterIdentity, old: Option<u64>, new: &Record) -> Statement {
-    // A warning is the only sign that the wait for a synchronous standby was cancelled.
-    const SETTINGS: &str = "concat(
-        set_config('lock_timeout', '100ms', TRUE), set_config('client_min_messages', 'warning', TRUE)
-    ) AS gristmill_commit_settings";
-
-    let schema = (Box::new(new.schema.cast_signed()) as _, Type::INT4);
-    let mut values = vec![text(&grain.kind), text(&grain.identity), number(new.version), schema, bytes(&new.data)];
-    values.extend(old.map(number));
-    let statement = if old.is_some() {
-        format!(
-            "UPDATE gristmill_state SET version = $3, schema = $4, data = $5 FROM {SETTINGS}
-            WHERE kind = $1 AND identity = $2 AND version = $6"
-        )
-    } else {
-        format!("INSERT INTO gristmill_state SELECT $1, $2, $3, $4, $5 FROM {SETTINGS} ON CONFLICT DO NOTHING")
-    };
-    Statement::write(statement, values, new.data.len())
 }
