@@ -1,7 +1,7 @@
 //! A connection pooler, from the system's packages.
 
 use std::path::Path;
-use std::process::Child;
+use std::process::{Child, Command};
 
 use gristmill::PostgresStorage;
 
@@ -13,7 +13,7 @@ use crate::wait::eventually_ok;
 pub struct Pooler {
     process: Child,
     pub port: u16,
-    _folder: Folder,
+    folder: Folder,
 }
 
 impl Pooler {
@@ -36,9 +36,20 @@ impl Pooler {
         );
         std::fs::write(folder.0.join("pgbouncer.ini"), settings).unwrap();
         let process = as_ordinary_user(&folder.0, "/usr/sbin/pgbouncer").arg("pgbouncer.ini").spawn().unwrap();
-        let pooler = Self { process, port, _folder: folder };
+        let pooler = Self { process, port, folder };
         eventually_ok("pgbouncer has started", async || PostgresStorage::connect(&pooler.url(database)).await).await;
         Some(pooler)
+    }
+
+    /// Sets the password of the user `test`. It applies to new connections a moment later.
+    ///
+    /// Within one second, pgbouncer notices the change only if the length of the password differs.
+    pub fn require_password(&self, password: &str) {
+        std::fs::write(self.folder.0.join("users"), format!("\"test\" \"{password}\"\n")).unwrap();
+        let file = self.folder.0.join("pgbouncer.ini");
+        let settings = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(file, settings.replace("auth_type = any", "auth_type = md5\nauth_file = users")).unwrap();
+        assert!(Command::new("kill").args(["-HUP", &self.process.id().to_string()]).status().unwrap().success());
     }
 
     pub fn url(&self, database: &str) -> String {

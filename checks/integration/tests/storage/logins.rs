@@ -1,5 +1,6 @@
 //! While new connections to PostgreSQL fail, the open ones serve all work, and the backend reports the cause.
 
+mod combined;
 mod passwords;
 
 use std::ops::Range;
@@ -13,11 +14,12 @@ use gristmill::{
     Cluster, ClusterActor, ClusterConfig, Commit, GrainStorage, Health, PostgresStorage, Sql, StorageError, Unhealthy,
 };
 use gristmill_support::log::{capture_log, count_logged};
+use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
 use gristmill_support::standby::count;
 use gristmill_support::wait::{TIMEOUT, Wait, eventually};
 
-use crate::control::increment;
+use crate::control::{HAS_WRITTEN, increment};
 use crate::databases::save;
 use crate::patiently;
 use crate::state::{Account as _, AccountClient, Ledger};
@@ -152,6 +154,38 @@ async fn open_connections_serve_after_any_refusal() {
 }
 
 #[tokio::test]
+async fn open_connections_serve_after_a_change_of_pg_hba() {
+    let Some(shop) = Shop::start().await else { return };
+    // The default `sslmode` tries each login with and without TLS.
+    let storage = PostgresStorage::connect(&shop.url.replace("disable", "prefer")).await.unwrap();
+    let allow = async |users: &str, autovacuum| {
+        std::fs::write(shop.server.folder.0.join("data/pg_hba.conf"), format!("host all {users} all trust\n")).unwrap();
+        // This also reloads the rules.
+        shop.server.configure("autovacuum", autovacuum).await;
+    };
+    allow("test", "on").await;
+    serve_until_reported(&storage, "no pg_hba.conf entry").await;
+    increment(&storage).await.unwrap();
+    allow("test,shop", "off").await;
+    until_cleared(&storage).await;
+}
+
+#[tokio::test]
+async fn open_connections_serve_after_a_password_change_in_the_pooler() {
+    let Some(server) = Server::shared().await else { return };
+    server.create("pooler_password", "").await;
+    let Some(pooler) = Pooler::start(&server, "pooler_password", 4).await else { return };
+    let url = pooler.url("pooler_password").replace("test@", "test:hush-old@");
+    let storage = PostgresStorage::connect(&url).await.unwrap();
+    pooler.require_password("hush-longer");
+    eventually("the pooler has reloaded", async || PostgresStorage::connect(&url).await.is_err()).await;
+    serve_until_reported(&storage, WRONG_PASSWORD).await;
+    increment(&storage).await.unwrap();
+    pooler.require_password("hush-old");
+    until_cleared(&storage).await;
+}
+
+#[tokio::test]
 async fn open_connections_serve_without_the_root_certificate() {
     let Some(shop) = Shop::start().await else { return };
     let root = shop.server.folder.0.join("root.crt");
@@ -196,7 +230,7 @@ async fn reserved_connection_serves_all_work_if_it_is_the_last() {
         let storage = if is_external { shop.with_pool().await } else { shop.connect().await };
         increment(&storage).await.unwrap();
         shop.set_password("hush-new").await;
-        shop.terminate("query NOT LIKE '%SELECT gristmill_commit%'").await;
+        shop.terminate(&format!("NOT {HAS_WRITTEN}")).await;
         let work = async {
             patiently(query(&storage, "SELECT 1")).await.unwrap();
             assert_serves(&storage).await;

@@ -149,6 +149,7 @@ impl ConnectionPool {
         }
         if let PoolSource::BuiltIn(pool) = &self.source
             && slots < before
+            && !self.keeps_all(slots)
         {
             pool.shrink(slots.saturating_sub(self.slots.in_use()));
         }
@@ -166,7 +167,14 @@ impl ConnectionPool {
 
     /// Returns whether the pool has shrunk below the number of connections in use.
     pub(super) fn is_over_limit(&self) -> bool {
-        self.slots.in_use() > self.slots.size()
+        let size = self.slots.size();
+        self.slots.in_use() > size && !self.keeps_all(size)
+    }
+
+    /// Returns whether the open connections fit into `size` and cannot be replaced. Many slots may then belong to work
+    /// that only waits for them.
+    fn keeps_all(&self, size: usize) -> bool {
+        self.with_logins(|logins, open| logins.are_failing() && open <= size)
     }
 
     pub(super) fn login_warning(&self) -> Option<String> {

@@ -25,6 +25,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the rest of a response may take once it has started, since a large state may cross a slow link.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Restores the defaults of a session. `DISCARD ALL` would also remove the statements that the driver has prepared.
+pub(super) const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP;
+    SELECT pg_catalog.pg_advisory_unlock_all();
+    DO $reset$ DECLARE prepared TEXT; BEGIN
+        FOR prepared IN SELECT name FROM pg_catalog.pg_prepared_statements WHERE from_sql LOOP
+            EXECUTE pg_catalog.format('DEALLOCATE %I', prepared);
+        END LOOP;
+    END $reset$";
+
 pub(super) type Values = Vec<(Box<dyn ToSql + Sync + Send>, Type)>;
 
 /// A statement with its values.

@@ -13,12 +13,13 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::abandoned::{AbandonedTransactions, Tag};
 use super::logins::{Logins, POLL_INTERVAL, PROBE_INTERVAL, Step};
 use super::permits::Limit;
 use crate::backend::postgres::connect::{ConnectError, ConnectErrorKind, Connector, OpenConnection};
-use crate::backend::postgres::statement::StatementCache;
+use crate::backend::postgres::statement::{RESET, StatementCache};
 use crate::backend::postgres::timer;
 use crate::sync::lock;
 
@@ -69,6 +70,12 @@ struct IdleConnection {
 enum Candidate {
     Idle(IdleConnection),
     Retired(IdleConnection),
+}
+
+/// Retires a connection if the caller that validates it is cancelled.
+struct Validation<'a> {
+    state: &'a Mutex<PoolState>,
+    idle: Option<IdleConnection>,
 }
 
 /// Counts a caller as waiting until it is dropped.
@@ -134,7 +141,7 @@ impl BuiltInPool {
     /// Retires a connection whose session was changed, after restoring its defaults.
     pub(super) async fn reset_and_retire(&self, mut connection: Box<BuiltInConnection>) {
         connection.statements = StatementCache::default();
-        let reset = timer::timeout(VALIDATION_TIMEOUT, connection.open.client.batch_execute("DISCARD ALL")).await;
+        let reset = timer::timeout(VALIDATION_TIMEOUT, connection.open.client.batch_execute(RESET)).await;
         let mut state = lock(&self.state);
         match reset {
             Ok(Ok(())) if state.logins.are_failing() => self.add_idle(&mut state, connection),
@@ -236,9 +243,14 @@ impl BuiltInPool {
     async fn validate(&self, candidate: Candidate) -> Option<Box<BuiltInConnection>> {
         let is_retired = matches!(candidate, Candidate::Retired(_));
         let (Candidate::Idle(idle) | Candidate::Retired(idle)) = candidate;
-        let response = timer::timeout(VALIDATION_TIMEOUT, idle.connection.open.client.check_connection()).await;
+        let mut validation = Validation { state: &self.state, idle: None };
+        let client = &validation.idle.insert(idle).connection.open.client;
+        let is_usable =
+            async { if is_retired { is_primary(client).await } else { client.check_connection().await.is_ok() } };
+        let response = timer::timeout(VALIDATION_TIMEOUT, is_usable).await;
+        let idle = validation.idle.take()?;
         match response {
-            Ok(Ok(())) => return Some(idle.connection),
+            Ok(true) => return Some(idle.connection),
             // The server is silent, so each of the others would take as long.
             Err(_) if is_retired => lock(&self.state).retired.clear(),
             _ => self.retire_idle(),
@@ -304,6 +316,12 @@ impl IdleConnection {
     }
 }
 
+impl Drop for Validation<'_> {
+    fn drop(&mut self) {
+        lock(self.state).retired.extend(self.idle.take());
+    }
+}
+
 impl<'a> Waiter<'a> {
     fn new(waiting: &'a AtomicUsize) -> Self {
         waiting.fetch_add(1, Ordering::SeqCst);
@@ -315,6 +333,12 @@ impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
+}
+
+/// Repeats the check of a login. Logins also fail if the server was demoted, and its data may then be stale.
+async fn is_primary(client: &Client) -> bool {
+    let responses = client.simple_query("SHOW transaction_read_only").await.unwrap_or_default();
+    responses.iter().any(|it| matches!(it, SimpleQueryMessage::Row(row) if row.get(0) == Some("off")))
 }
 
 /// Closes expired connections, and probes while logins fail.

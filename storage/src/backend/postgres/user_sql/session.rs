@@ -12,17 +12,9 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use crate::backend::postgres::compartment::{Compartment, Fingerprint};
 use crate::backend::postgres::failure::{Failure, Fault, error_chain, with_timeout};
 use crate::backend::postgres::silence::{LINK_TIMEOUT, declare_timeout, transaction_settings};
-use crate::backend::postgres::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work};
+use crate::backend::postgres::statement::{Access, RESET, Session, Statement, TRANSFER_TIMEOUT, Work};
 use crate::error::StorageError;
 use crate::sql::Sql;
-
-const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP;
-    SELECT pg_catalog.pg_advisory_unlock_all();
-    DO $reset$ DECLARE prepared TEXT; BEGIN
-        FOR prepared IN SELECT name FROM pg_catalog.pg_prepared_statements WHERE from_sql LOOP
-            EXECUTE pg_catalog.format('DEALLOCATE %I', prepared);
-        END LOOP;
-    END $reset$";
 
 /// Generates the statements that restore the settings made by a pooler or by a pool's hook.
 const SETTINGS: &str = "SELECT format('SELECT pg_catalog.set_config(%L, %L, false)', name, current_setting(name))
