@@ -280,7 +280,8 @@ async fn idle_connections_stay_open_while_logins_fail() {
 async fn with_blocked_queries<T>(shop: &Shop, storage: &PostgresStorage, work: impl Future<Output = T>) -> T {
     let holder = shop.server.session("shop").await;
     holder.batch_execute("SELECT pg_advisory_lock(1)").await.unwrap();
-    let blocked = select_all([(); 5].map(|()| Box::pin(query(storage, "SELECT pg_advisory_xact_lock(1)"))));
+    let wait = "SELECT set_config('lock_timeout', '0', TRUE), pg_advisory_xact_lock(1)";
+    let blocked = select_all([(); 5].map(|()| Box::pin(query(storage, wait))));
     let work = async {
         eventually("a query waits", async || count(&shop.admin, "pg_locks WHERE NOT granted").await > 0).await;
         work.await

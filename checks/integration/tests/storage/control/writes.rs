@@ -58,6 +58,8 @@ async fn cancelled_wait_for_the_standby_is_an_unknown_outcome() {
     let cancel = eventually("the write waits", async || count(&admin, waiting).await > 0);
     let (written, ()) = tokio::join!(increment(&storage), cancel);
     assert!(matches!(written, Err(StorageError::Failed(_))), "{written:?}");
+    // The server's shutdown may wait for a login that this runtime has begun.
+    tokio::task::spawn_blocking(move || drop(server)).await.unwrap();
 }
 
 #[tokio::test]
