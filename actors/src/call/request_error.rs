@@ -4,7 +4,7 @@ use gristmill_core::KindName;
 use gristmill_core::request::{NotDeliveredReason, Unresolved};
 use gristmill_messages::{ClusterIdentity, InvalidIdentity};
 
-use crate::call::{ErrorCode, GrainError, Running};
+use crate::call::{ErrorCode, GrainError};
 
 /// The error of a call to a grain. Each variant states whether the grain may have run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -151,18 +151,6 @@ impl RequestError {
         match self {
             Self::Rejected(error) => matches!(error.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge),
             _ => self.may_have_run(),
-        }
-    }
-}
-
-impl From<RequestError> for GrainError {
-    /// Lets a grain use `?` on calls. An error returned by the other grain is propagated. Otherwise, the code is
-    /// [`ErrorCode::Aborted`] if the call did not run, and [`ErrorCode::Unknown`] if it may have run.
-    fn from(error: RequestError) -> Self {
-        match error {
-            RequestError::Rejected(error) => error,
-            error if error.may_have_run() => Self::new(ErrorCode::Unknown, Running::with_target(error.to_string())),
-            error => Self::new(ErrorCode::Aborted, Running::with_target(error.to_string())),
         }
     }
 }

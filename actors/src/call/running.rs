@@ -1,7 +1,6 @@
 //! The context of the grain whose code runs on the current thread. Calls and storage operations inherit from it.
 
 use std::cell::RefCell;
-use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +15,9 @@ use gristmill_transport::watch;
 use tokio::time::Instant;
 
 use super::awaited::GrainMethod;
+use super::error::{ErrorCode, GrainError};
 use super::metadata::Values;
+use super::request_error::RequestError;
 use super::trace::CallSpan;
 use crate::runtime::blocking;
 
@@ -266,7 +267,7 @@ impl Running {
         Some(GrainMethod { grain, method: blocking::current_method().into() })
     }
 
-    pub(crate) fn note_unanswered(target: GrainMethod, error: &dyn Display) {
+    pub(crate) fn note_unanswered(target: GrainMethod, error: &RequestError) {
         RUNNING.with_borrow_mut(|running| {
             if let Some(running) = running {
                 running.unanswered = Some(Box::new(UnansweredCall { target, error: error.to_string() }));
@@ -275,7 +276,7 @@ impl Running {
     }
 
     /// Adds the target to the text of an error, if the last unanswered call of the running grain has ended with it.
-    pub(crate) fn with_target(error: String) -> String {
+    fn with_target(error: String) -> String {
         let explained = RUNNING.with_borrow(|running| {
             let running = running.as_ref()?;
             let call = running.unanswered.as_ref().filter(|call| call.error == error)?;
@@ -425,6 +426,18 @@ impl Running {
             let is_empty = trace.is_empty() && callers.is_empty();
             Ok((!is_empty).then(|| Arc::new(RequestContext { traceparent: trace.into(), callers })))
         })
+    }
+}
+
+impl From<RequestError> for GrainError {
+    /// Lets a grain use `?` on calls. An error returned by the other grain is propagated. Otherwise, the code is
+    /// [`ErrorCode::Aborted`] if the call did not run, and [`ErrorCode::Unknown`] if it may have run.
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Rejected(error) => error,
+            error if error.may_have_run() => Self::new(ErrorCode::Unknown, Running::with_target(error.to_string())),
+            error => Self::new(ErrorCode::Aborted, Running::with_target(error.to_string())),
+        }
     }
 }
 
