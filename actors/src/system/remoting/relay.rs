@@ -78,7 +78,8 @@ fn failed(error: CallError) -> Outcome {
     let detail = format!("at the relay: {error}");
     match error {
         CallError::NotSent { .. } => not_delivered(NotDeliveredReason::ShuttingDown, detail),
-        CallError::Expired { sent: false } => not_delivered(NotDeliveredReason::Expired, detail),
+        // With a text, the caller would report a deadlock.
+        CallError::Expired { sent: false } => not_delivered(NotDeliveredReason::Expired, ""),
         CallError::TooLarge { .. } => not_delivered(NotDeliveredReason::Malformed, detail),
         _ => Outcome::unknown(detail),
     }
