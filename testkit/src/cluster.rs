@@ -318,6 +318,8 @@ impl TestCluster {
     }
 
     /// Partitions the nodes in `these` from the nodes in `those`, in both directions.
+    ///
+    /// A member that is in neither group reaches both. After a few seconds, it relays their calls.
     pub fn partition(&self, these: impl IntoIterator<Item = usize>, those: impl IntoIterator<Item = usize>) {
         let those: Vec<_> = those.into_iter().collect();
         for one in these {

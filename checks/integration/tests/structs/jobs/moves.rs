@@ -52,6 +52,8 @@ async fn a_job_resumes_if_its_old_member_dies_after_a_move() {
 #[tokio::test(start_paused = true)]
 async fn a_runner_that_cannot_reach_its_grain_loses_the_job() {
     let (mut cluster, _, outside) = start(builder()).await;
+    // A drained member relays no call.
+    cluster.member(0).context().operator("test").drain(cluster.member(0).id()).await.unwrap();
     let moved = join(&mut cluster, &outside, vec![step("a", 60)]).await;
     // Both still reach member 0, so neither is evicted.
     cluster.partition([1], [2]);
@@ -59,6 +61,15 @@ async fn a_runner_that_cannot_reach_its_grain_loses_the_job() {
     cluster.heal();
     await_end(&cluster).await;
     assert_eq!(moved.log().await.unwrap(), ["A"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_runner_keeps_its_job_through_a_relay() {
+    let (mut cluster, _, outside) = start(builder()).await;
+    let moved = join(&mut cluster, &outside, vec![step("a", 60)]).await;
+    cluster.partition([1], [2]);
+    await_end(&cluster).await;
+    assert_eq!((outside.begun().len(), moved.log().await.unwrap()), (40, vec!["A".into()]));
 }
 
 #[tokio::test(start_paused = true)]
