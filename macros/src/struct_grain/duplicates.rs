@@ -1,8 +1,10 @@
-//! Reports a name that two items of a block have. The macro cannot evaluate `cfg`, so a report has that of both items.
+//! Warns of a name that two items of a block have. An error would break programs of released versions.
+//!
+//! The macro cannot evaluate `cfg`, so a warning has that of both items.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens as _, quote, quote_spanned};
-use syn::{Error, Expr, ImplItem, ImplItemConst, ItemImpl};
+use syn::{Expr, Ident, ImplItem, ImplItemConst, ItemImpl};
 
 use super::block::{Block, Constant};
 use super::method::Method;
@@ -30,13 +32,15 @@ fn methods(first: &Method, second: &Method) -> Option<TokenStream> {
         return None;
     }
     let conditions = first.conditions.iter().chain(&second.conditions);
-    let problem = format!("two methods have the name `{}`", second.name);
-    let error = Error::new_spanned(&second.ident, problem).into_compile_error();
-    Some(quote!(#(#conditions)* #error))
+    let note = format!(
+        "two methods have the name `{}`, so the calls of `{}` reach `{}`: give each its own name",
+        second.name, second.ident, first.ident
+    );
+    let warning = warning(&second.ident, &note);
+    Some(quote!(#(#conditions)* #warning))
 }
 
-/// Not an error, because a correct program may read the same data as two types. A deprecation is the only warning that
-/// a macro can cause on stable Rust.
+/// A correct program may read the same data as two types, so the warning can be allowed.
 fn constants(first: &ImplItemConst, second: &ImplItemConst) -> Option<TokenStream> {
     let (_, shared) =
         SHARED.iter().find(|(of, _)| [first, second].iter().all(|it| arguments_of(&it.ty, of).is_some()))?;
@@ -51,16 +55,20 @@ fn constants(first: &ImplItemConst, second: &ImplItemConst) -> Option<TokenStrea
          `#[allow(deprecated)]` on `{ident}` if that is intended"
     );
     let allowed = second.attrs.iter().filter(|attribute| attribute.path().is_ident("allow"));
-    let usage = quote_spanned!(ident.span()=> duplicate_name());
-    Some(quote! {
-        #(#conditions)*
-        #(#allowed)*
+    let warning = warning(ident, &note);
+    Some(quote!(#(#conditions)* #(#allowed)* #warning))
+}
+
+/// A deprecation is the only warning that a macro can cause on stable Rust.
+fn warning(at: &Ident, note: &str) -> TokenStream {
+    let usage = quote_spanned!(at.span()=> duplicate_name());
+    quote! {
         const _: () = {
             #[deprecated(note = #note)]
             const fn duplicate_name() {}
             #usage;
         };
-    })
+    }
 }
 
 /// The argument of the constructor in an expression such as `Collection::new("log").reads_prost::<Entry>()`.

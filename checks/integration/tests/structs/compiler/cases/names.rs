@@ -40,5 +40,5 @@ impl Account {
     #[cfg(true)]
     #[call(name = "pay")]
     pub fn refund(&mut self) {}
-    //^ two methods have the name `pay`
+    //^ deprecated | two methods have the name `pay` | the calls of `refund` reach `pay`
 }
