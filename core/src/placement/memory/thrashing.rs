@@ -13,7 +13,7 @@ const SAMPLE_SIZE: usize = 1_000;
 /// It is thrashing if the grains of the sample are deactivated again this often in their window.
 const MIN_REPEATS: usize = 200;
 
-/// See the [module](self).
+/// Counts how often the budget deactivates the grains of a sample again.
 #[derive(Debug, Default)]
 pub struct Thrashing {
     window_end: Option<Timestamp>,
