@@ -1,22 +1,23 @@
 //! The rule of a recurring call: [`Recurrence`].
 
 use std::collections::BTreeSet;
+use std::panic::Location;
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 #[cfg(feature = "calendar")]
 use gristmill_core::work::recurrence::Unit;
 use gristmill_core::work::recurrence::{RecurrenceError, Rule, TimeOfDay, Timetable};
+use gristmill_messages::logging;
 
 use crate::runtime::clock::{CALENDAR, milliseconds};
-
-/// An invalid day that stands for an empty list, which would otherwise mean the day of the start.
-const NO_DAY: u32 = u32::MAX;
+use crate::runtime::sync::lock;
 
 /// When a [recurring call](crate::Turn::every) runs: at an interval, or by a calendar rule in a time zone.
 ///
 /// The calendar rules `days`, `weeks`, `months` and `cron` need the Cargo feature `calendar`, which compiles the IANA
 /// time zone database into the program. The first three take the day and the local time from their
-/// [start](Self::starting), unless [`on`](Self::on) and [`at`](Self::at) name some. A local time that daylight saving
+/// [start](Self::starting), unless [`on`](Self::on) and [`at`](Self::at) set them. A local time that daylight saving
 /// time skips is moved forward by the length of the gap. One that occurs twice runs the first time.
 ///
 /// An invalid rule fails the turn that schedules it. [`next_after`](Self::next_after) checks it in advance.
@@ -64,17 +65,33 @@ impl Recurrence {
         Self(Rule { cron, ..Self::calendar(Unit::Cron, 1, zone).0 })
     }
 
-    /// Adds days to a weekly rule, from 1 (Monday) to 7, or to a monthly rule, from 1 to 31.
+    /// Sets the days of a weekly rule, from 1 (Monday) to 7, or of a monthly rule, from 1 to 31. If this replaces other
+    /// days, it logs a warning.
+    #[track_caller]
     pub fn on(self, days: impl IntoIterator<Item = u8>) -> Self {
-        let earlier = self.0.days.iter().copied().filter(|day| *day != NO_DAY);
-        let days: BTreeSet<_> = days.into_iter().map(u32::from).chain(earlier).collect();
-        let days = if days.is_empty() { vec![NO_DAY] } else { Vec::from_iter(days) };
+        let days: BTreeSet<_> = days.into_iter().map(u32::from).collect();
+        if self.0.days.iter().any(|earlier| !days.contains(earlier)) {
+            warn_once("on() replaces the earlier days of a recurring call: pass all days in one call");
+        }
+        // An empty list would mean the day of the start, so it becomes an invalid one.
+        let days = if days.is_empty() { vec![0] } else { Vec::from_iter(days) };
         Self(Rule { days, ..self.0 })
     }
 
-    /// Adds a local time to a daily, weekly or monthly rule. With `.at(9, 0).at(17, 0)`, it runs twice on each of its
-    /// days.
-    pub fn at(mut self, hour: u8, minute: u8) -> Self {
+    /// Sets the local time of a daily, weekly or monthly rule. If this replaces another time, it logs a warning. Use
+    /// [`and_at`](Self::and_at) for several times of day.
+    #[track_caller]
+    pub fn at(self, hour: u8, minute: u8) -> Self {
+        let time = TimeOfDay { hour: hour.into(), minute: minute.into() };
+        if self.0.times.iter().any(|earlier| *earlier != time) {
+            warn_once("at() replaces the earlier time of a recurring call: use and_at() to run at both");
+        }
+        Self(Rule { times: vec![time], ..self.0 })
+    }
+
+    /// Adds a local time to those of [`at`](Self::at). With `.at(9, 0).and_at(17, 0)`, a rule runs twice on each of its
+    /// days. Without an earlier time, this is the same as `at`.
+    pub fn and_at(mut self, hour: u8, minute: u8) -> Self {
         let time = TimeOfDay { hour: hour.into(), minute: minute.into() };
         if let Err(position) = self.0.times.binary_search(&time) {
             self.0.times.insert(position, time);
@@ -118,6 +135,17 @@ impl Recurrence {
 impl From<Duration> for Recurrence {
     fn from(period: Duration) -> Self {
         Self::interval(period)
+    }
+}
+
+/// Warns once for each call site, because a program may build the same rule in every turn.
+#[track_caller]
+fn warn_once(problem: &str) {
+    static WARNED: Mutex<BTreeSet<&Location<'_>>> = Mutex::new(BTreeSet::new());
+    let location = Location::caller();
+    let is_new = lock(&WARNED).insert(location);
+    if is_new {
+        logging::warn!(%location, "{problem}");
     }
 }
 

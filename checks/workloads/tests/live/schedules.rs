@@ -51,7 +51,7 @@ async fn runs_after_outage(world: &World, rule: Recurrence, minutes: u32) -> Vec
 #[test]
 fn each_time_of_a_day_runs_once() {
     for (rule, expected) in [
-        (Recurrence::days(1, "UTC").at(2, 0).at(0, 30), [30, 120]),
+        (Recurrence::days(1, "UTC").at(2, 0).and_at(0, 30), [30, 120]),
         (Recurrence::cron("0,1 2 * * *", "Europe/Berlin"), [60, 61]),
         (Recurrence::cron("@hourly", "UTC"), [60, 120]),
     ] {

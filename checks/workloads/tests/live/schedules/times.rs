@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use gristmill::durable::{Recurrence, RecurrenceError};
+use gristmill_support::log::{capture_log, take_log};
 use jiff::Timestamp;
 
 const BERLIN: &str = "Europe/Berlin";
@@ -22,13 +23,30 @@ fn assert_runs(rule: &Recurrence, prefix: &str, times: &[&str]) {
 }
 
 #[test]
-fn times_and_days_add_up() {
-    let rule = Recurrence::weeks(1, "UTC").on([5]).at(17, 0).on([1]).at(9, 0).at(17, 0);
+fn rule_runs_at_each_of_its_times() {
+    let rule = Recurrence::weeks(1, "UTC").on([5, 1]).at(17, 0).and_at(9, 0).and_at(17, 0);
     assert_runs(&rule, "2025-01-", &["01T00:00Z", "03T09:00Z", "03T17:00Z", "06T09:00Z", "06T17:00Z"]);
-    assert_eq!(rule, Recurrence::weeks(1, "UTC").on([]).on([1, 5]).at(9, 0).at(17, 0));
+    assert_eq!(rule, Recurrence::weeks(1, "UTC").on([1, 5]).and_at(9, 0).and_at(17, 0));
 
-    let rule = Recurrence::months(1, "UTC").on([30, 31]).at(9, 0).at(17, 0);
+    let rule = Recurrence::months(1, "UTC").on([30, 31]).at(9, 0).and_at(17, 0);
     assert_runs(&rule, "2025-", &["02-01T00:00Z", "02-28T09:00Z", "02-28T17:00Z", "03-30T09:00Z"]);
+}
+
+/// Programs of version 0.1.3 may override a default in this way.
+#[test]
+fn second_time_or_day_replaces_the_first_and_warns_once() {
+    capture_log();
+    let friday = Recurrence::weeks(1, "UTC").on([5]).at(17, 0);
+    assert_eq!(friday.clone().on([5]).at(17, 0), friday);
+    assert_eq!(take_log(), "");
+
+    for _ in 0..3 {
+        assert_eq!(Recurrence::weeks(1, "UTC").on([1]).at(9, 0).on([5]).at(17, 0), friday);
+    }
+    let log = take_log();
+    for part in ["on() replaces", "use and_at()"] {
+        assert_eq!(log.lines().filter(|line| line.contains(part) && line.contains(file!())).count(), 1, "{log}");
+    }
 }
 
 #[test]
@@ -67,7 +85,7 @@ fn cron_does_not_run_before_its_start() {
 
 #[test]
 fn skipped_time_keeps_the_runs_in_order() {
-    let rule = Recurrence::days(1, BERLIN).at(2, 30).at(3, 15);
+    let rule = Recurrence::days(1, BERLIN).at(2, 30).and_at(3, 15);
     assert_runs(&rule, "2025-03-", &["30T00:00+01", "30T03:15+02", "30T03:30+02", "31T02:30+02"]);
     let rule = Recurrence::cron("10,30 2 * * *", BERLIN);
     assert_runs(&rule, "2025-03-", &["30T00:00+01", "30T03:10+02", "30T03:30+02", "31T02:10+02"]);
@@ -77,7 +95,7 @@ fn skipped_time_keeps_the_runs_in_order() {
 
 #[test]
 fn only_an_hourly_rule_runs_in_a_repeated_hour() {
-    for rule in [Recurrence::cron("0,30 2 * * *", BERLIN), Recurrence::days(1, BERLIN).at(2, 0).at(2, 30)] {
+    for rule in [Recurrence::cron("0,30 2 * * *", BERLIN), Recurrence::days(1, BERLIN).at(2, 0).and_at(2, 30)] {
         assert_runs(&rule, "2025-10-", &["26T00:00+02", "26T02:00+02", "26T02:30+02", "27T02:00+01"]);
     }
     let runs = ["01:30+02", "02:00+02", "02:30+02", "02:00+01", "02:30+01", "03:00+01"];
@@ -102,8 +120,8 @@ fn part_without_an_effect_is_a_typed_error() {
         (Recurrence::cron("@daily", "Berlin"), RecurrenceError::UnknownZone("Berlin".into())),
         (Recurrence::cron("@daily", "UTC").at(9, 0), RecurrenceError::InvalidTime),
         (Recurrence::cron("@daily", "UTC").on([1]), RecurrenceError::InvalidDays),
-        (Recurrence::days(1, "UTC").at(24, 0).at(9, 0), RecurrenceError::InvalidTime),
-        (Recurrence::weeks(1, "UTC").on([0]).on([6]), RecurrenceError::InvalidDays),
+        (Recurrence::days(1, "UTC").at(24, 0).and_at(9, 0), RecurrenceError::InvalidTime),
+        (Recurrence::weeks(1, "UTC").on([0, 6]), RecurrenceError::InvalidDays),
     ] {
         assert_eq!(rule.next_after(UNIX_EPOCH), Err(error), "{rule:?}");
     }
