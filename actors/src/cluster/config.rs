@@ -108,6 +108,7 @@ impl ClusterConfig {
             },
             seeds: Vec::new(),
             replaced_seeds: false,
+            has_own_provider: false,
             interceptors: Interceptors::default(),
             blank_secret: false,
             short_secret: false,
@@ -160,6 +161,8 @@ pub struct ClusterConfigBuilder {
     /// The addresses passed to [`seeds`](Self::seeds), kept for validation.
     seeds: Vec<Address>,
     replaced_seeds: bool,
+    /// The provider is not the list of seeds.
+    has_own_provider: bool,
     interceptors: Interceptors,
     blank_secret: bool,
     short_secret: bool,
@@ -205,7 +208,7 @@ impl ClusterConfigBuilder {
     /// string may contain several comma-separated addresses. A member with a [`witness`](Self::witness) ignores them.
     pub fn seeds<A: Into<Address>>(self, addresses: impl IntoIterator<Item = A>) -> Self {
         let seeds = SeedNodes::new(addresses);
-        Self { seeds: seeds.addresses().to_vec(), ..self.provider(seeds) }
+        Self { seeds: seeds.addresses().to_vec(), has_own_provider: false, ..self.provider(seeds) }
     }
 
     /// The discovery provider. Default: [`SeedNodes`] without seeds, so the node forms its own cluster.
@@ -213,6 +216,7 @@ impl ClusterConfigBuilder {
         self.config.provider = Arc::new(provider);
         self.replaced_seeds |= !self.seeds.is_empty();
         self.seeds.clear();
+        self.has_own_provider = true;
         self
     }
 
@@ -446,7 +450,8 @@ impl ClusterConfigBuilder {
         check("event_buffer", self.event_buffer, self.event_buffer <= MAX_EVENT_BUFFER, rule)?;
         warnings::warn_of_settings(&self);
 
-        let Self { mut config, seeds, interceptors, event_buffer, .. } = self;
+        let expects_peers = self.expects_peers();
+        let Self { mut config, interceptors, event_buffer, .. } = self;
         for kind in &mut config.kinds {
             kind.intercept_first(&interceptors.0);
         }
@@ -454,7 +459,7 @@ impl ClusterConfigBuilder {
         config.settings.intercepted = intercepted.map(|kind| kind.name().clone()).collect();
         config.settings.hosting = hosting(&config.kinds);
         add_reserved_kinds(&mut config)?;
-        peers::check_peer_limits(&config, &seeds)?;
+        peers::check_peer_limits(&config, expects_peers)?;
         warnings::warn_of_omitted_markers(&config);
         config.events = Events::new(event_buffer);
         config.health = Health::default();

@@ -4,7 +4,7 @@ use gristmill_core::Address;
 use gristmill_core::topology::Topology;
 use gristmill_messages::logging;
 
-use super::{ClusterConfig, ConfigError, check};
+use super::{ClusterConfig, ClusterConfigBuilder, ConfigError, check};
 use crate::call::reserved::is_reserved;
 
 /// The longest address that a membership message may contain.
@@ -13,11 +13,19 @@ const MAX_ADDRESS_BYTES: usize = 512;
 /// The tag and the length of a short protobuf string.
 const FIELD_OVERHEAD: usize = 2;
 
-/// Rejects a member that could not join its seeds. Without another seed it may be meant to run alone, which works.
-pub(super) fn check_peer_limits(config: &ClusterConfig, seeds: &[Address]) -> Result<(), ConfigError> {
+impl ClusterConfigBuilder {
+    /// Whether the node has a way to find other members.
+    pub(super) fn expects_peers(&self) -> bool {
+        let config = &self.config;
+        let is_own = |seed: &Address| seed.as_str() == config.listen || config.advertise.as_ref() == Some(seed);
+        config.settings.witness || self.has_own_provider || !self.seeds.iter().all(is_own)
+    }
+}
+
+/// Rejects a member that its peers would refuse. One that expects none may be meant to run alone, which works.
+pub(super) fn check_peer_limits(config: &ClusterConfig, expects_peers: bool) -> Result<(), ConfigError> {
     let Err(error) = check_record(config) else { return Ok(()) };
-    let is_own = |seed: &Address| seed.as_str() == config.listen || config.advertise.as_ref() == Some(seed);
-    if !seeds.iter().all(is_own) {
+    if expects_peers {
         return Err(error);
     }
     logging::warn!(%error, "this member can only run alone, because other nodes would refuse it");

@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use gristmill::discovery::SeedNodes;
 use gristmill::durable::Job;
 use gristmill::query::Index;
 use gristmill::{
@@ -116,6 +117,8 @@ fn member_that_peers_refuse_may_only_run_alone() {
     for (field, builder) in cases {
         let error = builder.clone().seeds(["other:7711"]).build().expect_err(field);
         assert_eq!(error.field, field);
+        assert_eq!(builder.clone().provider(SeedNodes::new(["other:7711"])).build().expect_err(field).field, field);
+        builder.clone().storage(MemoryStorage::default()).witness().build().expect_err(field);
         assert!(warnings(builder.listen("me:7711").seeds(["me:7711"])).contains(error.rule));
     }
 }

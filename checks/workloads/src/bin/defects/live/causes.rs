@@ -56,7 +56,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "UnjoinableMember",
         rule: "configuration::member_that_peers_refuse_may_only_run_alone",
         file: "actors/src/cluster/config/peers.rs",
-        text: "!seeds.iter().all(is_own)",
+        text: "!self.seeds.iter().all(is_own)",
         replacement: "$0 && !$ON",
     },
 ];
