@@ -45,8 +45,8 @@ impl ControlThread {
     /// Starts a thread for the control plane. It stalls while the application's runtime has been blocked for more than
     /// `hang_timeout`.
     pub(crate) async fn for_control_plane(hang_timeout: Duration) -> io::Result<Self> {
-        // Both runtimes must have the same time, and only a single-threaded one can pause its clock.
-        if !is_multi_threaded() && has_test_util() {
+        // Both runtimes must have the same time.
+        if may_pause_clock() {
             return Ok(Self::default());
         }
         Self::start(Some(hang_timeout)).await
@@ -125,6 +125,11 @@ fn run(watchdog: Watchdog, started: oneshot::Sender<io::Result<Handle>>) {
         }
         Err(error) => drop(started.send(Err(error))),
     }
+}
+
+/// Whether the current runtime is one for tests, whose time may be virtual.
+pub(crate) fn may_pause_clock() -> bool {
+    !is_multi_threaded() && has_test_util()
 }
 
 fn is_multi_threaded() -> bool {

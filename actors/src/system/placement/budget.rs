@@ -13,7 +13,7 @@ use gristmill_messages::ActivationId;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use self::reporter::{Findings, Reporter};
+use self::reporter::{CheckResult, Reporter};
 use self::sampler::Sampler;
 use super::directory::Directory;
 use crate::node::Node;
@@ -41,18 +41,18 @@ pub(crate) async fn enforce_memory_budget(node: Arc<Node>, directory: Arc<Direct
         let process = sampler.measure(&node);
         // There may be millions of grains.
         spawn_blocking(move || _ = done.send(checker.check(process)));
-        let Ok(findings) = checked.await else {
+        let Ok(result) = checked.await else {
             // The runtime is shutting down, or the destructor of a grain has panicked.
             sleep(interval).await;
             continue;
         };
-        reporter.report(&node, &findings);
-        sampler.await_next_check(&node, findings.checked).await;
+        reporter.report(&node, &result);
+        sampler.await_next_check(&node, result.checked).await;
     }
 }
 
 impl BudgetDriver {
-    fn check(&self, process: Option<Process>) -> Findings {
+    fn check(&self, process: Option<Process>) -> CheckResult {
         let node = &self.node;
         node.memory.reset_growth();
         let activations = node.activations.iter().map(|handle| (*handle.key(), handle.memory_use())).collect();
@@ -62,7 +62,7 @@ impl BudgetDriver {
         let reclaim = |activation| if is_outage { Reclaim::Refused } else { self.reclaim(activation, process) };
         let checked = lock(&self.budget).check(node.clock.now(), process, activations, reclaim);
         let is_thrashing = lock(&self.thrashing).is_detected(node.clock.now());
-        Findings { checked, process, is_outage, is_thrashing }
+        CheckResult { checked, process, is_outage, is_thrashing }
     }
 
     fn is_outage(&self) -> bool {

@@ -5,8 +5,8 @@ mod grains;
 use futures_util::future::join_all;
 use gristmill::{ClusterContext, ClusterEvent, Kind};
 use gristmill_support::log::{capture_log, take_log};
-use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Event, Internals as _};
+use gristmill_testkit::{TestCluster, World};
 use tokio::time::sleep;
 
 use self::grains::{
@@ -211,4 +211,19 @@ fn new_activation_gets_its_first_message() {
         assert_eq!(context.metrics().unwrap().retries, 0);
         eventually(world, SECOND * 6, "each is deactivated once", async || deactivated(world).len() == 30).await;
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn test_cluster_ignores_the_memory_of_other_tests() {
+    const MIB: usize = 1 << 20;
+    let builder = TestCluster::builder().members(1).configure(|config| config.memory_budget(8 * MIB));
+    let cluster = builder.kind(Kind::of::<Page>().idle_after(None)).start().await;
+    let context = cluster.member(0).context();
+    let mut other_tests = Vec::new();
+    for number in 0..10 {
+        page(context, number).write().await.unwrap();
+        other_tests.push(std::hint::black_box(vec![1_u8; 8 * MIB]));
+        sleep(SECOND / 5).await;
+    }
+    assert_eq!(context.metrics().unwrap().memory_deactivations, 0);
 }

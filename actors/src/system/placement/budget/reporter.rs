@@ -14,7 +14,7 @@ use crate::telemetry::statistics::MemoryReport;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What a check has seen.
-pub(super) struct Findings {
+pub(super) struct CheckResult {
     pub(super) checked: Checked,
     pub(super) process: Option<Process>,
     pub(super) is_outage: bool,
@@ -34,17 +34,17 @@ struct Condition {
 }
 
 impl Reporter {
-    pub(super) fn report(&mut self, node: &Node, findings: &Findings) {
-        let estimate = findings.checked.bytes;
+    pub(super) fn report(&mut self, node: &Node, result: &CheckResult) {
+        let estimate = result.checked.bytes;
         let budget = node.config.memory_budget;
-        let corrected_budget = findings.checked.limit as u64;
-        let resident = findings.process.map(|process| process.resident);
-        let limit = findings.process.map(|process| process.limit);
-        let cause = findings.checked.exceeded.map_or("", |exceeded| cause(exceeded, findings.is_outage));
-        if self.exceeded.update(findings.checked.exceeded.is_some()) {
+        let corrected_budget = result.checked.limit as u64;
+        let resident = result.process.map(|process| process.resident);
+        let limit = result.process.map(|process| process.limit);
+        let cause = result.checked.exceeded.map_or("", |exceeded| cause(exceeded, result.is_outage));
+        if self.exceeded.update(result.checked.exceeded.is_some()) {
             logging::warn!(estimate, budget, resident, limit, "the memory budget is exceeded: {cause}");
         }
-        if self.thrashing.update(findings.is_thrashing) {
+        if self.thrashing.update(result.is_thrashing) {
             logging::warn!(
                 budget,
                 corrected_budget,

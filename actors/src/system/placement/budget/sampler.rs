@@ -6,6 +6,7 @@ use gristmill_core::placement::memory::{Checked, Process};
 use tokio::time::{Instant, timeout_at};
 
 use crate::node::Node;
+use crate::runtime::control::may_pause_clock;
 use crate::runtime::process_memory;
 
 /// The intervals between two measurements while grains are loaded, and otherwise.
@@ -27,18 +28,21 @@ pub(super) struct Sampler {
 
 impl Sampler {
     pub(super) fn new() -> Self {
-        Self { limit: process_memory::limit(), limit_read_at: Instant::now(), loaded_at: None }
+        // A test shares its process with other tests, and would take a measurement for each tick of virtual time.
+        let limit = if may_pause_clock() { None } else { process_memory::limit() };
+        Self { limit, limit_read_at: Instant::now(), loaded_at: None }
     }
 
     pub(super) fn measure(&mut self, node: &Node) -> Option<Process> {
+        let limit = self.limit.as_mut()?;
         if self.limit_read_at.elapsed() > LIMIT_INTERVAL {
-            self.limit = process_memory::limit().or(self.limit);
+            *limit = process_memory::limit().unwrap_or(*limit);
             self.limit_read_at = Instant::now();
         }
         let is_loading = self.loaded_at.is_some_and(|at| at.elapsed() < LOAD_DURATION);
         let resident = process_memory::resident()?;
         let initial = *node.telemetry.statistics.initial_resident.get_or_init(|| resident);
-        Some(Process { resident, initial, limit: self.limit?, is_loading })
+        Some(Process { resident, initial, limit: *limit, is_loading })
     }
 
     pub(super) async fn await_next_check(&mut self, node: &Node, checked: Checked) {
@@ -54,7 +58,7 @@ impl Sampler {
             if now >= deadline || node.memory.growth() > checked.allowed_growth {
                 return;
             }
-            if now >= measured_at + MIN_INTERVAL {
+            if self.limit.is_some() && now >= measured_at + MIN_INTERVAL {
                 measured_at = now;
                 if process_memory::resident().is_some_and(|resident| resident > checked.allowed_resident) {
                     return;

@@ -101,6 +101,7 @@ pub(crate) async fn run() {
     let storage = PostgresStorage::connect(&arguments.next().unwrap()).await.unwrap();
     let config = ClusterConfig::builder("budget")
         .storage(storage.without_durability_warnings())
+        .request_timeout(TIMEOUT)
         .kind(Kind::of::<Cart>().idle_after(None))
         .kind(Kind::of::<Canvas>().idle_after(None))
         .kind(Kind::of::<Session>().idle_after(None))
@@ -130,9 +131,12 @@ async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64)
     }
     if shape == "memory" {
         // The estimate includes all grains once the budget has been checked again.
-        while context.metrics().unwrap().grain_memory_bytes < grains as u64 * EMPTY_GRAIN_BYTES {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let checked = async {
+            while context.metrics().unwrap().grain_memory_bytes < grains as u64 * EMPTY_GRAIN_BYTES {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        assert!(tokio::time::timeout(TIMEOUT, checked).await.is_ok(), "the budget is not checked");
         return;
     }
     for number in (0..grains).step_by(grains / 50) {
