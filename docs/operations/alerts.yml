@@ -266,4 +266,4 @@ groups:
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has a settings, certificate or database warning: see the dashboard"
+          summary: "{{ $labels.instance }} has a settings, certificate, link or database warning: see the dashboard"
