@@ -6,7 +6,10 @@ use futures_util::future::join_all;
 use gristmill::durable::Job;
 use gristmill::pubsub::Topic;
 use gristmill::query::Index;
-use gristmill::{CallError, ClusterActor, ClusterConfig, Collection, Kind, PostgresStorage, Shutdown, Sql, Turn, View};
+use gristmill::{
+    CallError, Cluster, ClusterActor, ClusterConfig, ClusterContext, Collection, Kind, PostgresStorage, Shutdown, Sql,
+    Turn, View,
+};
 use gristmill_support::wait::{TIMEOUT, eventually};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
@@ -59,13 +62,21 @@ impl Till {
     }
 }
 
-async fn run_member(url: &str, run: usize) {
+async fn start_member(url: &str) -> (Cluster, ClusterContext) {
     let storage = PostgresStorage::connect(url).await.unwrap();
     storage.execute_batch("CREATE TABLE IF NOT EXISTS sales (cents BIGINT)").await.unwrap();
     let config = ClusterConfig::builder("shop").storage(storage).witness().kind(Kind::of::<Till>());
-    let (member, context) = ClusterActor::start_member(config.request_timeout(TIMEOUT).build().unwrap()).await.unwrap();
+    ClusterActor::start_member(config.listen("127.0.0.1:0").request_timeout(TIMEOUT).build().unwrap()).await.unwrap()
+}
 
-    let tills: Vec<_> = (0..TILLS).map(|name| TillClient::new(&context, name.to_string())).collect();
+async fn run_member(url: &str, run: usize) {
+    let (member, context) = start_member(url).await;
+    sell(&context, run).await;
+    member.shutdown(Shutdown::graceful(TIMEOUT)).await.unwrap();
+}
+
+async fn sell(context: &ClusterContext, run: usize) {
+    let tills: Vec<_> = (0..TILLS).map(|name| TillClient::new(context, name.to_string())).collect();
     for till in &tills {
         till.open().await.unwrap();
     }
@@ -77,7 +88,6 @@ async fn run_member(url: &str, run: usize) {
         eventually("all sales are announced", async || till.heard().await.unwrap() == TILLS).await;
     }
     eventually("the index is built", async || context.find(Till::HEARD).count().await.is_ok()).await;
-    member.shutdown(Shutdown::graceful(TIMEOUT)).await.unwrap();
 }
 
 #[tokio::test]
@@ -93,4 +103,26 @@ async fn healthy_member_leaves_a_clean_log_and_few_entries() {
     }
     database.assert_log_lacks(&["WARNING", "ERROR", "unexpected EOF"]).await;
     database.assert_no_variants().await;
+}
+
+#[tokio::test]
+#[ignore = "drill"]
+async fn members_that_start_together_leave_a_clean_log() {
+    let Some(database) = Monitored::start().await else { return };
+    let url = database.server.url("postgres");
+    let cluster = async move || {
+        let mut members = join_all([(); 3].map(|()| start_member(&url))).await;
+        sell(&members[0].1, 0).await;
+        // A rolling restart.
+        for run in 1..=3 {
+            members.push(start_member(&url).await);
+            members.remove(0).0.shutdown(Shutdown::graceful(TIMEOUT)).await.unwrap();
+            sell(&members[0].1, run).await;
+        }
+        join_all(members.into_iter().map(async |(it, _)| it.shutdown(Shutdown::graceful(TIMEOUT)).await.unwrap()))
+            .await;
+    };
+    let program = move || Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap().block_on(cluster());
+    spawn_blocking(program).await.unwrap();
+    database.assert_log_lacks(&["WARNING", "ERROR", "unexpected EOF"]).await;
 }
