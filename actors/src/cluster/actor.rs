@@ -1,5 +1,6 @@
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use gristmill_messages::{MemberId, logging};
@@ -62,6 +63,7 @@ enum NodePhase {
         old: MemberId,
         cause: RejoinCause,
         end: DropGuard,
+        shutdown_grace: Arc<OnceLock<Duration>>,
         grace_expired: DropGuard,
     },
     /// Until [`NodeSignal::Stopped`]. Dropping the guard interrupts the drain.
@@ -307,7 +309,13 @@ impl RootState {
             {
                 let notifier = NotifyOnDrop { root: root.clone(), signal: NodeSignal::Rejoined };
                 let old = instance.node.me.id;
-                let rejoin = Rejoin { root, end: CancellationToken::new(), grace_expired: CancellationToken::new() };
+                let shutdown_grace = Arc::default();
+                let rejoin = Rejoin {
+                    root,
+                    end: CancellationToken::new(),
+                    shutdown_grace: Arc::clone(&shutdown_grace),
+                    grace_expired: CancellationToken::new(),
+                };
                 let end = rejoin.end.clone().drop_guard();
                 let grace_expired = rejoin.grace_expired.clone().drop_guard();
                 let next = tokio::spawn(async move {
@@ -318,7 +326,7 @@ impl RootState {
                         RejoinCause::Eviction => rejoin.after_eviction(instance).await,
                     }
                 });
-                NodePhase::Rejoining { next, old, cause, end, grace_expired }
+                NodePhase::Rejoining { next, old, cause, end, shutdown_grace, grace_expired }
             }
             phase => phase,
         };
@@ -372,7 +380,10 @@ impl RootState {
         self.context.node().is_restarting.store(false, Ordering::SeqCst);
         let instance = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
             NodePhase::Running(instance) => std::future::ready(Ok(Some(instance))).boxed(),
-            NodePhase::Rejoining { mut next, end, grace_expired, .. } => {
+            NodePhase::Rejoining { mut next, end, shutdown_grace, grace_expired, .. } => {
+                if let Some(grace) = how.grace {
+                    shutdown_grace.get_or_init(|| grace);
+                }
                 drop(end);
                 let grace = tokio::time::timeout(how.grace.unwrap_or_default(), interrupt.clone().cancelled_owned());
                 // The cancelled rejoin task stops all parts, unless it has just succeeded.

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+pub(super) use self::drain::shorten_drain;
 use crate::call::reserved::{DRAINED, FORMAT_8, HOST_MARKERS, STORED_TOPIC_KIND, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};

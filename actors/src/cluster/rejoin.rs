@@ -4,8 +4,9 @@
 
 mod withdrawal;
 
-use std::sync::Arc;
+use std::future::pending;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use gristmill_core::Address;
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, check_forced_stops, check_lost_states};
+use crate::cluster::instance::{Instance, check_forced_stops, check_lost_states, shorten_drain};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
 use crate::node::{Change, Node, Role};
 use crate::runtime::timer::deadline_in;
@@ -37,7 +38,9 @@ pub(super) struct Rejoin {
     pub(super) root: ActorRef<ClusterMessage>,
     /// Cancelled when a shutdown begins: no further instance is started.
     pub(super) end: CancellationToken,
-    /// Cancelled when the grace period of that shutdown expires.
+    /// The grace period of that shutdown, if it has one. It is set before `end` is cancelled.
+    pub(super) shutdown_grace: Arc<OnceLock<Duration>>,
+    /// Cancelled when that period expires.
     pub(super) grace_expired: CancellationToken,
 }
 
@@ -96,8 +99,23 @@ impl Rejoin {
     /// Hands over the grains, and stops everything but the outbound connections.
     async fn leave(&self, instance: &mut Instance, grace: Duration) -> Result<(), ShutdownError> {
         let lost_before = instance.node.telemetry.metrics.lost_unsaved_states.get();
-        let drained = self.grace_expired.run_until_cancelled(instance.drain(grace)).await;
+        let node = Arc::clone(&instance.node);
+        let mut cut_off = 0;
+        let drain = async { self.grace_expired.run_until_cancelled(instance.drain(grace)).await };
+        let enforce_shutdown = async {
+            self.end.cancelled().await;
+            if let Some(grace) = self.shutdown_grace.get() {
+                shorten_drain(&node, *grace, &mut cut_off).await;
+            }
+            pending().await
+        };
+        let drained = tokio::select! {
+            biased;
+            drained = drain => drained,
+            never = enforce_shutdown => never,
+        };
         let drained = drained.unwrap_or_else(|| check_forced_stops(instance.node.activations.len()));
+        let drained = drained.and(check_forced_stops(cut_off));
         let stopped = instance.stop_actors().await;
         let freed = instance.free_port().await;
         drained.and(check_lost_states(&instance.node, lost_before)).and(stopped).and(freed)

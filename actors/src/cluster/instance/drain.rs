@@ -58,7 +58,7 @@ impl Instance {
         let grace = grace.saturating_sub(begun.elapsed());
         let waited = await_subscribers(&node, grace / 4).await;
         let grace = grace.saturating_sub(waited);
-        let flush_reserve = (grace / 8).min(MAX_FLUSH_RESERVE);
+        let flush_reserve = flush_reserve_of(grace);
         let last_host = LastHost { node: &node, parts, kinds: &self.config.kinds, grace };
         // The remaining grains get as long again as the reserve, before they are preempted.
         let waited = last_host.wind_down(orphaned, grace - 2 * flush_reserve).await;
@@ -107,6 +107,11 @@ impl Instance {
     }
 }
 
+/// Makes the grains of a running drain move within the grace period of a shutdown, which may end earlier.
+pub(in crate::cluster) async fn shorten_drain(node: &Node, grace: Duration, cut_off: &mut usize) {
+    use_flush_reserve(node, grace, flush_reserve_of(grace), cut_off).await;
+}
+
 fn is_last_host(node: &Node, kind: &str) -> bool {
     let view = node.view.load();
     !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(kind))
@@ -122,11 +127,7 @@ async fn drain_grains(
     let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, extension, reply });
     let mut cut_off = 0;
     let enforce_grace_period = async {
-        sleep(grace.saturating_sub(flush_reserve)).await;
-        cut_off = preempt_grains(node);
-        // The other half is for the successors to fetch what is still not stored.
-        sleep(flush_reserve / 2).await;
-        node.end_of_flushes.cancel();
+        use_flush_reserve(node, grace, flush_reserve, &mut cut_off).await;
         if !extension.is_zero() {
             sleep(flush_reserve / 2).await;
             cut_off = cut_off.max(stop_grains(node));
@@ -142,6 +143,19 @@ async fn drain_grains(
     let Ok(Some(abandoned)) = outcome else { return Err(ShutdownError::Stuck { part: "placement" }) };
     // Some of the abandoned grains may be among those that were cut off.
     check_forced_stops(abandoned.max(cut_off))
+}
+
+fn flush_reserve_of(grace: Duration) -> Duration {
+    (grace / 8).min(MAX_FLUSH_RESERVE)
+}
+
+/// Preempts the grains when only the reserve is left of a grace period. `cut_off` outlasts a cancellation.
+async fn use_flush_reserve(node: &Node, grace: Duration, flush_reserve: Duration, cut_off: &mut usize) {
+    sleep(grace.saturating_sub(flush_reserve)).await;
+    *cut_off = preempt_grains(node);
+    // The other half is for the successors to fetch what is still not stored.
+    sleep(flush_reserve / 2).await;
+    node.end_of_flushes.cancel();
 }
 
 /// Stops the grains that would acknowledge changes until it is too late to store or move them. Returns their number.

@@ -36,9 +36,12 @@ impl Rejoin {
         let mut streams = export_streams(&member).await;
 
         let grace = begin_grace_period(&member);
-        if let Err(error) = self.leave(&mut instance, grace).await {
+        let left = self.leave(&mut instance, grace).await;
+        if let Err(error) = &left {
             logging::info!(%error, "this member has withdrawn");
         }
+        // Without the storage backend, forced stops are the normal course.
+        let ended = if self.end.is_cancelled() && !member.has_lost_storage() { left } else { Ok(()) };
 
         match self.end.run_until_cancelled(self.start_client(&instance, seeds)).await {
             Some(Ok(mut client)) => {
@@ -63,7 +66,7 @@ impl Rejoin {
         let known = addresses(&instance.node);
         let Some(mut next) = self.join(&instance.node, &config, member.hosts(), &known).await else {
             self.finish_calls(&mut instance).await;
-            return instance.stop().await.map(|()| None);
+            return ended.and(instance.stop().await).map(|()| None);
         };
 
         lock(&next.node.links).returned(&probation);

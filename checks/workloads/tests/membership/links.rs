@@ -139,6 +139,33 @@ fn slow_handover_keeps_memory() {
 
 #[test]
 #[ignore = "drill"]
+fn shutdown_during_a_withdrawal_keeps_memory() {
+    scenario(with_witness, 3, async |site| {
+        site.break_link(Action::CutLink, 0, 1);
+        sleep(14 * SECOND).await;
+        site.keep_counters_busy();
+        sleep(7 * SECOND).await;
+        let [member] = site.withdrawn().await[..] else { panic!("{}", take_log()) };
+        site.restart_while_busy(member).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn shutdown_during_a_drain_keeps_memory() {
+    scenario(with_witness, 3, async |site| {
+        sleep(12 * SECOND).await;
+        site.keep_counters_busy();
+        let id = site.world.spawn_on(1, async |context| context.id()).await.unwrap();
+        let operator = site.client.operator("ann");
+        tokio::spawn(async move { operator.drain(id).await });
+        sleep(SECOND).await;
+        site.restart_while_busy(1).await;
+    });
+}
+
+#[test]
+#[ignore = "drill"]
 fn client_calls_through_another_member() {
     scenario(without_witness, 2, async |site| {
         site.break_link(Action::CutLink, 1, 1);

@@ -86,6 +86,21 @@ impl Site {
         self.world.history_from(0).iter().filter(|entry| is_return(&entry.event)).count()
     }
 
+    /// Begins turns that outlast the grace period of a shutdown.
+    pub(super) fn keep_counters_busy(&self) {
+        for counter in counters(&self.client) {
+            tokio::spawn(async move { counter.wait(25).deadline(30 * SECOND).await });
+        }
+    }
+
+    /// The shutdown must report that it has stopped the busy counters.
+    pub(super) async fn restart_while_busy(&self, member: usize) {
+        self.world.inject(Fault::new(Action::Restart, member, Duration::ZERO));
+        sleep(25 * SECOND).await;
+        let is_report = |event: &Event| matches!(event, Event::Note(note) if note.contains("stopped forcibly"));
+        assert!(self.world.history_from(0).iter().any(|entry| is_report(&entry.event)));
+    }
+
     /// Every node calls every counter, which must have kept its memory.
     pub(super) async fn assert_calls_succeed(&mut self) {
         for member in 0..self.members {
