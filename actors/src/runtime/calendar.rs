@@ -73,7 +73,7 @@ impl Search {
             let second = instants.later().ok().filter(|_| repeated == Repeated::Both);
             found = [found, first, second].into_iter().flatten().filter(|time| *time >= self.earliest).min();
             // Only a skipped or repeated time can have a later instant than the times that follow it.
-            if found.is_some() && !instants.is_ambiguous() {
+            if first >= Some(self.earliest) && !instants.is_ambiguous() {
                 break;
             }
         }

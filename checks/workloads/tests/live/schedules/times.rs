@@ -87,6 +87,7 @@ fn cron_does_not_run_before_its_start() {
 fn skipped_time_keeps_the_runs_in_order() {
     let rule = Recurrence::days(1, BERLIN).at(2, 30).and_at(3, 15);
     assert_runs(&rule, "2025-03-", &["30T00:00+01", "30T03:15+02", "30T03:30+02", "31T02:30+02"]);
+    assert_runs(&rule.and_at(3, 0), "2025-03-30T", &["00:00+01", "03:00+02", "03:15+02", "03:30+02"]);
     let rule = Recurrence::cron("10,30 2 * * *", BERLIN);
     assert_runs(&rule, "2025-03-", &["30T00:00+01", "30T03:10+02", "30T03:30+02", "31T02:10+02"]);
     let rule = Recurrence::cron("*/30 * * * *", BERLIN);
