@@ -103,6 +103,8 @@ pub(crate) struct ActivationStatus {
     pub(crate) waiting: usize,
     pub(crate) mailbox: usize,
     pub(crate) is_busy: bool,
+    /// The reads in flight, which run outside of turns.
+    pub(crate) reads: usize,
     pub(crate) is_activating: bool,
     /// A finished turn is not stored yet.
     pub(crate) is_committing: bool,

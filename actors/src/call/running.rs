@@ -96,7 +96,7 @@ pub(crate) struct Running {
 #[derive(Debug)]
 pub(crate) struct UnansweredCall {
     target: GrainMethod,
-    error: String,
+    error: RequestError,
 }
 
 /// A call with an idempotency key that was refused.
@@ -270,19 +270,19 @@ impl Running {
     pub(crate) fn note_unanswered(target: GrainMethod, error: &RequestError) {
         RUNNING.with_borrow_mut(|running| {
             if let Some(running) = running {
-                running.unanswered = Some(Box::new(UnansweredCall { target, error: error.to_string() }));
+                running.unanswered = Some(Box::new(UnansweredCall { target, error: error.clone() }));
             }
         });
     }
 
-    /// Adds the target to the text of an error, if the last unanswered call of the running grain has ended with it.
-    fn with_target(error: String) -> String {
+    /// The text of an error. It names the target if the last unanswered call of the running grain has ended with it.
+    fn explain(error: &RequestError) -> String {
         let explained = RUNNING.with_borrow(|running| {
             let running = running.as_ref()?;
-            let call = running.unanswered.as_ref().filter(|call| call.error == error)?;
+            let call = running.unanswered.as_ref().filter(|call| call.error == *error)?;
             Some(format!("{error} ({} was waiting for {})", running.grain, call.target))
         });
-        explained.unwrap_or(error)
+        explained.unwrap_or_else(|| error.to_string())
     }
 
     pub(crate) fn job_depth() -> u32 {
@@ -435,8 +435,8 @@ impl From<RequestError> for GrainError {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::Rejected(error) => error,
-            error if error.may_have_run() => Self::new(ErrorCode::Unknown, Running::with_target(error.to_string())),
-            error => Self::new(ErrorCode::Aborted, Running::with_target(error.to_string())),
+            error if error.may_have_run() => Self::new(ErrorCode::Unknown, Running::explain(&error)),
+            error => Self::new(ErrorCode::Aborted, Running::explain(&error)),
         }
     }
 }

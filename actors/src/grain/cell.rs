@@ -334,6 +334,7 @@ impl ActivationHandle for Cell {
             waiting: work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len(),
             mailbox: self.settings.mailbox,
             is_busy: inner.is_busy(),
+            reads: 0,
             is_activating: self.context.is_activating(),
             is_committing: self.context.is_committing(),
             running: work.as_ref().and_then(|work| Some((work.method.clone(), work.running_since?))),

@@ -322,6 +322,7 @@ impl ActivationHandle for HostedHandle {
             waiting: waiting.load(Ordering::Relaxed),
             mailbox: self.settings.mailbox,
             is_busy,
+            reads: 0,
             is_activating: context.is_activating(),
             is_committing: context.is_committing(),
             running: None,

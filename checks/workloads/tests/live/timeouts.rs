@@ -195,6 +195,15 @@ async fn log_names_the_slow_turn_ahead_of_a_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_names_slow_reads() {
+    let cluster = start().await;
+    let desk = desk(cluster.member(0).context(), "a");
+    let (slow, expired) = join!(desk.count_slowly(), desk.count_slowly().deadline(SECOND));
+    assert!(slow.is_ok() && expired.is_err());
+    assert_line(&log().await, &[UNANSWERED, "has reads in flight"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn log_names_a_slow_activation() {
     let cluster = start().await;
     for member in [0, 1] {

@@ -274,7 +274,7 @@ impl ActivationHandle for StructHandle {
     }
 
     fn status(&self) -> ActivationStatus {
-        self.cell.status()
+        ActivationStatus { reads: self.activation.reads_in_flight.load(Ordering::Relaxed), ..self.cell.status() }
     }
 
     fn is_caller_gone(&self) -> bool {

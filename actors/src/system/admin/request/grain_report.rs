@@ -161,6 +161,9 @@ pub(super) async fn describe_status(node: &Node, grain: &ClusterIdentity) -> Str
     if status.is_committing {
         activities.push("waits for a commit".into());
     }
+    if status.reads > 0 {
+        activities.push(format!("has reads in flight ({})", status.reads));
+    }
     if activities.is_empty() {
         activities.push(if status.is_busy { "is busy" } else { "runs no turn" }.into());
     }

@@ -122,7 +122,8 @@ async fn members_that_start_together_leave_a_clean_log() {
         join_all(members.into_iter().map(async |(it, _)| it.shutdown(Shutdown::graceful(TIMEOUT)).await.unwrap()))
             .await;
     };
-    let program = move || Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap().block_on(cluster());
+    let program =
+        move || Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap().block_on(cluster());
     spawn_blocking(program).await.unwrap();
     database.assert_log_lacks(&["WARNING", "ERROR", "unexpected EOF"]).await;
 }
