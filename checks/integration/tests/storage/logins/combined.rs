@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use gristmill::{ClusterIdentity, GrainStorage, PostgresStorage, Sql, StorageError};
 use gristmill_support::standby::count;
 use gristmill_support::wait::eventually;
 use tokio::time::{advance, pause, resume};
 
-use super::{Shop, WRONG_PASSWORD, assert_serves, query, serve_until_reported};
+use super::{Shop, WARNING, WRONG_PASSWORD, assert_serves, query, serve_until_reported, warnings};
 use crate::control::{HAS_WRITTEN, increment};
 use crate::monitoring::execute_all;
 use crate::patiently;
@@ -47,6 +47,23 @@ async fn retired_connection_does_not_read_from_a_demoted_primary() {
     let storage = shop.connect().await;
     shop.open_three_connections(&storage).await;
     shop.server.configure("default_transaction_read_only", "on").await;
+    storage.execute_batch("SELECT pg_terminate_backend(pg_backend_pid())").await.unwrap_err();
+    let read = query(&storage, "SELECT 1").await;
+    assert!(matches!(read, Err(StorageError::Unavailable(_))), "{read:?}");
+}
+
+#[tokio::test]
+async fn given_pool_does_not_read_from_a_demoted_primary() {
+    let Some(mut shop) = Shop::start().await else { return };
+    shop.url += "&target_session_attrs=read-write";
+    let storage = shop.with_pool().await;
+    shop.open_three_connections(&storage).await;
+    shop.server.configure("default_transaction_read_only", "on").await;
+    eventually("a login has failed", async || {
+        join_all([(); 6].map(|()| query(&storage, "SELECT pg_sleep(0.05)"))).await;
+        warnings(&storage).await.contains(WARNING)
+    })
+    .await;
     storage.execute_batch("SELECT pg_terminate_backend(pg_backend_pid())").await.unwrap_err();
     let read = query(&storage, "SELECT 1").await;
     assert!(matches!(read, Err(StorageError::Unavailable(_))), "{read:?}");

@@ -83,9 +83,10 @@ impl ExternalPool {
         self.released.notify_one();
     }
 
-    /// Closes the idle connections, unless the server refuses to replace them.
+    /// Closes the idle connections, unless the server refuses to replace them. After any other failed login, it may have
+    /// been demoted, and they would read stale data.
     pub(super) fn close_idle(&self) {
-        if !self.with_logins(|logins, open| logins.can_wait(open, Instant::now())) {
+        if !lock(&self.logins).is_refused() {
             self.pool.retain(|_, _| false);
         }
     }

@@ -133,7 +133,7 @@ impl Logins {
         }
     }
 
-    fn is_refused(&self) -> bool {
+    pub(super) fn is_refused(&self) -> bool {
         self.failure().is_some_and(|kind| kind != ConnectErrorKind::Unreachable)
     }
 }
