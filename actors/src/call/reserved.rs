@@ -108,6 +108,9 @@ pub(crate) const BULK_HANDOVER: &str = "gristmill:10";
 /// The kind by which a host advertises that it fetches and offers the memory of moving grains.
 pub(crate) const MOVES: &str = gristmill_core::placement::moves::MARKER;
 
+/// The same kind also advertises that its host relays calls, and reports its broken links.
+pub(crate) const RELAYS: &str = MOVES;
+
 /// The markers that every host advertises, as far as it has room for them.
 pub(crate) const HOST_MARKERS: [&str; 3] = [LIVE_TOPICS, BULK_HANDOVER, MOVES];
 

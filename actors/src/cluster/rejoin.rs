@@ -141,7 +141,7 @@ impl Rejoin {
             }
             // The members that declared it dead are still running.
             Some(FenceReason::DeclaredDead { .. }) => (Some((old.me.id, Vec::new())), Duration::ZERO),
-            // So are those that it has left, even if it does not reach them.
+            // The members that it has left are still running, so it must not form a cluster alone.
             None if old.is_withdrawn() && !config.settings.witness => (Some((old.me.id, Vec::new())), Duration::ZERO),
             None => (None, Duration::ZERO),
         };

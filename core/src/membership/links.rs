@@ -44,7 +44,7 @@ pub struct Links {
     /// The probation from which this instance has returned, in rounds.
     last_probation: u32,
     /// The last round in which another member has reported a lasting break of its link to this one.
-    named_in: Option<u32>,
+    peer_reported_in: Option<u32>,
     is_candidate: bool,
 }
 
@@ -132,15 +132,15 @@ impl Links {
     }
 
     /// Records that another member has a lasting break of its link to this one, which may work in this direction.
-    pub const fn named(&mut self) {
-        self.named_in = Some(self.rounds);
+    pub const fn peer_reported_break(&mut self) {
+        self.peer_reported_in = Some(self.rounds);
     }
 
     /// Whether to ask all hosts for their reports in this round.
     #[must_use]
     pub fn needs_survey(&self) -> bool {
-        let is_named = self.named_in.is_some_and(|round| self.rounds - round <= 2);
-        is_named || self.links.keys().any(|peer| self.is_lasting(*peer))
+        let is_reported = self.peer_reported_in.is_some_and(|round| self.rounds - round <= 2);
+        is_reported || self.links.keys().any(|peer| self.is_lasting(*peer))
     }
 
     /// This member's answer in a survey.

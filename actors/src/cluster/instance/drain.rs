@@ -100,7 +100,7 @@ impl Instance {
     async fn release_storage(&self) {
         let (reply, released) = oneshot::channel();
         self.send_to_storage(StorageMessage::Release(reply));
-        // Otherwise the others remove it from the owners.
+        // A member that cannot reach the backend does not wait. The others remove it from the owners.
         if !self.node.has_lost_storage() {
             drop(timeout(STOP_TIMEOUT, released).await);
         }

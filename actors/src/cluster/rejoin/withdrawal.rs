@@ -40,7 +40,7 @@ impl Rejoin {
         if let Err(error) = &left {
             logging::info!(%error, "this member has withdrawn");
         }
-        // Without the storage backend, forced stops are the normal course.
+        // Without the storage backend, forced stops are expected.
         let ended = if self.end.is_cancelled() && !member.has_lost_storage() { left } else { Ok(()) };
 
         match self.end.run_until_cancelled(self.start_client(&instance, seeds)).await {
@@ -121,7 +121,7 @@ fn record_withdrawal(node: &Node) {
     ));
 }
 
-/// Returns its length.
+/// Returns the grace period of the handover. After a loss of storage, the commits that outlast it are cancelled.
 fn begin_grace_period(member: &Node) -> Duration {
     if !member.has_lost_storage() {
         return BROKEN_LINK_GRACE;

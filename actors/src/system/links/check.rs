@@ -13,7 +13,7 @@ use gristmill_transport::{CallError, Lane, Outcome, Request};
 use smol_str::SmolStr;
 use tokio::time::{Instant, sleep};
 
-use crate::call::reserved::{MOVES, PING};
+use crate::call::reserved::{PING, RELAYS};
 use crate::node::Node;
 use crate::node::peers::{ContactError, Endpoint, NO_ACTIVATION, RelayedCall};
 use crate::runtime::environment::random_range;
@@ -60,14 +60,14 @@ pub(super) async fn find_relay(
     current: Option<Member>,
     deadline: Instant,
 ) -> Option<Member> {
-    if !peer.kinds.contains(MOVES) {
+    if !peer.kinds.contains(RELAYS) {
         return None;
     }
     // Most checks succeed directly in this time.
     sleep(deadline.saturating_duration_since(Instant::now()) / 4).await;
 
     let topology = Arc::clone(node.view.load().topology());
-    let may_relay = |member: &&Member| ![node.me.id, peer.id].contains(&member.id) && member.kinds.contains(MOVES);
+    let may_relay = |member: &&Member| ![node.me.id, peer.id].contains(&member.id) && member.kinds.contains(RELAYS);
     let is_current = |member: &&Member| current.as_ref().is_some_and(|current| current.id == member.id);
     let (mut candidates, mut others): (Vec<_>, Vec<_>) =
         topology.members().iter().filter(may_relay).partition(is_current);

@@ -11,7 +11,7 @@ use gristmill_transport::Lane;
 use prost::{Message, Name};
 use tokio::time::Instant;
 
-use crate::call::reserved::{DRAINED, MOVES, is_marker};
+use crate::call::reserved::{DRAINED, RELAYS, is_marker};
 use crate::node::{Node, PeerRequest, Role, WithdrawalCause, refuse_unknown};
 use crate::runtime::sync::lock;
 
@@ -47,7 +47,7 @@ pub(crate) fn answer_survey(node: &Node, request: PeerRequest) {
         return;
     };
     if is_lasting {
-        lock(&node.links).named();
+        lock(&node.links).peer_reported_break();
     }
     let LinkReport { broken, is_steady, is_candidate } = own_report(node);
     let broken = broken.into_iter().map(|peer| peer.to_bytes().into()).collect();
@@ -79,7 +79,7 @@ async fn survey(node: &Node, member: &Member, deadline: Instant) -> Host {
 
 async fn ask(node: &Node, member: &Member, deadline: Instant) -> Option<LinkReport> {
     // An older member could not take over the memory of grains either.
-    if !member.kinds.contains(MOVES) {
+    if !member.kinds.contains(RELAYS) {
         return None;
     }
     let request = LinksRequest { is_lasting: lock(&node.links).is_lasting(member.id) };

@@ -80,8 +80,8 @@ const fn cause(exceeded: Exceeded, is_outage: bool) -> &'static str {
         _ if is_outage => "no grain is deactivated until the storage backend responds",
         Exceeded::Grains => "the remaining grains are in use or not stored; raise memory_budget or add members",
         Exceeded::Process => {
-            "the process has memory that the budget does not free; check memory grains, unstored fields, running jobs, \
-             slow hooks, streams and the rest of the application"
+            "the process has memory that the budget does not free; check concurrent calls, memory grains, unstored \
+             fields, running jobs, slow hooks, streams and the rest of the application"
         }
     }
 }
