@@ -10,6 +10,10 @@ use jiff::civil::{Date, Time, date};
 /// An expression may come from a user, and is stored. One that lists every value has less than half this length.
 const MAX_BYTES: usize = 1_000;
 
+/// croner's errors name neither the field nor a remedy.
+const FIELDS: &str = "The fields are minute 0-59, hour 0-23, day 1-31, month 1-12 and weekday 0-7. A range must ascend: \
+                      write `22-23,0-2` for `22-2`";
+
 /// These 28 years have each date on each weekday.
 const CYCLE_START: Date = date(2000, 1, 1);
 const CYCLE_END: Date = date(2028, 1, 1);
@@ -34,7 +38,7 @@ impl Cron {
         };
         // Kubernetes and others read `5/15` as `5-59/15`.
         let parsed = CronParser::builder().sloppy_ranges(true).dom_and_dow(needs_both_days).build().parse(expression);
-        let cron = Self(parsed.map_err(|error| RecurrenceError::InvalidCron(error.to_string()))?.pattern);
+        let cron = Self(parsed.map_err(|error| RecurrenceError::InvalidCron(format!("{error} {FIELDS}")))?.pattern);
 
         if cron.hours().next().is_none() || cron.minutes().next().is_none() {
             return Err(RecurrenceError::InvalidCron("it has no time of day".into()));

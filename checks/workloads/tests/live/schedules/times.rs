@@ -112,6 +112,8 @@ fn malformed_expression_is_a_typed_error() {
         let result = Recurrence::cron(expression, "UTC").next_after(UNIX_EPOCH);
         assert!(matches!(result, Err(RecurrenceError::InvalidCron(_))), "{expression}: {result:?}");
     }
+    let error = Recurrence::cron("0 0 * * FRI-MON", "UTC").next_after(UNIX_EPOCH).unwrap_err();
+    assert!(error.to_string().contains("A range must ascend"), "{error}");
 }
 
 #[test]
