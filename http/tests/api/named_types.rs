@@ -71,6 +71,8 @@ struct Invoice {
     payment: Option<Payment>,
     #[schemars(extend("maxProperties" = 1))]
     prices: BTreeMap<String, Price>,
+    #[schemars(extend("propertyNames" = { "maxLength": 3 }))]
+    taxes: BTreeMap<String, Cents>,
     #[schemars(extend("exclusiveMinimum" = 0))]
     weight: Cents,
     #[schemars(extend("format" = "phone"))]
@@ -122,6 +124,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ("payment", r#"{"Split":[0,1]}"#, r#"{"Split":[1,0]}"#),
     ("prices", r#"{"a":1}"#, r#"{"a":0}"#),
     ("prices", "{}", r#"{"a":1,"b":1}"#),
+    ("taxes", r#"{"vat":1}"#, r#"{"duty":1}"#),
     ("weight", "1", "0"),
 ];
 
