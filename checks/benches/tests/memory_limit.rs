@@ -36,6 +36,7 @@ struct Member {
     program: &'static str,
     budget: usize,
     is_confined: bool,
+    callers: usize,
 }
 
 /// A child of this process's own cgroup.
@@ -71,7 +72,7 @@ impl Drop for Cgroup {
 }
 
 impl Member {
-    const SMALL: Self = Self { program: SYSTEM, budget: 64 * MIB, is_confined: true };
+    const SMALL: Self = Self { program: SYSTEM, budget: 64 * MIB, is_confined: true, callers: 32 };
 
     /// Fills `bytes` of memory with each shape, and continues until `active` grains stay. Checks the peak, and returns
     /// the output.
@@ -84,7 +85,8 @@ impl Member {
 
         let scans: Vec<_> = shapes.iter().map(|shape| format!("{}={}", shape.name, bytes / shape.bytes)).collect();
         let mut command = group.as_ref().map_or_else(|| Command::new(self.program), |it| it.command(self.program));
-        command.arg(server.create(&name, "").await).arg(self.budget.to_string()).arg(active.to_string()).args(&scans);
+        command.arg(server.create(&name, "").await).arg(self.budget.to_string()).arg(active.to_string());
+        command.arg(self.callers.to_string()).args(&scans);
         let output = command.output().unwrap();
         assert!(output.status.success(), "{scans:?}: {output:?}");
 
@@ -139,13 +141,23 @@ async fn queue_of_slow_hooks_stays_in_the_container() {
     member.run(&[HOOKS], 5 * member.budget, 0).await;
 }
 
+/// As after a failover, with the memory of the manifests.
+#[tokio::test]
+#[ignore = "long"]
+async fn burst_of_callers_stays_in_the_container() {
+    for program in [SYSTEM, MIMALLOC] {
+        let member = Member { program, budget: 256 * MIB, callers: 1_000, ..Member::SMALL };
+        member.run(&[VALUES], 3 * member.budget, 0).await;
+    }
+}
+
 #[tokio::test]
 #[ignore = "long"]
 async fn all_shapes_stay_in_the_container() {
     let budget = std::env::var("GRISTMILL_BUDGET_MIB").map_or(64, |size| size.parse().unwrap()) * MIB;
     let shapes = [TEXT, VALUES, JOBS, MAPS, WRITE_BEHIND, UNSTORED];
     for program in [SYSTEM, MIMALLOC] {
-        let member = Member { program, budget, is_confined: true };
+        let member = Member { program, budget, ..Member::SMALL };
         for shape in shapes {
             member.holds(shape, 10).await;
         }

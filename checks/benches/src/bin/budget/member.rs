@@ -1,4 +1,4 @@
-//! `PROGRAM URL BUDGET ACTIVE SHAPE=GRAINS…` fills grains of each shape in turn, and prints its peak memory.
+//! `PROGRAM URL BUDGET ACTIVE CALLERS SHAPE=GRAINS…` fills grains of each shape in turn, and prints its peak memory.
 //!
 //! The budget may be lowered for a while, so it then fills more of them until `ACTIVE` grains are active at once.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -14,7 +14,6 @@ use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Kind, Shutdown, Tur
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-const CALLERS: usize = 32;
 const EMPTY_GRAIN_BYTES: u64 = 3_000;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -109,15 +108,16 @@ pub(crate) async fn run() {
     let (member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
 
     let active = arguments.next().unwrap().parse().unwrap();
+    let callers = arguments.next().unwrap().parse().unwrap();
     for argument in arguments {
         let (shape, grains) = argument.split_once('=').unwrap();
-        scan(&context, shape, grains.parse().unwrap(), active).await;
+        scan(&context, shape, grains.parse().unwrap(), active, callers).await;
     }
     println!("peak {}", status("VmHWM:") - status("RssFile:"));
     member.shutdown(Shutdown::graceful(TIMEOUT)).await.unwrap();
 }
 
-async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64) {
+async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64, callers: usize) {
     let cart = |number| CartClient::new(context, format!("{shape}-{number}"));
     let fill = async |number: usize| match shape {
         "memory" => CanvasClient::new(context, number.to_string()).paint().await.unwrap(),
@@ -125,7 +125,7 @@ async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64)
         "write-behind" => cart(number).draft().await.unwrap(),
         _ => cart(number).fill(shape.to_owned()).await.unwrap(),
     };
-    stream::iter(0..grains).for_each_concurrent(CALLERS, fill).await;
+    stream::iter(0..grains).for_each_concurrent(callers, fill).await;
     if shape == "hooks" {
         return;
     }
@@ -143,7 +143,7 @@ async fn scan(context: &ClusterContext, shape: &str, grains: usize, active: u64)
         assert_eq!(cart(number).fills().await.unwrap(), 1);
     }
     let is_below = |_: &usize| context.metrics().unwrap().activations < active;
-    let refill = stream::iter((grains..).take_while(is_below)).for_each_concurrent(CALLERS, fill);
+    let refill = stream::iter((grains..).take_while(is_below)).for_each_concurrent(callers, fill);
     assert!(tokio::time::timeout(TIMEOUT, refill).await.is_ok(), "the budget stays unused");
 }
 
