@@ -18,6 +18,7 @@ use crate::call::{ErrorCode, GrainError, Running};
 use crate::grain::GrainContext;
 use crate::persistence::{Driver, OpenTurn};
 use crate::runtime::clock::{milliseconds, since_1970, wall_clock};
+use crate::telemetry::warn_throttled;
 
 /// The latest due time of a scheduled call, since the Unix epoch.
 pub(crate) const MAX_DUE: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
@@ -326,8 +327,17 @@ impl<'a> Later<'a> {
             Err(error) => return self.turn.add(Err(GrainError::new(ErrorCode::InvalidArgument, error.to_string()))),
         };
         let sent = self.schedule(call, timetable.next());
-        if let Some(position) = sent.position {
-            self.turn.driver.turn(|turn| turn.transaction.set_timetable(position, timetable));
+        let Some(position) = sent.position else { return sent };
+        let replaces_own = self.turn.driver.turn(|turn| {
+            turn.transaction.set_timetable(position, timetable);
+            self.id.is_none() && turn.transaction.replaces_own_series(position)
+        });
+        if replaces_own == Some(true) {
+            warn_throttled!(
+                self.turn.context.cluster.instance(),
+                identity = %self.turn.context.identity(),
+                "a turn schedules one call by two rules, and only the last applies: give each a name with named()"
+            );
         }
         sent
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use gristmill::durable::Recurrence;
 use gristmill::{Kind, Turn};
 use gristmill_core::work::recurrence::{Rule, TimeOfDay, Timetable, Unit};
+use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::World;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,15 @@ impl Bell {
     fn ring(&mut self, turn: &Turn<Self>, rule: &Recurrence) {
         self.runs.push(turn.due().duration_since(UNIX_EPOCH + START).unwrap().as_secs() / 60);
         self.schedule(turn, rule);
+    }
+
+    fn schedule_twice(&mut self, turn: &Turn<Self>, second: String, name: Option<String>) {
+        turn.every(Recurrence::cron("0 9 * * MON", "UTC")).send(turn.me().ring());
+        let later = turn.every(Recurrence::cron(&second, "UTC"));
+        match name {
+            Some(name) => later.named(&name).send(turn.me().ring()),
+            None => later.send(turn.me().ring()),
+        };
     }
 
     fn runs(&self) -> Vec<u64> {
@@ -63,6 +73,20 @@ fn each_time_of_a_day_runs_once() {
 fn only_the_last_missed_time_runs_without_catch_up() {
     let rule = Recurrence::cron("*/5 * * * *", "UTC").catch_up(false);
     run(async |world| assert_eq!(runs_after_outage(world, rule.clone(), 100_004).await, [100_000]));
+}
+
+#[test]
+fn second_rule_for_one_call_in_a_turn_is_reported() {
+    run(async |world| {
+        capture_log();
+        let bell = BellClient::new(&world.start(1, [Kind::with::<Bell>(Recurrence::interval(MINUTE))]).await, "a");
+        for (second, name, warns) in
+            [("0 9 * * MON", None, false), ("0 12 * * SAT", Some("weekend"), false), ("0 12 * * SAT", None, true)]
+        {
+            bell.schedule_twice(second.to_owned(), name.map(str::to_owned)).await.unwrap();
+            assert_eq!(take_log().contains("only the last applies"), warns, "{second} {name:?}");
+        }
+    });
 }
 
 /// The fields that version 0.1.3 keeps when it rewrites a series.

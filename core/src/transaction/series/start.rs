@@ -27,6 +27,19 @@ impl<S> Transaction<S> {
         }
     }
 
+    /// Whether the series at this position replaces one with other times, which the same turn has scheduled.
+    #[must_use]
+    pub fn replaces_own_series(&self, position: usize) -> bool {
+        let series = |outgoing: &Outgoing| match outgoing {
+            Outgoing::Schedule(id, call) => Some((*id, &self.timetables.get(&call.id)?.rule)),
+            _ => None,
+        };
+        let Some((id, rule)) = self.calls.get(position).and_then(series) else { return false };
+        let has_id = |outgoing: &&Outgoing| matches!(outgoing, Outgoing::Schedule(other, _) if *other == id);
+        let earlier = self.calls.iter().take(position).rfind(has_id).and_then(series);
+        earlier.is_some_and(|(_, earlier)| !earlier.has_times_of(rule))
+    }
+
     /// The rows that the recurring calls replace, one in each range.
     #[must_use]
     pub fn replaced_series(&self, grain: &ClusterIdentity) -> Vec<Range<Bytes>> {

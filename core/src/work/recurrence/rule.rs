@@ -107,7 +107,7 @@ impl Rule {
         self.unit == Unit::Milliseconds as i32
     }
 
-    pub(super) fn has_times_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_times_of(&self, other: &Self) -> bool {
         *self == Self { catches_up: self.catches_up, ..other.clone() }
     }
 
