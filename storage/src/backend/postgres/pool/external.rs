@@ -83,8 +83,8 @@ impl ExternalPool {
         self.released.notify_one();
     }
 
-    /// Closes the idle connections, unless the server refuses to replace them. After any other failed login, it may have
-    /// been demoted, and they would read stale data.
+    /// Closes the idle connections, unless the server refuses to replace them. After any other failed login, it may
+    /// have been demoted, and they would read stale data.
     pub(super) fn close_idle(&self) {
         if !lock(&self.logins).is_refused() {
             self.pool.retain(|_, _| false);
