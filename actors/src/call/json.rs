@@ -6,6 +6,7 @@
 
 pub(crate) mod aliases;
 pub(crate) mod arguments;
+mod canonical;
 mod decode;
 mod deserializer;
 pub(crate) mod edit;
@@ -30,6 +31,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
+pub(crate) use self::canonical::canonical;
 pub(crate) use self::decode::decode;
 pub(crate) use self::erased::{AnyValue, ValueType};
 pub(crate) use self::name_text::{name_from_text, name_to_text};
@@ -125,52 +127,6 @@ pub(crate) fn payload(write: impl FnOnce(&mut Vec<u8>) -> Result<(), String>) ->
     Ok(payload)
 }
 
-/// Returns the form of a message that is hashed: JSON with sorted keys, so that the order of a `HashMap` does not make
-/// a repeated call a different one. Other bytes are unchanged.
-///
-/// Null members are left out only at the top level. Deeper, they may be the tag of a variant or an entry of a map.
-pub(crate) fn canonical(message: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(message.len());
-    let json = str::from_utf8(message).ok().filter(|_| is_object(message));
-    match json.and_then(|json| write_canonical(json, MAX_DEPTH, &mut bytes)) {
-        Some(()) => bytes,
-        None => message.into(),
-    }
-}
-
-fn write_canonical(json: &str, depth: usize, to: &mut Vec<u8>) -> Option<()> {
-    let close = match json.as_bytes().first()? {
-        b'{' => {
-            to.push(b'{');
-            for (key, value) in serde_json::from_str::<Members<'_>>(json).ok()? {
-                if depth < MAX_DEPTH || value.get() != "null" {
-                    serde_json::to_writer(&mut *to, &key).ok()?;
-                    to.push(b':');
-                    write_canonical(value.get(), depth.checked_sub(1)?, to)?;
-                    to.push(b',');
-                }
-            }
-            b'}'
-        }
-        b'[' => {
-            to.push(b'[');
-            for element in serde_json::from_str::<Vec<&RawValue>>(json).ok()? {
-                write_canonical(element.get(), depth.checked_sub(1)?, to)?;
-                to.push(b',');
-            }
-            b']'
-        }
-        first => {
-            // Versions of serde_json differ in whether they write the sign of a positive exponent.
-            to.extend(json.bytes().filter(|byte| *first == b'"' || *byte != b'+'));
-            return Some(());
-        }
-    };
-    to.pop_if(|last| *last == b',');
-    to.push(close);
-    Some(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -192,20 +148,5 @@ mod tests {
     struct Seat {
         row: u8,
         hall: String,
-    }
-
-    #[test]
-    fn canonical_form_never_changes() {
-        let message = r#"{"to":"b\"ö+","note":null,"items":[{"z":1.5e+16,"a":[]},null,{"b":null}],"cents":3}"#;
-        let expected = r#"{"cents":3,"items":[{"a":[],"z":1.5e16},null,{"b":null}],"to":"b\"ö+"}"#;
-        assert_eq!(str::from_utf8(&canonical(message.as_bytes())), Ok(expected));
-    }
-
-    #[test]
-    fn bytes_that_are_no_json_object_are_compared_as_they_are() {
-        let deep = format!("{{\"a\": {}{}}}", "[".repeat(10_000), "]".repeat(10_000));
-        for message in [&b""[..], b"\x08\x01", b"{\"a\":", b"{\xff}", deep.as_bytes()] {
-            assert_eq!(canonical(message), message);
-        }
     }
 }

@@ -1,4 +1,5 @@
-//! Compares canonical JSON, typed names and the JSON tree with serde_json's `Value`. The input is the JSON.
+//! Compares canonical JSON, typed names and the JSON tree with serde_json's `Value`, and the first also with that of
+//! version 0.1.3. The input is the JSON.
 
 #![allow(clippy::duplicate_mod, reason = "the tree and its deserializer are private to `call::json`")]
 
@@ -8,6 +9,8 @@ mod deserializer;
 #[path = "../../../actors/src/call/json/edit.rs"]
 #[allow(dead_code, reason = "the tree imports it")]
 mod edit;
+#[path = "../../../actors/src/call/json/canonical/reference.rs"]
+mod reference;
 #[path = "../../../actors/src/call/json/tree.rs"]
 #[allow(dead_code, reason = "only parsing is used")]
 mod tree;
@@ -23,6 +26,7 @@ use crate::call::json::{self, MAX_DEPTH, canonical, is_same_unordered, name_from
 
 pub fn run(input: &[u8]) {
     let form = canonical(input);
+    assert_eq!(form, reference::canonical(input), "stored hashes depend on it");
     assert_eq!(canonical(&form), form, "the canonical form is its own canonical form");
 
     let is_json = str::from_utf8(input).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());

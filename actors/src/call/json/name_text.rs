@@ -3,19 +3,22 @@
 use serde::Serialize;
 use serde::de::{self, Deserializer, Visitor};
 
-use super::{MAX_DEPTH, Value, decode, write_canonical};
+use super::canonical::canonical_value;
+use super::{Value, decode};
 
 /// Returns the text of a typed name: its JSON, without quotes if that is a string. A value without JSON has the empty
 /// name, which every call rejects.
 pub(crate) fn name_to_text(name: &impl Serialize) -> String {
-    let json = serde_json::to_string(name).unwrap_or_default();
-    if json.starts_with(['{', '[']) {
+    text_of(serde_json::to_string(name).unwrap_or_default())
+}
+
+fn text_of(json: String) -> String {
+    match json.as_bytes().first() {
         // Reordering the fields of a struct must not rename its grains.
-        let mut sorted = Vec::new();
-        let written = write_canonical(&json, MAX_DEPTH - 1, &mut sorted);
-        return written.and_then(|()| String::from_utf8(sorted).ok()).unwrap_or_default();
+        Some(b'{' | b'[') => canonical_value(&json).and_then(|form| String::from_utf8(form).ok()).unwrap_or_default(),
+        Some(b'"') => serde_json::from_str(&json).unwrap_or(json),
+        _ => json,
     }
-    serde_json::from_str(&json).unwrap_or(json)
 }
 
 /// Parses a typed name. Only the text that [`name_to_text`] returns is valid, so that a value has one name.
