@@ -1,6 +1,7 @@
 //! The arguments of a call: a JSON object keyed by the names of the parameters. A `None` is left out.
 
 use std::fmt;
+use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use gristmill_messages::Payload;
@@ -16,18 +17,23 @@ const TYPED_CALLER: u8 = b'\t';
 /// What a generated client sends to a method without parameters, as most reads are.
 const NO_ARGUMENTS: &[u8] = &[b'{', b'}', TYPED_CALLER];
 
+/// From this size on, decoding an argument costs more than copying the message without it.
+const LARGE_VALUE_BYTES: usize = 256;
+
 /// The names of a method's parameters. They are identifiers, so JSON does not need to escape them.
 pub(crate) type Names = &'static [&'static str];
 
 type Encoded = Result<Payload, String>;
+
+type WriteMembers<'a> = &'a dyn Fn(&mut Writer<'_>) -> Result<(), String>;
 
 /// A list of values, as nested pairs that end with `()`.
 pub trait Arguments: Sized {
     /// The values that have been decoded so far.
     type Slots: Default;
 
-    /// Appends each value as an object member with a trailing comma.
-    fn write(&self, names: &[&str], to: &mut Vec<u8>) -> Result<(), String>;
+    /// Appends each value as an object member.
+    fn write(&self, names: &[&str], to: &mut Writer<'_>) -> Result<(), String>;
 
     /// Decodes the next value of the map into a slot.
     fn fill<'de, M: MapAccess<'de>>(slots: &mut Self::Slots, index: usize, map: &mut M) -> Result<(), M::Error>;
@@ -45,10 +51,18 @@ pub trait Arguments: Sized {
     fn check(&self, decoded: &Self, names: &[&str]) -> Result<(), String>;
 }
 
+/// Writes the members of an object, each with a trailing comma.
+#[derive(Debug)]
+pub struct Writer<'a> {
+    json: &'a mut Vec<u8>,
+    /// Receives the positions of the contents of large values that need no check. These are strings or arrays.
+    unchecked: Option<&'a mut Vec<Range<usize>>>,
+}
+
 impl Arguments for () {
     type Slots = ();
 
-    fn write(&self, _: &[&str], _: &mut Vec<u8>) -> Result<(), String> {
+    fn write(&self, _: &[&str], _: &mut Writer<'_>) -> Result<(), String> {
         Ok(())
     }
 
@@ -77,9 +91,9 @@ impl Arguments for () {
 impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
     type Slots = (Option<T>, Rest::Slots);
 
-    fn write(&self, names: &[&str], to: &mut Vec<u8>) -> Result<(), String> {
+    fn write(&self, names: &[&str], to: &mut Writer<'_>) -> Result<(), String> {
         let (name, rest) = split(names);
-        write_member(name, &self.0, to)?;
+        to.member(name, &self.0)?;
         self.1.write(rest, to)
     }
 
@@ -121,19 +135,28 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
     }
 }
 
-fn write_member(name: &str, value: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), String> {
-    let member = to.len();
-    to.push(b'"');
-    to.extend_from_slice(name.as_bytes());
-    to.extend_from_slice(b"\":");
-    let start = to.len();
-    super::write(value, to).map_err(|error| format!("`{name}`: {error}"))?;
-    if to.get(start..) == Some(b"null") {
-        to.truncate(member);
-    } else {
-        to.push(b',');
+impl Writer<'_> {
+    fn member(&mut self, name: &str, value: &dyn AnyValue) -> Result<(), String> {
+        let Self { json, unchecked } = self;
+        let member = json.len();
+        json.push(b'"');
+        json.extend_from_slice(name.as_bytes());
+        json.extend_from_slice(b"\":");
+        let start = json.len();
+        super::write(value, json).map_err(|error| format!("`{name}`: {error}"))?;
+        if json.get(start..) == Some(b"null") {
+            json.truncate(member);
+            return Ok(());
+        }
+        if let Some(unchecked) = unchecked
+            && json.len() - start >= LARGE_VALUE_BYTES
+            && value.is_lossless()
+        {
+            unchecked.push(start + 1..json.len() - 1);
+        }
+        json.push(b',');
+        Ok(())
     }
-    Ok(())
 }
 
 fn check_member(name: &str, value: &dyn AnyValue, decoded: &dyn AnyValue) -> Result<(), String> {
@@ -152,7 +175,7 @@ fn split<'a>(names: &'a [&'a str]) -> (&'a str, &'a [&'a str]) {
 
 /// Encodes arguments. An error names the argument.
 pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload, String> {
-    encode_object(&|to| arguments.write(names, to), None)
+    encode_object(&|to| arguments.write(names, to), None, None)
 }
 
 /// Encodes the call of a generated client, and checks that the grain will decode the same arguments.
@@ -160,14 +183,39 @@ pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A) -> Result<
     if names.is_empty() {
         return Ok(no_arguments());
     }
-    let json = encode_object(&|to| arguments.write(names, to), Some(TYPED_CALLER))?;
-    if !A::is_lossless() {
-        match decode(names, &json) {
-            Ok(decoded) => arguments.check(&decoded, names)?,
-            Err(error) => return Err(undecodable(error)),
-        }
+    let write = |to: &mut Writer<'_>| arguments.write(names, to);
+    if A::is_lossless() {
+        return encode_object(&write, Some(TYPED_CALLER), None);
+    }
+    encode_and_check(&write, &|json| match decode(names, json) {
+        Ok(decoded) => arguments.check(&decoded, names),
+        Err(error) => Err(undecodable(error)),
+    })
+}
+
+/// `check` receives the message with an empty string or array in place of each large value that needs no check.
+fn encode_and_check(write_members: WriteMembers<'_>, check: &dyn Fn(&[u8]) -> Result<(), String>) -> Encoded {
+    let mut unchecked = Vec::new();
+    let json = encode_object(write_members, Some(TYPED_CALLER), Some(&mut unchecked))?;
+    if unchecked.is_empty() {
+        check(&json)?;
+    } else {
+        check(&without_ranges(&json, &unchecked))?;
     }
     Ok(json)
+}
+
+/// The ranges must be in ascending order.
+fn without_ranges(bytes: &[u8], ranges: &[Range<usize>]) -> Vec<u8> {
+    let omitted: usize = ranges.iter().map(Range::len).sum();
+    let mut kept = Vec::with_capacity(bytes.len() - omitted);
+    let mut start = 0;
+    for range in ranges {
+        kept.extend_from_slice(bytes.get(start..range.start).unwrap_or_default());
+        start = range.end;
+    }
+    kept.extend_from_slice(bytes.get(start..).unwrap_or_default());
+    kept
 }
 
 /// Describes the fields and variants that were ignored when `arguments` were decoded from `json`.
@@ -208,10 +256,14 @@ pub(crate) fn without_typed_caller(message: &Payload) -> Payload {
     Bytes::from(message).slice(..json.len()).into()
 }
 
-fn encode_object(write_members: &dyn Fn(&mut Vec<u8>) -> Result<(), String>, suffix: Option<u8>) -> Encoded {
+fn encode_object(
+    write_members: WriteMembers<'_>,
+    suffix: Option<u8>,
+    unchecked: Option<&mut Vec<Range<usize>>>,
+) -> Encoded {
     super::payload(|to| {
         to.push(b'{');
-        write_members(to)?;
+        write_members(&mut Writer { json: to, unchecked })?;
         to.pop_if(|last| *last == b',');
         to.push(b'}');
         if let Some(suffix) = suffix {
@@ -305,6 +357,7 @@ impl Visitor<'_> for Position {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::blob::Blob;
 
     type Pay = (String, (Option<u8>, (u64, ())));
     const NAMES: Names = &["to", "note", "cents"];
@@ -341,6 +394,34 @@ mod tests {
             let decoded = |json: &str| decode::<(u8, ())>(&["to"], json.as_bytes());
             assert_eq!(decoded(&format!("{json}\t")), decoded(json), "{json}");
         }
+    }
+
+    #[test]
+    fn large_values_that_need_no_check_are_not_decoded() {
+        const NAMES: Names = &["text", "note", "small", "bytes"];
+        let long = "\"".repeat(LARGE_VALUE_BYTES);
+        let arguments = (long.clone(), (Some(long.clone()), ("a".to_owned(), (vec![7_u8; LARGE_VALUE_BYTES], ()))));
+        let checked = (String::new(), (Some(long), ("a".to_owned(), (Vec::<u8>::new(), ()))));
+        let json = encode_and_check(&|to| arguments.write(NAMES, to), &|json| {
+            assert_eq!(decode(NAMES, json).as_ref(), Ok(&checked));
+            Ok(())
+        });
+        assert_eq!(json, encode_typed(NAMES, &arguments));
+        assert_eq!(decode(NAMES, &json.unwrap()), Ok(arguments));
+    }
+
+    #[test]
+    fn value_beside_a_large_one_is_still_checked() {
+        #[derive(serde::Serialize, serde::Deserialize)]
+        #[serde(untagged)]
+        enum Contact {
+            Email(String),
+            Phone(String),
+        }
+
+        let send = |contact| encode_typed(&["file", "to"], &(Blob::from(vec![0; 1_000]), (contact, ())));
+        send(Contact::Email("a".into())).unwrap();
+        assert!(send(Contact::Phone("a".into())).unwrap_err().starts_with("`to`: this `"));
     }
 
     #[test]
