@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::{join_all, try_join_all};
 use gristmill::durable::{Job, StepContext, StepError};
 use gristmill::{CallError, Turn};
+use gristmill_storage::internal::since_1970;
 use gristmill_testkit::internal::{Action, Fault, Host, Internals as _};
 use tokio::time::sleep;
 
@@ -121,12 +122,17 @@ fn update(ledger: &mut Ledger, turn: &Turn<Ledger>, recorder: &Recorder, change:
     execution.id
 }
 
+/// The clock that a wait uses. While a member catches up with its timers, that of the world is ahead of it.
+fn member_clock() -> SystemTime {
+    SystemTime::UNIX_EPOCH + since_1970()
+}
+
 impl Attempt<'_> {
     async fn run_branch(&self, branch: usize) -> Result<(), CallError<JobRefused>> {
         for (step, planned) in self.program.steps().filter(|(step, _)| step.branch == branch) {
-            self.recorder.record(StepReached { step, clock: self.recorder.world.now() });
+            self.recorder.record(StepReached { step, clock: member_clock() });
             let result = self.run_step(step, &planned.instruction).await;
-            self.recorder.record(StepReturned { step, result, clock: self.recorder.world.now() });
+            self.recorder.record(StepReturned { step, result, clock: member_clock() });
             if let Some(error) = planned.error {
                 self.fail_once(step, error)?;
             }
