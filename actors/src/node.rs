@@ -28,7 +28,7 @@ use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersio
 use gristmill_transport::watch;
 use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -46,7 +46,7 @@ pub(crate) use self::tables::jobs::JobPhase;
 use self::tables::jobs::JobSupervisors;
 pub(crate) use self::tables::lease::Lease;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache, RemoteEntry};
-use self::tables::memory::MemoryActivity;
+use self::tables::memory::{MemoryActivity, key_filter_memory};
 use self::tables::permits::Permits;
 pub(crate) use self::tables::permits::{Limited, Permit};
 pub(crate) use self::tables::send_queue::{
@@ -120,6 +120,7 @@ pub(crate) struct Node {
     pub(crate) failed_starts: FailedStarts,
     /// Boxed, so that its counters share no cache line with the tables that each call reads.
     pub(crate) memory: Box<MemoryActivity>,
+    pub(crate) key_filter_memory: Arc<Semaphore>,
     pub(crate) backlog: Backlog,
     pub(crate) send_queues: SendQueues,
     pub(crate) peers: Peers,
@@ -273,6 +274,7 @@ impl Node {
             failed_starts: FailedStarts::default(),
             singletons: Singletons::new(&config.hosting.singletons),
             memory: Box::default(),
+            key_filter_memory: Arc::new(key_filter_memory(config.memory_budget)),
             backlog: Backlog::default(),
             send_queues: SendQueues::default(),
             storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),

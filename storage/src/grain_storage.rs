@@ -8,7 +8,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use futures_util::future::try_join_all;
-use gristmill_core::transaction::{Appended, IndexScan, Rows};
+use gristmill_core::transaction::{Appended, IndexScan, RowScan, Rows};
 use gristmill_messages::ClusterIdentity;
 
 use crate::commit::{Commit, Order, Record};
@@ -67,9 +67,9 @@ pub type StorageFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StorageErr
 ///
 /// A backend with only `load` and `replace` supports state, but no transactions.
 ///
-/// Wrapping a built-in backend is correct, but loses optimisations that are not part of the stable trait: starting a
-/// durable call without reading it back, expiry through an index, the handling of old snapshots, and a connection limit
-/// that follows the cluster size.
+/// Wrapping a built-in backend is correct, but loses optimisations that are not part of the stable trait: activating a
+/// grain with one read, starting a durable call without reading it back, expiry through an index, the handling of old
+/// snapshots, and a connection limit that follows the cluster size.
 #[doc(alias = "storage backend", alias = "persistence")]
 pub trait GrainStorage: Debug + Send + Sync + 'static {
     /// Loads the record of a grain, if it has one.
@@ -231,6 +231,18 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
 
     // The remaining methods are optimisations and diagnostics of the built-in backends, and not a stable API. Their
     // defaults are always correct, but a backend that wraps a built-in one loses the optimisations.
+
+    /// Like [`load`](Self::load), but also returns the rows of each ascending scan, in order, or of none of them. The
+    /// rows must not be older than the record.
+    #[doc(hidden)]
+    fn load_with_rows<'a>(
+        &'a self,
+        grain: &'a ClusterIdentity,
+        scans: &'a [RowScan],
+    ) -> StorageFuture<'a, (Option<Record>, Vec<Rows>)> {
+        let _ = scans;
+        Box::pin(self.load(grain).map_ok(|record| (record, Vec::new())))
+    }
 
     /// Like [`commit`](Self::commit), but returns the position of each appended row, in order, or none of them.
     #[doc(hidden)]

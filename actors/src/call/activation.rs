@@ -7,6 +7,8 @@ use std::time::Duration;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
+#[cfg(feature = "serde")]
+use gristmill_core::transaction::IdempotencyKey;
 use gristmill_messages::remote::not_delivered::Reason;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
 use gristmill_transport::{Outcome, Responder};
@@ -88,6 +90,12 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     #[cfg(feature = "serde")]
     fn is_caller_gone(&self) -> bool {
         false
+    }
+
+    /// The idempotency keys of the first calls in the mailbox. They serve only for a lookup.
+    #[cfg(feature = "serde")]
+    fn queued_keys(&self) -> Vec<IdempotencyKey> {
+        Vec::new()
     }
 
     /// Whether local callers need their own timer, because this handle never expires calls.

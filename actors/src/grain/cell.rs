@@ -445,6 +445,11 @@ impl ActivationHandle for Cell {
         lock(&self.work).as_ref().is_none_or(|work| work.is_caller_gone())
     }
 
+    #[cfg(feature = "serde")]
+    fn queued_keys(&self) -> Vec<gristmill_core::transaction::IdempotencyKey> {
+        self.keys_of_queued_calls()
+    }
+
     fn sweep(&self, every: Duration) -> bool {
         let awaits_permit = self.awaits_permit();
         let awaits_backend = self.awaits_backend(StorageMonitor::had_outage);

@@ -177,6 +177,11 @@ impl ActivationHandle for Intercepted {
         self.inner.is_caller_gone()
     }
 
+    #[cfg(feature = "serde")]
+    fn queued_keys(&self) -> Vec<gristmill_core::transaction::IdempotencyKey> {
+        self.inner.queued_keys()
+    }
+
     fn needs_timers(&self) -> bool {
         self.inner.needs_timers()
     }

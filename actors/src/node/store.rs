@@ -10,6 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
+#[cfg(feature = "serde")]
+use gristmill_core::transaction::RowScan;
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller;
@@ -100,6 +102,12 @@ impl Store {
         fn count_names(kind: &str) -> u64;
         fn select(sql: &Sql) -> Vec<SqlRow>;
         fn reminders(grain: &ClusterIdentity) -> Vec<Reminder>;
+    }
+
+    #[cfg(feature = "serde")]
+    forward! {
+        read, Self::reads =>
+        fn load_with_rows(grain: &ClusterIdentity, scans: &[RowScan]) -> (Option<Record>, Vec<Rows>);
     }
 
     forward! {

@@ -29,7 +29,7 @@ use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging
 use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
 use gristmill_transport::watch;
-use tokio::sync::{Notify, SetOnce, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, SetOnce, oneshot};
 use tokio::time::Instant;
 
 use self::actions::Actions;
@@ -136,6 +136,8 @@ struct DriverState {
     subscriptions: Option<Arc<SubscriptionCache>>,
     /// The turns whose commit is in doubt.
     in_doubt: Box<[CommitWaiter]>,
+    /// The bytes by which the machine's filter of idempotency keys has grown.
+    key_filter_memory: Option<OwnedSemaphorePermit>,
 }
 
 /// A caller that is waiting for the machine's verdict.
@@ -207,6 +209,7 @@ impl Driver {
             message_queue: None,
             subscriptions: None,
             in_doubt: Box::default(),
+            key_filter_memory: None,
         };
         Self {
             storage,
@@ -350,6 +353,9 @@ impl Driver {
         let replies: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
         let turn = inner.turn.take();
         inner.awaited_permit = None;
+        // Cached references may keep this driver alive.
+        inner.machine.free_key_filter();
+        inner.key_filter_memory = None;
         // Their destructors must not run under the lock.
         drop(inner);
         drop(replies);

@@ -33,8 +33,12 @@ const LOADED: u64 = 7;
 struct Activation(Machine<Text, Text, Text>, Option<u64>);
 
 impl Activation {
+    fn new() -> Self {
+        Self(Machine::new(Arc::new(grain("alice")), MEMBER, ActivationEpoch::new(1), 0), None)
+    }
+
     fn loaded() -> Self {
-        let mut this = Self(Machine::new(Arc::new(grain("alice")), MEMBER, ActivationEpoch::new(1), 0), None);
+        let mut this = Self::new();
         assert_eq!(this.load(LOADED), []);
         this
     }

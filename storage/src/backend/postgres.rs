@@ -57,7 +57,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use deadpool_postgres::Pool;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use gristmill_core::transaction::{Appended, IndexScan, Rows};
+use gristmill_core::transaction::{Appended, IndexScan, RowScan, Rows};
 use gristmill_messages::{ClusterIdentity, logging};
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
@@ -489,6 +489,17 @@ impl GrainStorage for PostgresStorage {
                 (None, Tables::Citus(citus)) => Box::pin(citus.load(grain)).await,
             }
         })
+    }
+
+    fn load_with_rows<'a>(
+        &'a self,
+        grain: &'a ClusterIdentity,
+        scans: &'a [RowScan],
+    ) -> StorageFuture<'a, (Option<Record>, Vec<Rows>)> {
+        match &*self.tables {
+            Tables::Single(single) => single.load_with_rows(grain, scans),
+            Tables::Citus(_) => Box::pin(async { Ok((self.load(grain).await?, Vec::new())) }),
+        }
     }
 
     fn replace<'a>(

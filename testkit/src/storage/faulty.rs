@@ -143,6 +143,7 @@ impl FaultyStorage {
     }
 }
 
+// `load_with_rows` keeps its default, so that the hooks see a load and each scan.
 impl GrainStorage for FaultyStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
         self.run(StorageOperation::Load(grain.clone()), |backend| backend.load(grain))

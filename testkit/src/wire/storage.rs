@@ -4,7 +4,7 @@ use std::sync::Arc;
 use gristmill::{
     ClusterIdentity, Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture,
 };
-use gristmill_core::transaction::{Appended, IndexScan, Rows};
+use gristmill_core::transaction::{Appended, IndexScan, RowScan, Rows};
 
 use super::Wire;
 
@@ -48,6 +48,7 @@ macro_rules! forward {
 impl GrainStorage for WiredStorage {
     forward! {
         fn load(grain: &'a ClusterIdentity) -> Option<Record>;
+        fn load_with_rows(grain: &'a ClusterIdentity, scans: &'a [RowScan]) -> (Option<Record>, Vec<Rows>);
         fn load_many(kind: &'a str, names: &'a [String]) -> Vec<Option<Record>>;
         fn replace(grain: &'a ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
         fn commit(commit: &'a Commit) -> ();

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use gristmill::ClusterIdentity;
 use gristmill::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture};
-use gristmill_core::transaction::{Appended, IndexScan, Rows};
+use gristmill_core::transaction::{Appended, IndexScan, RowScan, Rows};
 use tokio::sync::oneshot;
 
 use super::database::Request;
@@ -56,6 +56,24 @@ impl GrainStorage for SimulatedStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
         let grain = grain.clone();
         self.request(None, move |backend| complete(backend.load(&grain)))
+    }
+
+    /// One request, as on PostgreSQL.
+    fn load_with_rows<'a>(
+        &'a self,
+        grain: &'a ClusterIdentity,
+        scans: &'a [RowScan],
+    ) -> StorageFuture<'a, (Option<Record>, Vec<Rows>)> {
+        let grain = grain.clone();
+        let scans = scans.to_vec();
+        self.request(None, move |backend| {
+            let record = complete(backend.load(&grain))?;
+            let mut pages = Vec::new();
+            for RowScan { keys, limit } in scans {
+                pages.push(complete(backend.scan(&keys.start..&keys.end, Order::Ascending, limit))?);
+            }
+            Ok((record, pages))
+        })
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {

@@ -258,24 +258,23 @@ impl Cell {
         }
     }
 
-    /// A call has the same key whether it names its method, or identifies it by the type of its message.
     fn key_of(&self, driver: &Driver, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
-        match self.settings.message_types.find(&call.method) {
-            Some(types) => driver.key_of(&KeyedCall { method: types.method.into(), ..call.clone() }),
+        match self.method_by_type(call) {
+            Some(method) => driver.key_of(&KeyedCall { method: method.into(), ..call.clone() }),
             None => driver.key_of(call),
         }
     }
 
+    /// A call has the same key whether it names its method, or identifies it by the type of its message.
+    fn method_by_type(&self, call: &KeyedCall) -> Option<&'static str> {
+        self.settings.message_types.find(&call.method).map(|types| types.method)
+    }
+
     /// Looks up a key in one batch with the keys of the calls queued behind it.
     async fn look_up(&self, driver: &Arc<Driver>, message: &Envelope, key: IdempotencyKey) -> Result<(), GrainError> {
-        let behind: Vec<_> = {
-            let work = lock(&self.work);
-            let inner = self.lock();
-            let waiting = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).take(LOOKUP_BATCH - 1);
-            waiting.filter(|other| other.message == KEYED).map(|other| other.data.clone()).collect()
-        };
-        let behind = behind.iter().filter_map(|data| self.key_of(driver, &data.decode().ok()?).ok());
-        let looked_up = driver.look_up([key].into_iter().chain(behind).collect());
+        let mut keys = self.keys_of_queued_calls();
+        keys.push(key);
+        let looked_up = driver.look_up(keys);
 
         let in_time = || async {
             match message.origin.deadline {
@@ -288,6 +287,22 @@ impl Cell {
             running.origin.clone_from(&message.origin);
         }
         Ok(self.run("look up a reply", None, &mut running, in_time).await.map_err(GrainError::internal)??)
+    }
+
+    /// A lookup needs only the row of a key, so these lack the hash of their message.
+    pub(super) fn keys_of_queued_calls(&self) -> Vec<IdempotencyKey> {
+        let calls: Vec<_> = {
+            let work = lock(&self.work);
+            let inner = self.lock();
+            let waiting = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).take(LOOKUP_BATCH - 1);
+            waiting.filter(|call| call.message == KEYED).map(|call| call.data.clone()).collect()
+        };
+        let key_of = |data: &Payload| {
+            let call: KeyedCall = data.decode().ok()?;
+            let method = self.method_by_type(&call).unwrap_or(&call.method);
+            IdempotencyKey::new(&self.context.identity, method, &call.key, &[])
+        };
+        calls.iter().filter_map(key_of).collect()
     }
 
     fn refuse(&self, error: GrainError) -> InternalStep {

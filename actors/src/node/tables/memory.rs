@@ -1,9 +1,20 @@
-//! What the grains of a member with a memory budget report between two checks of it.
+//! What the grains of a member with a memory budget report between two checks of it, and the memory for key filters.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
+
+/// The memory for the growth of key filters on a member without a budget: five to ten million stored replies.
+const KEY_FILTER_BYTES: usize = 32 << 20;
+
+/// With a budget, they get this fraction of it.
+const KEY_FILTER_DIVISOR: usize = 8;
+
+/// Returns a permit for each byte by which the filters of idempotency keys may grow, in all grains together.
+pub(crate) fn key_filter_memory(budget: Option<usize>) -> Semaphore {
+    Semaphore::new(budget.map_or(KEY_FILTER_BYTES, |budget| budget / KEY_FILTER_DIVISOR).min(Semaphore::MAX_PERMITS))
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct MemoryActivity {

@@ -1,5 +1,6 @@
-//! The size and the last use of an activation, for the memory budget.
+//! The size and the last use of an activation, for the memory budget, and the memory of its key filter.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
@@ -7,7 +8,7 @@ use gristmill_core::placement::memory::{MemoryUse, estimate};
 use gristmill_core::transaction::{NewState, StateChange};
 use gristmill_storage::Record;
 
-use super::Driver;
+use super::{Driver, DriverState};
 
 #[derive(Default)]
 pub(super) struct Footprint {
@@ -53,6 +54,27 @@ impl Driver {
         if let Some(footprint) = &self.footprint {
             self.replace_estimate(&footprint.job_bytes, bytes);
         }
+    }
+
+    /// Lets the filter of idempotency keys grow, as long as the member has memory left for such filters.
+    pub(super) fn resize_key_filter(&self) {
+        let DriverState { machine, key_filter_memory: held, .. } = &mut *self.lock();
+        machine.resize_key_filter(|bytes| {
+            held.take_if(|permit| permit.num_permits() > bytes);
+            let missing = bytes - held.as_ref().map_or(0, |permit| permit.num_permits());
+            if missing == 0 {
+                return true;
+            }
+            let available = Arc::clone(&self.cluster.instance().key_filter_memory);
+            let Ok(permit) = available.try_acquire_many_owned(missing.try_into().unwrap_or(u32::MAX)) else {
+                return false;
+            };
+            match held {
+                Some(held) => held.merge(permit),
+                None => *held = Some(permit),
+            }
+            true
+        });
     }
 
     /// Called with the record that was loaded.

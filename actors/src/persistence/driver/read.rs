@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_core::transaction::{RowRead, RowScan, Rows, keys};
+use gristmill_core::transaction::{Load, RowRead, RowScan, Rows, keys};
 use gristmill_storage::{Order, Record, Sql, SqlRow, StorageError};
 use tokio::task::coop::consume_budget;
 
@@ -16,6 +16,43 @@ impl Driver {
         self.settled().await;
         let purpose = self.lock().machine.begin_load();
         let record = self.record_failure(self.storage.load(&self.grain).await)?;
+        self.loaded(purpose, record)
+    }
+
+    /// Like [`load`](Self::load), for an activation in which no turn has begun. If the backend can, the same read
+    /// returns the rows of `scan`, and looks up the idempotency keys of the calls in the mailbox.
+    #[cfg(feature = "serde")]
+    pub(crate) async fn first_load(
+        self: &Arc<Self>,
+        scan: Option<RowScan>,
+    ) -> Result<(Option<Record>, Option<Rows>), StorageError> {
+        self.settled().await;
+        let keys = self.cluster.activation_handle(self.activation).map(|it| it.queued_keys()).unwrap_or_default();
+        let mut scans = Vec::new();
+        if !keys.is_empty() {
+            let (ranges, limit) = self.lock().machine.look_up_with_load(keys);
+            scans.extend(ranges.into_iter().map(|keys| RowScan { keys, limit }));
+        }
+        let lookups = scans.len();
+        scans.extend(scan);
+        if scans.is_empty() {
+            return Ok((self.load().await?, None));
+        }
+
+        let purpose = self.lock().machine.begin_load();
+        let (record, mut pages) = self.storage.load_with_rows(&self.grain, &scans).await?;
+        let record = self.loaded(purpose, record)?;
+        if pages.len() != scans.len() {
+            return Ok((record, None));
+        }
+        if lookups > 0 {
+            let answers = pages.drain(..lookups).flatten().collect();
+            self.submit(self.lock(), Input::Scanned(gristmill_core::transaction::Scan::Answers, Ok(answers)));
+        }
+        Ok((record, pages.pop()))
+    }
+
+    fn loaded(self: &Arc<Self>, purpose: Load, record: Option<Record>) -> Result<Option<Record>, StorageError> {
         self.record_size(record.as_ref());
         self.submit(self.lock(), Input::Loaded(purpose, Ok(record.as_ref().map(|record| record.version))));
         if self.lock().machine.is_void() { Err(StorageError::StaleWriter) } else { Ok(record) }

@@ -200,6 +200,7 @@ impl Driver {
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
         self.recovery().check_backend()?;
         let Lookup { ranges, limit } = self.submit(self.lock(), Input::LookUp(keys)).lookup;
+        self.resize_key_filter();
         let rows = self.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
         self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gristmill::{Commit, GrainStorage, Order, PostgresStorage, RowChange, Sql};
-use gristmill_core::transaction::{IndexScan, StoredAnswer};
+use gristmill_core::transaction::{IndexScan, RowScan, StoredAnswer};
 use gristmill_support::postgres::Server;
 use gristmill_support::standby::count;
 use gristmill_support::wait::eventually;
@@ -13,7 +13,7 @@ use crate::databases::save;
 use crate::suite;
 
 const AS_IN_0_1_1: &str = "DROP FUNCTION gristmill_commit_2, gristmill_commit_small_1, gristmill_scan_1,
-    gristmill_scan_index_1;
+    gristmill_scan_index_1, gristmill_load_1;
     DROP INDEX gristmill_answered, gristmill_queued; ALTER TABLE gristmill_rows RESET (autovacuum_vacuum_scale_factor)";
 
 const ALL_ANSWERS: IndexScan = IndexScan::Answers { slot: 0, times: 0..u64::MAX, limit: 10 };
@@ -50,6 +50,23 @@ async fn member_works_without_them_until_the_owner_connects() {
     assert_eq!(member.check_configuration().await, Ok(vec![]));
     assert_eq!(member.scan_index(&ALL_ANSWERS).await, Ok(Some(vec![])));
     save(&member, "after").await.unwrap();
+}
+
+#[tokio::test]
+async fn database_of_0_1_3_lacks_only_the_combined_load() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("without_load", "").await;
+    connect(&url).await.execute_batch("DROP FUNCTION gristmill_load_1").await.unwrap();
+    let member = connect(&limited_user(&server, "without_load").await).await;
+    let grain = ("account", "none").into();
+    let scans = [RowScan { keys: "A".into().."Z".into(), limit: 1 }];
+    assert_eq!(member.check_configuration().await, Ok(vec![]));
+    assert_eq!(member.scan_index(&ALL_ANSWERS).await, Ok(Some(vec![])), "it uses the other functions");
+    assert_eq!(member.load_with_rows(&grain, &scans).await, Ok((None, vec![])));
+
+    connect(&url).await;
+    assert_eq!(member.check_configuration().await, Ok(vec![]));
+    assert_eq!(member.load_with_rows(&grain, &scans).await, Ok((None, vec![vec![]])));
 }
 
 #[tokio::test]

@@ -4,6 +4,9 @@
 //! lookups that were needed anyway. Once the last page is read, a key whose fingerprint is missing has no answer. That
 //! holds only as long as no other activation commits, which the caller has to check. The revocation of a job's
 //! call adds an answer too. That call's commit then fails, and leaves its key in the filter for the retry.
+//!
+//! A filter does not learn that answers expire. When it is full, it is therefore emptied and filled again. It grows
+//! only while it is being filled, so its size follows the number of answers that are stored.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -22,23 +25,26 @@ const MAX_PAGE: usize = 64;
 /// Larger pages cost more than the lookups that they save.
 const MAX_PAGE_BYTES: usize = 64 * 1024;
 
-/// The number of fingerprints. A full filter takes 4 KiB, and has 3 % false positives.
-const CAPACITY: usize = 2_048;
+/// The number of fingerprints that any filter may hold, in 6 KiB.
+const MIN_CAPACITY: usize = 2_048;
 
-/// The number of lookups after which a grain with too many answers tries again.
-const RETRY_AFTER: u16 = 4_096;
+/// The largest filter takes 384 KiB, and has 0.8 % false positives. An insertion moves half of it.
+const MAX_CAPACITY: usize = 131_072;
+
+type Fingerprint = [u8; 3];
 
 #[derive(Debug)]
 pub(crate) struct KeyFilter {
     /// Sorted.
-    fingerprints: Vec<u16>,
+    fingerprints: Vec<Fingerprint>,
+    capacity: usize,
     step: FilterStep,
 }
 
 #[derive(Debug)]
 enum FilterStep {
     /// Filling starts after this number of lookups.
-    Waiting(u16),
+    Waiting(usize),
     /// The answers in `rest` have not been read. `limit` is the size of the next page.
     Filling {
         rest: Range<Bytes>,
@@ -49,7 +55,7 @@ enum FilterStep {
 
 impl Default for KeyFilter {
     fn default() -> Self {
-        Self { fingerprints: Vec::new(), step: FilterStep::Waiting(0) }
+        Self { fingerprints: Vec::new(), capacity: MIN_CAPACITY, step: FilterStep::Waiting(0) }
     }
 }
 
@@ -64,10 +70,12 @@ impl KeyFilter {
         let fingerprint = fingerprint(row);
         match (&self.step, self.fingerprints.binary_search(&fingerprint)) {
             (FilterStep::Waiting(_), _) | (_, Ok(_)) => {}
-            (_, Err(position)) if self.fingerprints.len() < CAPACITY => self.fingerprints.insert(position, fingerprint),
+            (_, Err(position)) if self.fingerprints.len() < self.capacity => {
+                self.fingerprints.insert(position, fingerprint)
+            }
             // Many of the answers may have expired.
-            (FilterStep::Complete, Err(_)) => self.clear(0),
-            (FilterStep::Filling { .. }, Err(_)) => self.clear(RETRY_AFTER),
+            (FilterStep::Complete, Err(_)) => *self = Self::default(),
+            (FilterStep::Filling { .. }, Err(_)) => self.give_up(),
         }
     }
 
@@ -90,6 +98,18 @@ impl KeyFilter {
         if let FilterStep::Filling { rest, limit } = &self.step { Some((rest.clone(), *limit)) } else { None }
     }
 
+    /// Grows a filter that is being filled, unless a quarter of it is free. `reserve` receives the total number of
+    /// bytes that the filter needs beyond its minimum, and returns whether it may have them.
+    pub(crate) fn resize(&mut self, reserve: impl FnOnce(usize) -> bool) {
+        let length = self.fingerprints.len();
+        let grows = matches!(self.step, FilterStep::Filling { .. }) && length > self.capacity / 4 * 3;
+        let capacity = if grows { (2 * length).min(MAX_CAPACITY) } else { self.capacity };
+        if reserve((capacity - MIN_CAPACITY) * size_of::<Fingerprint>()) && grows {
+            self.fingerprints.reserve_exact(capacity - length);
+            self.capacity = capacity;
+        }
+    }
+
     /// Adds the page among the rows of that lookup.
     pub(crate) fn scanned(&mut self, rows: &BTreeMap<Bytes, Bytes>) {
         let FilterStep::Filling { rest, limit } = &self.step else { return };
@@ -109,17 +129,18 @@ impl KeyFilter {
         let bytes: usize = page.iter().map(|(_, answer)| answer.len()).sum();
         match next {
             None => self.step = FilterStep::Complete,
-            Some(_) if bytes > MAX_PAGE_BYTES => self.clear(RETRY_AFTER),
+            Some(_) if bytes > MAX_PAGE_BYTES => self.give_up(),
             Some(next) => self.step = next,
         }
     }
 
-    fn clear(&mut self, lookups: u16) {
-        *self = Self { fingerprints: Vec::new(), step: FilterStep::Waiting(lookups) };
+    /// The next attempt waits for so many lookups that each reads at most half an answer in vain, on average.
+    fn give_up(&mut self) {
+        *self = Self { step: FilterStep::Waiting(2 * self.capacity), ..Self::default() };
     }
 }
 
-fn fingerprint(row: &[u8]) -> u16 {
-    let [high, low, ..] = StableHasher::mix(StableHasher::new().field(row).finish()).to_be_bytes();
-    u16::from_be_bytes([high, low])
+fn fingerprint(row: &[u8]) -> Fingerprint {
+    let [high, middle, low, ..] = StableHasher::mix(StableHasher::new().field(row).finish()).to_be_bytes();
+    [high, middle, low]
 }

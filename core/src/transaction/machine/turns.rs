@@ -4,12 +4,14 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem::take;
+use core::ops::Range;
 
 use bytes::Bytes;
 
 use super::{Calls, Machine, Out, Waiter};
 use crate::transaction::batch::deletion::Deletion;
 use crate::transaction::batch::idempotency::IdempotencyKey;
+use crate::transaction::batch::key_filter::KeyFilter;
 use crate::transaction::batch::pipeline::{Batch, BatchKind, Cause};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::changes::{Entry, Stored};
@@ -71,22 +73,50 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         !is_new && self.pipeline.row(&key.row).is_none()
     }
 
-    pub(super) fn look_up(&mut self, mut keys: Vec<IdempotencyKey>, out: &mut Out<C, S, E>) {
+    pub(super) fn look_up(&mut self, keys: Vec<IdempotencyKey>, out: &mut Out<C, S, E>) {
+        let (ranges, limit) = self.begin_lookup(keys, self.version.is_known());
+        out.effect(Effect::Scan(Scan::Answers, ranges, limit));
+    }
+
+    /// Like [`Input::LookUp`](crate::transaction::Input::LookUp), for the calls that wait for the activation. Returns
+    /// the ranges and the limit of a scan that must see the rows as of the first load, or later. Its result follows
+    /// that of the load, and may be left out.
+    #[doc(hidden)]
+    pub fn look_up_with_load(&mut self, keys: Vec<IdempotencyKey>) -> (Vec<Range<Bytes>>, usize) {
+        self.begin_lookup(keys, true)
+    }
+
+    /// Lets the filter of idempotency keys grow during a lookup. `reserve` receives the total number of bytes that it
+    /// needs beyond a small minimum, which falls once it has been emptied, and returns whether it may have them.
+    #[doc(hidden)]
+    pub fn resize_key_filter(&mut self, reserve: impl FnOnce(usize) -> bool) {
+        if let Some(lookups) = &mut self.lookups {
+            lookups.filter.resize(reserve);
+        }
+    }
+
+    /// Frees the filter and the results of lookups, when the activation has ended.
+    #[doc(hidden)]
+    pub fn free_key_filter(&mut self) {
+        self.lookups = None;
+    }
+
+    /// A page of the filter is valid for as long as the version that was read before it, or with it.
+    fn begin_lookup(&mut self, mut keys: Vec<IdempotencyKey>, has_version: bool) -> (Vec<Range<Bytes>>, usize) {
         keys.retain(|key| self.may_be_stored(key));
         let lookups = self.lookups.get_or_insert_default();
         let mut ranges = lookups.begin(keys);
-        let mut limit = 1;
+        if !has_version {
+            // After a failed first load, the filter would mistake the rows of this lookup for its page.
+            lookups.filter = KeyFilter::default();
+            return (ranges, 1);
+        }
 
         let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
         let unstored = unstored.filter(|row| Table::Answers.has(row));
-        // A page is valid for as long as the version that was read before it.
-        if self.version.is_known()
-            && let Some((page, size)) = lookups.filter.next_page(&self.grain, unstored)
-        {
-            ranges.push(page);
-            limit = size;
-        }
-        out.effect(Effect::Scan(Scan::Answers, ranges, limit));
+        let Some((page, size)) = lookups.filter.next_page(&self.grain, unstored) else { return (ranges, 1) };
+        ranges.push(page);
+        (ranges, size)
     }
 
     pub(super) fn begin_keyed(&mut self, key: IdempotencyKey, caller: C, out: &mut Out<C, S, E>) {

@@ -14,13 +14,29 @@ fn scan(rows: &BTreeMap<Bytes, Bytes>, ranges: Vec<Range<Bytes>>, limit: usize) 
     ranges.into_iter().flat_map(scan).collect()
 }
 
+/// The answers of the keys below `count`.
+fn stored_answers(count: usize) -> BTreeMap<Bytes, Bytes> {
+    (0..count).map(|number| (key(number).row, key(number).answer(returned(), NOW).unwrap())).collect()
+}
+
 impl Activation {
     /// Handles a keyed call against these answers. Returns the number of lookups, and whether the method ran.
     fn keyed(&mut self, answers: &mut BTreeMap<Bytes, Bytes>, number: usize) -> (usize, bool) {
+        self.keyed_with(answers, number, |bytes| bytes == 0)
+    }
+
+    /// The same, with a function that grants memory to the key filter.
+    fn keyed_with(
+        &mut self,
+        answers: &mut BTreeMap<Bytes, Bytes>,
+        number: usize,
+        mut reserve: impl FnMut(usize) -> bool,
+    ) -> (usize, bool) {
         let mut lookups = 0;
         while self.0.needs_lookup(&key(number)) {
             let effects = self.step(Input::LookUp(vec![key(number)]));
             let [Effect::Scan(Scan::Answers, ranges, limit)] = &effects[..] else { panic!("{effects:?}") };
+            self.0.resize_key_filter(&mut reserve);
             self.step(Input::Scanned(Scan::Answers, Ok(scan(answers, ranges.clone(), *limit))));
             lookups += 1;
         }
@@ -75,6 +91,85 @@ fn full_key_filter_loses_no_answer() {
     for number in 0..7_000 {
         assert!(alice.keyed(&mut answers, number).1);
         assert!(!alice.keyed(&mut answers, number / 2).1);
+    }
+}
+
+#[test]
+fn key_filter_grows_with_the_stored_answers() {
+    for stored in [0, 2_040, 6_000] {
+        let mut alice = Activation::loaded();
+        let mut answers = stored_answers(stored);
+        let mut keyed = |number| alice.keyed_with(&mut answers, number, |_| true);
+        let lookups: usize = (stored..stored + 7_000).map(|number| keyed(number).0).sum();
+        assert!(lookups < 7_000 / 20, "{lookups} lookups beside {stored} answers");
+        assert!((0..stored + 7_000).step_by(7).all(|number| keyed(number) == (1, false)));
+    }
+}
+
+#[test]
+fn key_filter_shrinks_when_answers_have_expired() {
+    let mut alice = Activation::loaded();
+    let mut answers = stored_answers(5_000);
+    let mut reserved = Vec::new();
+    for number in 5_000..11_000 {
+        if number == 5_200 {
+            answers.clear();
+        } else if answers.len() > 1_000 && number > 5_200 {
+            answers.pop_first();
+        }
+        alice.keyed_with(&mut answers, number, |bytes| {
+            reserved.push(bytes);
+            true
+        });
+    }
+    assert!((9_000..=24_000).contains(reserved.iter().max().unwrap()), "{reserved:?}");
+    assert_eq!(reserved.last(), Some(&0));
+}
+
+#[test]
+fn key_filter_without_memory_reads_few_answers_in_vain() {
+    let mut alice = Activation::loaded();
+    let answers = stored_answers(3_000);
+    let mut read = 0;
+    for number in 3_000..11_000 {
+        assert!(alice.0.needs_lookup(&key(number)));
+        let effects = alice.step(Input::LookUp(vec![key(number)]));
+        let [Effect::Scan(Scan::Answers, ranges, limit)] = &effects[..] else { panic!("{effects:?}") };
+        alice.0.resize_key_filter(|bytes| bytes == 0);
+        let rows = scan(&answers, ranges.clone(), *limit);
+        read += rows.len();
+        alice.step(Input::Scanned(Scan::Answers, Ok(rows)));
+    }
+    assert!((4_000..4_400).contains(&read), "{read} answers were read");
+}
+
+#[test]
+fn lookup_with_the_load_serves_the_first_calls() {
+    let mut alice = Activation::new();
+    let mut answers = stored_answers(2);
+    let (ranges, limit) = alice.0.look_up_with_load(vec![key(1), key(2)]);
+    alice.load(LOADED);
+    alice.step(Input::Scanned(Scan::Answers, Ok(scan(&answers, ranges, limit))));
+    assert_eq!(alice.keyed(&mut answers, 1), (0, false));
+    assert_eq!(alice.keyed(&mut answers, 2), (0, true));
+    assert_eq!(alice.keyed(&mut answers, 3), (0, true), "the filter is complete");
+    assert_eq!(alice.keyed(&mut answers, 0), (1, false));
+    assert_eq!(alice.keyed(&mut answers, 2), (1, false));
+}
+
+#[test]
+fn lookup_with_the_load_may_have_no_result() {
+    for has_loaded in [true, false] {
+        let mut alice = Activation::new();
+        let mut answers = stored_answers(10);
+        alice.0.look_up_with_load(vec![key(0)]);
+        if has_loaded {
+            alice.load(LOADED);
+        }
+        assert_eq!(alice.keyed(&mut answers, 0), (1, false));
+        alice.load(LOADED);
+        assert!(alice.keyed(&mut answers, 10).1);
+        assert!((0..=10).all(|number| alice.keyed(&mut answers, number) == (1, false)));
     }
 }
 

@@ -6,14 +6,15 @@ use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
 
-use gristmill_core::transaction::{Appended, IndexScan, Rows};
+use futures_util::TryFutureExt as _;
+use gristmill_core::transaction::{Appended, IndexScan, RowScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use tokio_postgres::types::Type;
 
 use self::contended::compare_and_set;
 use super::batch::commit::Commits;
 use super::batch::index_scan::IndexScans;
-use super::batch::load::{self, Loads, record};
+use super::batch::load::{self, Load, Loads, record};
 use super::batch::scan::{self, Scans};
 use super::batch::sql_commit::SqlCommits;
 use super::batch::{Batcher, Batching as _};
@@ -60,7 +61,7 @@ impl Single {
         Ok(Self {
             sql_commits: Batcher::new(SqlCommits::new(commits.clone()), database),
             commits: Batcher::new(commits, database),
-            loads: Batcher::new(Loads, database),
+            loads: Batcher::new(Loads(Arc::clone(&objects)), database),
             scans: Batcher::new(Scans(Arc::clone(&objects)), database),
             index_scans: Batcher::new(IndexScans, database),
             database: Arc::clone(database),
@@ -71,7 +72,15 @@ impl Single {
     }
 
     pub(super) fn load(&self, grain: &ClusterIdentity) -> StorageFuture<'_, Option<Record>> {
-        Box::pin(self.loads.run(grain.clone()))
+        Box::pin(self.loads.run(Load::new(grain, &[])).map_ok(|(record, _)| record))
+    }
+
+    pub(super) fn load_with_rows(
+        &self,
+        grain: &ClusterIdentity,
+        scans: &[RowScan],
+    ) -> StorageFuture<'_, (Option<Record>, Vec<Rows>)> {
+        Box::pin(self.loads.run(Load::new(grain, scans)))
     }
 
     pub(super) async fn load_many(&self, kind: &str, names: &[String]) -> Result<Vec<Option<Record>>, StorageError> {

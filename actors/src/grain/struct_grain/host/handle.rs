@@ -8,6 +8,7 @@ use std::time::Duration;
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::transaction::IdempotencyKey;
 use gristmill_core::transaction::recovery::Durability;
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
@@ -279,6 +280,10 @@ impl ActivationHandle for StructHandle {
 
     fn is_caller_gone(&self) -> bool {
         self.cell.is_caller_gone()
+    }
+
+    fn queued_keys(&self) -> Vec<IdempotencyKey> {
+        self.cell.queued_keys()
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::Jobs;
-use gristmill_core::transaction::{NewData, Snapshot};
+use gristmill_core::transaction::{NewData, RowScan, Snapshot};
 use gristmill_storage::internal::{has_state, state_too_large};
 use gristmill_storage::{Record, RowChange, StorageError};
 
@@ -101,19 +101,33 @@ impl Current {
     }
 
     pub(crate) async fn load(definition: &'static Definition, scope: &Scope) -> Result<Self, GrainError> {
-        let (state, stored) = Self::load_state(definition, scope).await?;
+        let driver = &scope.driver;
+        let job_scan = definition.has_jobs().then(|| {
+            let (keys, limit) = Jobs::rows(driver.grain());
+            RowScan { keys, limit }
+        });
+        let (record, job_rows) = if definition.format.is_some() {
+            outdate_unknown(scope.context.cluster.instance(), driver.storage()).await.map_err(changed_nothing)?;
+            driver.first_load(job_scan.clone()).await.map_err(changed_nothing)?
+        } else {
+            (None, None)
+        };
+        let (state, stored) = Self::decode_state(definition, record.filter(has_state), scope)?;
+
         let mut jobs = None;
-        if definition.has_jobs() {
-            let grain = scope.driver.grain();
-            let (range, limit) = Jobs::rows(grain);
-            let rows = scope.driver.storage().first_rows(range, limit).await.map_err(changed_nothing)?;
-            jobs = Some(Arc::new(Jobs::load(grain, rows).map_err(GrainError::internal)?));
+        if let Some(RowScan { keys, limit }) = job_scan {
+            let rows = match job_rows {
+                Some(rows) => rows,
+                None => driver.storage().first_rows(keys, limit).await.map_err(changed_nothing)?,
+            };
+            jobs = Some(Arc::new(Jobs::load(driver.grain(), rows).map_err(GrainError::internal)?));
         }
-        Ok(Self { definition, driver: Arc::downgrade(&scope.driver), state, revision: 0, jobs, stored })
+        Ok(Self { definition, driver: Arc::downgrade(driver), state, revision: 0, jobs, stored })
     }
 
-    async fn load_state(
+    fn decode_state(
         definition: &Definition,
+        record: Option<Record>,
         scope: &Scope,
     ) -> Result<(Arc<AnyState>, Option<Arc<Stored>>), GrainError> {
         let Some(AnyFormat { codec, schema, reads_schema }) = definition.format else {
@@ -121,9 +135,6 @@ impl Current {
         };
         let node = scope.context.cluster.instance();
         let driver = &scope.driver;
-        outdate_unknown(node, driver.storage()).await.map_err(changed_nothing)?;
-        let record = driver.load().await.map_err(changed_nothing)?.filter(has_state);
-
         let mut stored = Stored::empty(schema, node.config.max_state_size);
         let Some(record) = record else {
             let state = (definition.default_state)();

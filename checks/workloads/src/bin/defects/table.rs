@@ -185,6 +185,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
                       && let Ok(record) = self.storage.load(&self.grain).await \
                       { state.old = record.map(|record| record.version); }",
     },
+    // An activation ignores the jobs that it has read with its record.
+    Defect {
+        name: "UnloadedJobs",
+        rule: "work_finishes_unless_it_always_fails",
+        file: "actors/src/persistence/driver/read.rs",
+        text: "pages.pop()",
+        replacement: "$0.map(|rows| if $ON { Vec::new() } else { rows })",
+    },
     // The reply to a call with an idempotency key is not stored.
     Defect {
         name: "LostAnswer",

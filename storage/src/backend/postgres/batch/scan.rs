@@ -74,10 +74,10 @@ pub(in crate::backend::postgres) async fn alone(
 }
 
 /// Returns arrays of the starts, the ends and the limits.
-pub(in crate::backend::postgres) fn values(scans: &[Scan]) -> Values {
-    let starts: Vec<_> = scans.iter().map(|scan| scan.keys.start.clone()).collect();
-    let ends: Vec<_> = scans.iter().map(|scan| scan.keys.end.clone()).collect();
-    let limits: Vec<_> = scans.iter().map(|scan| i64::try_from(scan.limit).unwrap_or(i64::MAX)).collect();
+pub(in crate::backend::postgres) fn values<'a>(scans: impl IntoIterator<Item = &'a Scan>) -> Values {
+    let columns =
+        |scan: &Scan| (scan.keys.start.clone(), scan.keys.end.clone(), i64::try_from(scan.limit).unwrap_or(i64::MAX));
+    let (starts, ends, limits): (Vec<_>, Vec<_>, Vec<_>) = scans.into_iter().map(columns).collect();
     vec![
         (Box::new(starts), Type::BYTEA_ARRAY),
         (Box::new(ends), Type::BYTEA_ARRAY),
@@ -88,11 +88,15 @@ pub(in crate::backend::postgres) fn values(scans: &[Scan]) -> Values {
 /// Like [`distribute`], and sorts each page in ascending order.
 pub(in crate::backend::postgres) fn pages(scans: usize, rows: &[Row]) -> Vec<Rows> {
     let mut pages = distribute(scans, rows);
-    // SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
-    for page in &mut pages {
+    sort(&mut pages);
+    pages
+}
+
+/// SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
+pub(super) fn sort(pages: &mut [Rows]) {
+    for page in pages {
         page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     }
-    pages
 }
 
 /// Distributes rows that begin with the number of their scan.

@@ -1,4 +1,4 @@
-//! The functions that apply a batch of commits and run a batch of scans.
+//! The functions that apply a batch of commits, and run a batch of scans or loads.
 //!
 //! They are functions because each server process caches their plans, and planning would take longer than execution.
 //! The settings keep a plan that was made for a small table from reading all of a large one. The number in a name
@@ -6,13 +6,19 @@
 
 use crate::backend::postgres::index;
 
-/// The name of each function, with its parameters and body.
-pub(super) const ALL: [(&str, &str); 4] = [
+/// The name of a function, with its parameters and body.
+pub(super) type Function = (&'static str, &'static str);
+
+/// The functions that are used together.
+pub(super) const BASIC: [Function; 4] = [
     ("gristmill_commit_2", COMMIT),
     ("gristmill_commit_small_1", COMMIT_SMALL),
     ("gristmill_scan_1", SCAN),
     ("gristmill_scan_index_1", index::FUNCTION),
 ];
+
+/// A database of version 0.1.3 has only the others.
+pub(super) const LOAD_WITH_ROWS: Function = ("gristmill_load_1", LOAD);
 
 /// Applies a batch with one statement for each kind of change, so no grain or key may occur twice.
 ///
@@ -158,4 +164,22 @@ const SCAN: &str = "(starts BYTEA[], ends BYTEA[], limits BIGINT[])
         FROM unnest(starts, ends, limits) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
             SELECT key, value FROM gristmill_rows WHERE key >= first AND key < behind ORDER BY key LIMIT most
         ) AS page;
+    END $$";
+
+/// Reads records and the first rows of ranges. It is `STABLE`, so both statements have the same snapshot.
+const LOAD: &str = "(kinds TEXT[], identities TEXT[], starts BYTEA[], ends BYTEA[], limits BIGINT[])
+    RETURNS TABLE (record_version BIGINT, record_schema INT, bytes BYTEA, request BIGINT, row_key BYTEA)
+    LANGUAGE plpgsql STABLE
+    SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+    BEGIN
+        RETURN QUERY SELECT version, schema, data, number, NULL::bytea
+        FROM unnest(kinds, identities) WITH ORDINALITY AS loads (k, i, number), LATERAL (
+            SELECT * FROM gristmill_state WHERE kind = k AND identity = i LIMIT 1
+        ) AS found_record;
+        IF cardinality(starts) > 0 THEN
+            RETURN QUERY SELECT NULL::bigint, NULL::int, value, number, key
+            FROM unnest(starts, ends, limits) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
+                SELECT key, value FROM gristmill_rows WHERE key >= first AND key < behind ORDER BY key LIMIT most
+            ) AS page;
+        END IF;
     END $$";

@@ -8,7 +8,8 @@ use gristmill_messages::logging;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::{functions, read_one};
+use super::functions::{BASIC, Function, LOAD_WITH_ROWS};
+use super::read_one;
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::index::{ANSWERED, Index, QUEUED};
 use crate::backend::postgres::statement::Statement;
@@ -25,26 +26,33 @@ const AUTOVACUUM: &str = "ALTER TABLE gristmill_rows SET (autovacuum_vacuum_scal
 const FIND: &str = "SELECT relnamespace::regnamespace::text AS schema, quote_ident(current_user) AS member,
         has_schema_privilege(relnamespace, 'CREATE') AS may_create, pg_has_role(relowner, 'USAGE') AS is_owner,
         reloptions IS NULL AS has_defaults,
-        (
-            SELECT CASE WHEN count(*) = cardinality($1) THEN bool_and(has_function_privilege(oid, 'EXECUTE')) END
-            FROM pg_proc WHERE oid IN (SELECT to_regproc(unnest($1))) AND pronamespace = relnamespace
-        ) AS may_execute,
+        functions, executable,
         ARRAY(
             SELECT index.relname::text FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
             WHERE indrelid = rows.oid AND indisvalid
         ) AS indexes
-    FROM pg_class AS rows WHERE oid = 'gristmill_rows'::regclass";
+    FROM pg_class AS rows, LATERAL (
+        SELECT array_agg(proname::text) AS functions,
+            array_agg(proname::text) FILTER (WHERE has_function_privilege(oid, 'EXECUTE')) AS executable
+        FROM pg_proc WHERE oid IN (SELECT to_regproc(unnest($1))) AND pronamespace = relnamespace
+    ) AS found
+    WHERE oid = 'gristmill_rows'::regclass";
 
 /// Whether this member can use the functions and the indexes.
 #[derive(Debug, Default)]
 pub(in crate::backend::postgres) struct OptionalObjects {
     has_functions: AtomicBool,
+    has_load_function: AtomicBool,
     has_indexes: AtomicBool,
 }
 
 impl OptionalObjects {
     pub(in crate::backend::postgres) fn has_functions(&self) -> bool {
         self.has_functions.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::backend::postgres) fn has_load_function(&self) -> bool {
+        self.has_load_function.load(Ordering::Relaxed)
     }
 
     pub(in crate::backend::postgres) fn has_indexes(&self) -> bool {
@@ -58,12 +66,11 @@ impl OptionalObjects {
         let may_create: bool = found.get("may_create");
 
         let mut scripts = Vec::new();
-        if may_create && found.get::<_, Option<bool>>("may_execute").is_none() {
-            scripts.push(
-                functions::ALL
-                    .map(|(name, rest)| format!("CREATE OR REPLACE FUNCTION {schema}.{name}{rest};"))
-                    .concat(),
-            );
+        let absent = all_functions().filter(|function| !lists(&found, "functions", function));
+        let definitions: String =
+            absent.map(|(name, rest)| format!("CREATE OR REPLACE FUNCTION {schema}.{name}{rest};")).collect();
+        if may_create && !definitions.is_empty() {
+            scripts.push(definitions);
         }
         if may_create && found.get("is_owner") && missing(&found).next().is_some() && is_small(database).await? {
             let create = |index: &Index| {
@@ -82,7 +89,16 @@ impl OptionalObjects {
                 logging::warn!(%error, "failed to create the optional functions or indexes of Gristmill");
             }
         }
-        self.check(database).await.map(drop)
+        self.check(database).await?;
+
+        // Not a warning, which would make an upgrade from version 0.1.3 look like a problem.
+        if self.has_functions() && !self.has_load_function() {
+            logging::info!(
+                "first calls are slower than they could be: connect once as the owner of the schema, and grant EXECUTE \
+                 on the function gristmill_load_1"
+            );
+        }
+        Ok(())
     }
 
     /// Finds out which objects exist now. Returns a warning, with its remedy, for those that do not.
@@ -93,21 +109,25 @@ impl OptionalObjects {
         let found = find(database).await?;
         let schema: &str = found.get("schema");
         let member: &str = found.get("member");
-        let may_execute: Option<bool> = found.get("may_execute");
-        self.has_functions.store(may_execute == Some(true), Ordering::Relaxed);
+        let may_execute = |function: &Function| lists(&found, "executable", function);
+        let exists = |function: &Function| lists(&found, "functions", function);
+        let has_functions = BASIC.iter().all(may_execute);
+        self.has_functions.store(has_functions, Ordering::Relaxed);
+        self.has_load_function.store(may_execute(&LOAD_WITH_ROWS), Ordering::Relaxed);
         self.has_indexes.store(missing(&found).next().is_none(), Ordering::Relaxed);
 
         let mut warnings = Vec::new();
-        match may_execute {
-            Some(true) => {}
-            Some(false) => warnings.push(format!(
-                "commits are slower than they could be. As the owner, run: GRANT EXECUTE ON FUNCTION {} TO {member}",
-                functions::ALL.map(|(name, _)| format!("{schema}.{name}")).join(", ")
-            )),
-            None => warnings.push(format!(
+        if !BASIC.iter().all(exists) {
+            warnings.push(format!(
                 "commits are slower than they could be, because functions are missing in the schema {schema}: start \
                  one member of this version as a user that has CREATE on it"
-            )),
+            ));
+        } else if !has_functions {
+            let names: Vec<_> = all_functions().filter(exists).map(|(name, _)| format!("{schema}.{name}")).collect();
+            warnings.push(format!(
+                "commits are slower than they could be. As the owner, run: GRANT EXECUTE ON FUNCTION {} TO {member}",
+                names.join(", ")
+            ));
         }
 
         // An interrupted build leaves an invalid index.
@@ -128,9 +148,18 @@ impl OptionalObjects {
 }
 
 async fn find(database: &Arc<Database>) -> Result<Row, StorageError> {
-    let names = Vec::from(functions::ALL.map(|(name, _)| name));
+    let names = Vec::from_iter(all_functions().map(|(name, _)| name));
     let mut rows = database.run(Statement::read(FIND, vec![(Box::new(names), Type::TEXT_ARRAY)])).await?.rows;
     rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
+}
+
+fn all_functions() -> impl Iterator<Item = Function> {
+    BASIC.into_iter().chain([LOAD_WITH_ROWS])
+}
+
+/// Whether the array in a column has the name of the function.
+fn lists(found: &Row, column: &str, (name, _): &Function) -> bool {
+    found.get::<_, Option<Vec<&str>>>(column).is_some_and(|names| names.contains(name))
 }
 
 fn missing(found: &Row) -> impl Iterator<Item = &'static Index> {
