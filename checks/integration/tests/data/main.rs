@@ -24,11 +24,13 @@ mod backlog;
 mod cost;
 mod delete;
 mod find;
+mod first_calls;
 mod idle;
 mod in_memory;
 mod key_types;
 #[cfg(unix)]
 mod killed;
+mod own_runtime;
 mod poison;
 mod retention;
 mod rows;
