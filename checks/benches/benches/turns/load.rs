@@ -16,12 +16,16 @@ use crate::http::{Argument, Connection, Request};
 pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The durable calls of a chain.
 const HOPS: i64 = 10;
+/// The distance between the accounts of successive first calls. It is prime, so that none is repeated.
+const STRIDE: i64 = 611_953;
 
 /// What one operation does. Each is a request with a new random idempotency key.
 #[derive(Clone, Copy)]
 pub(crate) enum Workload {
     /// Increments one account after the other.
     Fill,
+    /// Increments an account that this workload has not called yet.
+    First,
     /// Increments a random account.
     Increment,
     /// Increments a random account by the amount of an order, which has ten fields.
@@ -72,6 +76,7 @@ pub(crate) struct Completed {
 pub(crate) struct Load {
     pub(crate) expected: RefCell<Expected>,
     pub(crate) completed: RefCell<Completed>,
+    first_calls: Cell<i64>,
     ports: Vec<u16>,
     arrivals: UdpSocket,
 }
@@ -96,7 +101,7 @@ pub(crate) async fn wait_for_start(intended: Instant) -> Instant {
 impl Load {
     pub(crate) fn new(ports: Vec<u16>, arrivals: UdpSocket) -> Self {
         let expected = Expected { balances: vec![0; *ACCOUNTS as usize], entries: 0, replies: 0, last: None };
-        Self { expected: expected.into(), completed: RefCell::default(), ports, arrivals }
+        Self { expected: expected.into(), completed: RefCell::default(), first_calls: Cell::new(0), ports, arrivals }
     }
 
     /// Opens a connection for each caller, evenly spread over the services.
@@ -145,6 +150,7 @@ impl Load {
         let transfer = || (any, "transfer", (any + random_range(1..accounts)) % accounts);
         let (account, method, argument) = match workload {
             Workload::Fill => (i64::from(number) % accounts, "add", 1),
+            Workload::First => (self.next_unused_account(), "add", 1),
             Workload::Increment => (any, "add", 1),
             Workload::Order => (any, "place", 1),
             Workload::Hot => (0, "add", 1),
@@ -172,6 +178,12 @@ impl Load {
                 self.arrivals.recv(&mut last).await.unwrap();
             }
         }
+    }
+
+    fn next_unused_account(&self) -> i64 {
+        let earlier = self.first_calls.replace(self.first_calls.get() + 1);
+        assert!(earlier < *ACCOUNTS, "all accounts have been called: raise GRAINS");
+        earlier * STRIDE % *ACCOUNTS
     }
 
     async fn send(&self, connection: &mut Connection, request: &Request) -> i64 {

@@ -10,6 +10,7 @@
 //! | `ONLY` | measurement | settings and their defaults |
 //! | --- | --- | --- |
 //! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000), `TRAITS` (0) |
+//! | `first` | the comparison with plain SQL, for calls that activate their grain | `REPS` (5), `LOOP_MS` (2000), `GRAINS` (1000000) |
 //! | `topic` | a durable topic, compared with an outbox table | `REPS` (5), `SUBSCRIBERS` (1,100,10000), `DELIVERIES` (50000), `POOLS` (4,12,40) |
 //! | `distance` | the comparison with plain SQL, with a delay before the database | `REPS` (5), `LOOP_MS` (2000), `DISTANCES_MS` (1,5), `RATE` (1000) |
 //! | `restart` | a rolling restart with a million active grains | `REPS` (1), `LOOP_MS` (2000), `GRAINS` (1000000), `MEMBERS` (3), `RATE` (2000), `GRACE_S` (60) |
@@ -26,6 +27,7 @@ mod baseline;
 mod comparison;
 mod database;
 mod distance;
+mod first;
 mod http;
 mod load;
 mod member;
@@ -51,7 +53,10 @@ use gristmill_support::postgres;
 use crate::role::Role;
 
 /// The number of accounts, which are numbered from 0.
-static ACCOUNTS: LazyLock<i64> = LazyLock::new(|| setting("GRAINS", 10_000).try_into().unwrap());
+static ACCOUNTS: LazyLock<i64> = LazyLock::new(|| {
+    let default = if std::env::var("ONLY").as_deref() == Ok("first") { 1_000_000 } else { 10_000 };
+    setting("GRAINS", default).try_into().unwrap()
+});
 
 fn main() {
     if let Some(argument) = argument() {
@@ -63,6 +68,7 @@ fn main() {
     // No caller is a task of its own, so every panic unwinds through the owners of the server and the services.
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         match std::env::var("ONLY").as_deref() {
+            Ok("first") => first::run().await,
             Ok("members") => scaling::run().await,
             Ok("servers") => servers::run().await,
             Ok("backlog") => backlog::run().await,

@@ -50,6 +50,28 @@ impl Service {
 impl System {
     /// Starts the services, and increments each account once, so that it is stored and its grain is active.
     pub(crate) async fn start(database: Database, service: Service) -> Self {
+        let system = Self::start_services(database, service).await;
+        let fill = Pace::Count((*ACCOUNTS).try_into().unwrap());
+        system.load.run(&mut system.load.connect(100).await, Workload::Fill, fill).await;
+        system
+    }
+
+    /// Starts the services, and stores each account without calling it. Supports only struct grains.
+    pub(crate) async fn start_inactive(database: Database, service: Service) -> Self {
+        let system = Self::start_services(database, service).await;
+        let session = &system.database.server.session;
+        if let Service::Gristmill(_) = service {
+            let insert = r#"INSERT INTO gristmill_state
+                SELECT $1, id::text, 1, 1, '{"cents":0}' FROM generate_series(0, $2::bigint - 1) AS id"#;
+            session.execute(insert, &[&KIND, &*ACCOUNTS]).await.unwrap();
+        }
+        // Otherwise autovacuum would run during a measurement.
+        session.batch_execute("VACUUM ANALYZE").await.unwrap();
+        session.batch_execute("CHECKPOINT").await.unwrap();
+        system
+    }
+
+    async fn start_services(database: Database, service: Service) -> Self {
         let arrivals = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let url = database.url.clone();
         let port = arrivals.local_addr().unwrap().port();
@@ -64,10 +86,7 @@ impl System {
             }
         };
         let ports = processes.iter().map(role::port).collect();
-        let system = Self { load: Load::new(ports, arrivals), service, processes, database };
-        let fill = Pace::Count((*ACCOUNTS).try_into().unwrap());
-        system.load.run(&mut system.load.connect(100).await, Workload::Fill, fill).await;
-        system
+        Self { load: Load::new(ports, arrivals), service, processes, database }
     }
 
     /// Runs a load after a warm-up, and checks the stored data. The clock runs until all durable calls have committed.
