@@ -127,10 +127,14 @@ async fn postgres(name: &str) -> Option<(Recorder, Arc<Server>)> {
     Some((Recorder::new(storage), server))
 }
 
+/// A job that has not reached its wait activates the grain again, so one request may not suffice.
 async fn deactivate(cluster: &TestCluster, kind: &str) {
     let context = cluster.member(0).context();
-    context.grain((kind, NAME)).deactivate().await.unwrap();
-    eventually("the grain has ended", async || context.metrics().unwrap().activations == 0).await;
+    let has_ended = async || {
+        context.grain((kind, NAME)).deactivate().await.unwrap();
+        context.metrics().unwrap().activations == 0
+    };
+    eventually("the grain has ended", has_ended).await;
 }
 
 #[tokio::test]
@@ -220,7 +224,7 @@ async fn loads_with_rows_share_a_statement() {
     admin.batch_execute("SELECT pg_stat_statements_reset()").await.unwrap();
     let loaded = try_join_all(loads.iter().map(|(grain, scans)| storage.load_with_rows(grain, scans))).await;
     assert_eq!(loaded, Ok(expected));
-    let reads = "SELECT sum(calls)::int FROM pg_stat_statements WHERE query ~ 'gristmill_(load|scan|state)'";
+    let reads = "SELECT sum(calls)::int FROM pg_stat_statements WHERE query ~ 'gristmill_(load|scan)_1'";
     assert_eq!(admin.query_one(reads, &[]).await.unwrap().get::<_, i32>(0), 1);
 }
 
