@@ -61,7 +61,7 @@ impl Sleeper {
     }
 }
 
-/// Records the requests that concern the grain [`NAME`]. Each is one round trip.
+/// Records the requests that concern the grain [`NAME`]. Each is a round trip, but concurrent scans share one.
 #[derive(Debug, Clone)]
 struct Recorder {
     backend: Arc<dyn GrainStorage>,
@@ -156,6 +156,19 @@ async fn first_keyed_call_takes_two_round_trips() {
         deactivate(&cluster, "counter").await;
     }
     assert_eq!(runs.load(SeqCst), 8);
+}
+
+/// The key arrives only after the activation. Its lookup also reads the first page of the key filter.
+#[tokio::test]
+async fn first_remote_keyed_call_takes_three_round_trips() {
+    let Some((database, _server)) = postgres("first_remote_call").await else { return };
+    let mut cluster = database.member(Kind::with::<Counter>(Arc::default()), None).await;
+    let client = cluster.add_client().await;
+    let counter = CounterClient::new(cluster.member(client).context(), NAME);
+    assert_eq!(counter.add(1).once("a").await, Ok(1));
+    assert_eq!(database.take(), ["load", "scan", "scan", "commit"]);
+    assert_eq!(counter.add(1).once("b").await, Ok(2));
+    assert_eq!(database.take(), ["commit"]);
 }
 
 #[tokio::test]
