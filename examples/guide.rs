@@ -108,7 +108,7 @@ mod tests {
         let (_, build) = include_str!("build.rs").split_once("\n\n").unwrap();
         assert!(include_str!("../docs/guide/proto.md").contains(build));
         // The page imports the tutorial's grain instead of defining one.
-        let (_, replica) = include_str!("containers/replica.rs").split_once("#[tokio::main]").unwrap();
+        let (_, replica) = include_str!("containers/replica.rs").split_once("#[global_allocator]").unwrap();
         assert!(include_str!("../docs/guide/nodes.md").contains(replica));
         assert!(include_str!("../docs/operations/seeds.md").contains(include_str!("containers/member.rs")));
     }

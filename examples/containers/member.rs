@@ -20,6 +20,9 @@ impl Account {
     }
 }
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc; // faster than the default
+
 #[tokio::main]
 async fn main() {
     tracing_subscriber::fmt().init(); // logs joins, leaves, deaths and evictions
