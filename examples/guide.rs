@@ -82,6 +82,8 @@ mod guide {
     struct WritingABackend;
     #[doc = include_str!("../macros/src/example.md")]
     struct Macro;
+    #[doc = include_str!("../macros/src/value/example.md")]
+    struct ValueMacro;
 }
 
 #[cfg(test)]

@@ -115,6 +115,9 @@ mod test_node;
 
 #[doc(inline)]
 pub use gristmill_macros::grain;
+#[cfg(feature = "serde")]
+#[doc(inline)]
+pub use gristmill_macros::value;
 #[doc(inline)]
 pub use gristmill_messages::ClusterIdentity;
 // Their types are in public signatures.

@@ -1,8 +1,9 @@
-//! The attribute macro of `gristmill`, which re-exports it.
+//! The attribute macros of `gristmill`, which re-exports them.
 
 mod arguments;
 mod grain;
 mod struct_grain;
+mod value;
 
 use proc_macro::TokenStream;
 use syn::Item;
@@ -123,6 +124,45 @@ pub fn grain(arguments: TokenStream, item: TokenStream) -> TokenStream {
         Ok(Item::Enum(state)) => struct_grain::misplaced(&state.ident, &state).into(),
         _ => grain::expand(arguments.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into(),
     }
+}
+
+/// Derives serde's `Serialize` and `Deserialize` for a struct or an enum, and proves that its JSON decodes unchanged.
+///
+/// Gristmill otherwise decodes each value that it sends or stores, to check that. It skips the check for a state, a
+/// result or a stream item of such a type, and for a call whose arguments all have such types. The JSON is the same as
+/// with the derives, so you can add or remove the attribute at any time.
+///
+#[doc = include_str!("value/example.md")]
+///
+/// # Fields
+/// Each field has one of these types, and the type must not contain itself:
+///
+/// - another `#[gristmill::value]`;
+/// - an integer, `NonZero`, a float, `bool`, `char`, `()`, `String`, `Blob`, `Duration` or `SystemTime`;
+/// - with Gristmill's feature of that name: `uuid::Uuid`, `chrono::DateTime<Utc>`, `chrono::NaiveDate`,
+///   `jiff::Timestamp` or `jiff::civil::Date`;
+/// - an `Option`, `Result`, `Box`, `Arc`, array, `Vec`, `VecDeque`, set or map of the standard library, or a tuple of
+///   up to four, of these types.
+///
+/// A generic type is proved wherever its parameters are such types, and is checked elsewhere.
+///
+/// # Attributes of serde
+/// It accepts `default`, `rename`, `rename_all`, `rename_all_fields`, `alias`, `deny_unknown_fields` and
+/// `transparent`. A name must be the same in both directions, and differ from those of the other fields or variants.
+/// For any other attribute or type, use serde's derives instead.
+///
+/// A value that JSON cannot represent, such as NaN or `Some(None)`, is still rejected.
+#[proc_macro_attribute]
+pub fn value(arguments: TokenStream, item: TokenStream) -> TokenStream {
+    value::expand(&arguments.into(), &item.into()).into()
+}
+
+/// The part of `#[value]` that inspects the type. As a derive, it sees the same fields and attributes as serde does,
+/// after `cfg` and `cfg_attr`.
+#[doc(hidden)]
+#[proc_macro_derive(Plain)]
+pub fn plain(item: TokenStream) -> TokenStream {
+    syn::parse(item).and_then(value::prove).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
 /// Returns its item unchanged. `gristmill` uses it where ractor does not export the attribute of this name.

@@ -14,6 +14,7 @@ mod erased;
 pub(crate) mod name;
 mod name_text;
 mod nulls;
+pub(crate) mod plain;
 mod probe;
 pub(crate) mod retained;
 pub(crate) mod round_trip;
@@ -42,6 +43,10 @@ pub(crate) const MAX_DEPTH: usize = 128;
 
 /// A longer message keeps its buffer, instead of being copied from it.
 const MAX_REUSED_BYTES: usize = 4_096;
+
+thread_local! {
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// An argument, a result, a row or a name. This trait exists only to improve the compiler's error message.
 #[diagnostic::on_unimplemented(
@@ -81,15 +86,23 @@ pub(crate) fn write(value: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), String
     let start = to.len();
     value.write_unchecked(to).map_err(|error| error.to_string())?;
     let json = to.get(start..).unwrap_or_default();
-    if json.contains(&b'n') { check_nulls(value, json) } else { Ok(()) }
+    if json.contains(&b'n') && has_null(json) { check_nulls(value, json) } else { Ok(()) }
+}
+
+#[inline(never)]
+fn has_null(json: &[u8]) -> bool {
+    // The search in a `str` is vectorized, but its setup costs more than a short text.
+    if json.len() <= 32 {
+        return json.windows(4).any(|word| word == b"null");
+    }
+    str::from_utf8(json).is_ok_and(|json| json.contains("null"))
 }
 
 /// Checks that `json`, the encoding of `value`, has lost nothing in its [`nulls`]. A type with its own `Deserialize`
 /// may restore such a value, so the decoded one is compared.
 #[inline(never)]
 fn check_nulls(value: &dyn AnyValue, json: &[u8]) -> Result<(), String> {
-    let has_null = str::from_utf8(json).is_ok_and(|json| json.contains("null"));
-    let written = if has_null { value.count_lossy_nulls() } else { 0 };
+    let written = value.count_lossy_nulls();
     if written == 0 || value.value_type().decode(json, AnyValue::count_lossy_nulls).is_ok_and(|read| read == written) {
         return Ok(());
     }
@@ -109,22 +122,42 @@ pub(crate) fn encode_checked<T: Value>(value: &T) -> Result<(Vec<u8>, T), String
     Ok((json, decoded))
 }
 
+/// Like [`encode`], but without spare capacity.
+pub(crate) fn encode_to_keep(value: &dyn AnyValue) -> Result<Bytes, String> {
+    let mut json = take_buffer();
+    write(value, &mut json)?;
+    if json.len() > MAX_REUSED_BYTES {
+        return Ok(json.into_boxed_slice().into());
+    }
+    let copy = Bytes::copy_from_slice(&json);
+    recycle_buffer(json);
+    Ok(copy)
+}
+
 /// Returns what `write` appends to a buffer. A short message needs no allocation.
 #[inline]
 pub(crate) fn payload(write: impl FnOnce(&mut Vec<u8>) -> Result<(), String>) -> Result<Payload, String> {
-    thread_local! {
-        static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-    }
-    let mut json = BUFFER.try_with(Cell::take).unwrap_or_default();
-    json.clear();
+    let mut json = take_buffer();
     write(&mut json)?;
     let payload = match json.len() {
         ..=Payload::MAX_INLINE => Payload::copy_to(&mut BytesMut::new(), &json),
         length if length <= MAX_REUSED_BYTES => Bytes::copy_from_slice(&json).into(),
         _ => return Ok(json.into()),
     };
-    let _ = BUFFER.try_with(|buffer| buffer.set(json));
+    recycle_buffer(json);
     Ok(payload)
+}
+
+#[inline]
+fn take_buffer() -> Vec<u8> {
+    let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
+    buffer.clear();
+    buffer
+}
+
+#[inline]
+fn recycle_buffer(buffer: Vec<u8>) {
+    let _ = BUFFER.try_with(|spare| spare.set(buffer));
 }
 
 #[cfg(test)]

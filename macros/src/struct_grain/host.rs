@@ -9,7 +9,7 @@ use super::block::{Block, Constant};
 use super::method::{Argument, Method, Parameter, Shape};
 use super::options::Options;
 use super::output::{Returns, alias_problem};
-use super::types::bare;
+use super::types::{bare, is_plain};
 
 pub(super) fn expand(block: &Block) -> TokenStream {
     let Block { this, client, options, methods, indexes, .. } = block;
@@ -166,9 +166,10 @@ fn format(this: &Type, Options { memory, schema, reads_schema, prost, .. }: &Opt
         return quote!(::core::option::Option::None);
     }
     let prost = prost.as_ref().map(|(option, message)| quote!(.#option::<#message>()));
+    let is_plain = is_plain(this);
     quote! {
         ::core::option::Option::Some(::gristmill::generated::structure::Format {
-            codec: ::gristmill::generated::structure::codec::<#this>() #prost,
+            codec: ::gristmill::generated::structure::codec::<#this>(#is_plain) #prost,
             schema: #schema,
             reads_schema: #reads_schema,
         })
@@ -176,9 +177,10 @@ fn format(this: &Type, Options { memory, schema, reads_schema, prost, .. }: &Opt
 }
 
 fn movable(this: &Type) -> TokenStream {
+    let is_plain = is_plain(this);
     quote! {
         const __MOVABLE: ::core::option::Option<::gristmill::generated::structure::Codec<Self>> =
-            ::core::option::Option::Some(::gristmill::generated::structure::movable_codec::<#this>());
+            ::core::option::Option::Some(::gristmill::generated::structure::movable_codec::<#this>(#is_plain));
     }
 }
 
@@ -201,15 +203,16 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
     } else if method.hook.is_some() {
         quote! {
             #(let #variables = #support::deactivation_reason(&__call);)*
-            #support::ReplyEncoder::new(&__call).reply::<#value, #refusal>(#result)
+            #support::ReplyEncoder::new(&__call, false).reply::<#value, #refusal>(#result)
         }
     } else {
         let signature = method.signature();
         let pattern = variables.iter().rfold(quote!(()), |rest, variable| quote!((#variable, #rest)));
+        let is_plain = is_plain(value);
         let reply = reply(method, &result);
         quote! {
             let #pattern = #support::arguments(&__call, &#signature, __turn)?;
-            let __encoder = #support::ReplyEncoder::new(&__call);
+            let __encoder = #support::ReplyEncoder::new(&__call, #is_plain);
             #reply
         }
     };

@@ -12,7 +12,7 @@ use super::hook::Hook;
 use super::options::CallOptions;
 use super::output::{Output, Returns};
 use super::steps::step_names;
-use super::types::{arguments_of, bare, contains, owned, split, text, without_self};
+use super::types::{arguments_of, bare, contains, is_plain, owned, split, text, without_self};
 
 const HELPERS: &str = "put helper functions into another `impl` block";
 
@@ -152,7 +152,8 @@ impl Method {
         let types = self.arguments().rfold(quote!(()), |rest, Argument { ident, of, .. }| {
             quote_spanned!(ident.span()=> ::gristmill::generated::structure::Pair<#of, #rest #close)
         });
-        quote!(::gristmill::generated::structure::signature::<#types, #value, #refusal>(&[#(#keys),*]))
+        let is_plain = is_plain(&types);
+        quote!(::gristmill::generated::structure::signature::<#types, #value, #refusal>(&[#(#keys),*], #is_plain))
     }
 
     fn check_arguments(&self) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Inspects types by their syntax, which is all that a macro sees.
 
 use proc_macro2::{Group, Ident, TokenStream, TokenTree};
-use quote::ToTokens;
+use quote::{ToTokens, quote};
 use syn::{GenericArgument, PathArguments, Type};
 
 /// A type without parentheses, and without the invisible group that `macro_rules!` puts around a `$name:ty`.
@@ -69,4 +69,13 @@ pub(super) fn owned(of: &Type) -> String {
 pub(super) fn text(of: &Type) -> String {
     let spaced = of.to_token_stream().to_string();
     [" <", "< ", " >", " ::", ":: ", "& ", " ,"].iter().fold(spaced, |text, gap| text.replace(gap, gap.trim()))
+}
+
+/// Generates a constant expression that tells whether the values of a type need no check of their round trip.
+pub(super) fn is_plain(of: &impl ToTokens) -> TokenStream {
+    quote!({
+        #[allow(unused_imports)]
+        use ::gristmill::generated::structure::NoProof as _;
+        ::gristmill::generated::structure::Proof::<#of>::IS_PLAIN
+    })
 }

@@ -178,13 +178,14 @@ pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload
     encode_object(&|to| arguments.write(names, to), None, None)
 }
 
-/// Encodes the call of a generated client, and checks that the grain will decode the same arguments.
-pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A) -> Result<Payload, String> {
+/// Encodes the call of a generated client. Unless the arguments are [plain](super::plain), it checks that the grain
+/// will decode the same ones.
+pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A, is_plain: bool) -> Result<Payload, String> {
     if names.is_empty() {
         return Ok(no_arguments());
     }
     let write = |to: &mut Writer<'_>| arguments.write(names, to);
-    if A::is_lossless() {
+    if A::is_lossless() || is_plain {
         return encode_object(&write, Some(TYPED_CALLER), None);
     }
     encode_and_check(&write, &|json| match decode(names, json) {
@@ -372,7 +373,7 @@ mod tests {
 
     #[test]
     fn call_without_arguments_decodes_as_an_empty_object() {
-        let json = encode_typed(&[], &()).unwrap();
+        let json = encode_typed(&[], &(), false).unwrap();
         assert_eq!(*json, *b"{}\t");
         assert_eq!(decode(&["note"], &json), Ok((None::<u8>, ())));
         assert_eq!(decode::<Pay>(NAMES, &json), Err("`to` is missing".into()));
@@ -406,7 +407,7 @@ mod tests {
             assert_eq!(decode(NAMES, json).as_ref(), Ok(&checked));
             Ok(())
         });
-        assert_eq!(json, encode_typed(NAMES, &arguments));
+        assert_eq!(json, encode_typed(NAMES, &arguments, false));
         assert_eq!(decode(NAMES, &json.unwrap()), Ok(arguments));
     }
 
@@ -419,7 +420,7 @@ mod tests {
             Phone(String),
         }
 
-        let send = |contact| encode_typed(&["file", "to"], &(Blob::from(vec![0; 1_000]), (contact, ())));
+        let send = |contact| encode_typed(&["file", "to"], &(Blob::from(vec![0; 1_000]), (contact, ())), false);
         send(Contact::Email("a".into())).unwrap();
         assert!(send(Contact::Phone("a".into())).unwrap_err().starts_with("`to`: this `"));
     }

@@ -1,10 +1,13 @@
-//! Support for the code that `#[grain]` generates for an `impl` block, and for the test kit. Not for direct use.
+//! Support for the code that `#[grain]` on an `impl` block and `#[value]` generate, and for the test kit. Not for
+//! direct use.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use gristmill_core::placement::DeactivationReason;
+pub use gristmill_macros::Plain;
 use gristmill_messages::Payload;
+pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -24,6 +27,7 @@ pub use crate::call::json::Value;
 pub use crate::call::json::arguments::Arguments;
 use crate::call::json::arguments::{self, Names};
 use crate::call::json::name::{self, NameError};
+pub use crate::call::json::plain::{NoProof, Plain, Proof, deepest};
 use crate::call::{Call, GrainError, json};
 use crate::grain::durable::turn::{Scope, Turn};
 pub use crate::grain::stream::Outlet;
@@ -66,7 +70,7 @@ impl Address {
     /// Creates the request for a change.
     pub fn change<A, T, E>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> Request<T, E> {
         let arguments = match &self.name_error {
-            None => (signature.codec.encode)(signature.codec.names, values),
+            None => (signature.codec.encode)(signature.codec.names, values, signature.is_plain),
             Some(problem) => Err(String::from(&**problem)),
         };
         Request::new(self.request(method, arguments))
@@ -120,8 +124,8 @@ impl<T: Serialize + DeserializeOwned> Persistent for T {}
 
 /// The encoding of a state.
 #[must_use]
-pub const fn codec<G: GrainState + Persistent>() -> Codec<G> {
-    Codec::JSON
+pub const fn codec<G: GrainState + Persistent>(is_plain: bool) -> Codec<G> {
+    Codec::JSON.plain(is_plain)
 }
 
 /// The bounds of a state that moves. This trait exists only to improve the compiler's error message.
@@ -137,14 +141,15 @@ impl<T: Serialize + DeserializeOwned> Movable for T {}
 
 /// The encoding of a state that moves.
 #[must_use]
-pub const fn movable_codec<G: GrainState + Movable>() -> Codec<G> {
-    Codec::JSON
+pub const fn movable_codec<G: GrainState + Movable>(is_plain: bool) -> Codec<G> {
+    Codec::JSON.plain(is_plain)
 }
 
 /// How the calls of a method with the arguments `A` are encoded and decoded. Its functions capture the bounds.
 #[derive(Debug)]
 pub struct Signature<A, T, E> {
     codec: ArgumentCodec<A>,
+    is_plain: bool,
     result: PhantomData<fn() -> (T, E)>,
 }
 
@@ -152,7 +157,7 @@ pub struct Signature<A, T, E> {
 #[derive(Debug)]
 struct ArgumentCodec<A> {
     names: Names,
-    encode: fn(Names, &A) -> Result<Payload, String>,
+    encode: fn(Names, &A, bool) -> Result<Payload, String>,
     decode: fn(Names, &[u8]) -> Result<A, String>,
     unknown: fn(Names, &[u8], &A) -> Vec<String>,
 }
@@ -163,14 +168,14 @@ pub type Pair<T, Rest> = (T, Rest);
 /// Checks the types of the arguments. The client and the host both call this, so that a wrong type causes the same
 /// error twice, which the compiler prints once.
 #[must_use]
-pub fn signature<A: Arguments, T, E>(names: Names) -> Signature<A, T, E> {
+pub fn signature<A: Arguments, T, E>(names: Names, is_plain: bool) -> Signature<A, T, E> {
     let codec = ArgumentCodec {
         names,
         encode: arguments::encode_typed,
         decode: arguments::decode,
         unknown: arguments::unknown,
     };
-    Signature { codec, result: PhantomData }
+    Signature { codec, is_plain, result: PhantomData }
 }
 
 /// Checks the future of one method, so that the compiler's error points at that method. The compiler also prints the

@@ -35,6 +35,11 @@ fn names_that_occur_twice_are_reported() {
 }
 
 #[test]
+fn values_that_could_change_are_not_plain() {
+    check("rustc", "values");
+}
+
+#[test]
 fn unusual_grains_compile_without_warnings() {
     let has_clippy = command("clippy-driver").arg("--version").output().is_ok_and(|output| output.status.success());
     if !has_clippy {

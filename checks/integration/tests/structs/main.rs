@@ -17,6 +17,7 @@ mod metadata;
 mod migration;
 mod operator_races;
 mod operators;
+mod plain_values;
 mod races;
 mod reads;
 mod round_trips;

@@ -16,15 +16,16 @@ use crate::grain::stream::Outlet;
 /// type with a lone `serialize_with` is correct. The result of a durable call is not read at all.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplyEncoder {
-    checks_round_trip: bool,
+    has_typed_caller: bool,
+    is_plain: bool,
 }
 
 impl ReplyEncoder {
-    /// Creates the encoder for the caller of a call.
+    /// Creates the encoder for the caller of a call. `is_plain` is true if its result or items need no check.
     #[inline]
     #[must_use]
-    pub fn new(call: &Call<'_>) -> Self {
-        Self { checks_round_trip: arguments::has_typed_caller(&call.envelope().data) }
+    pub fn new(call: &Call<'_>, is_plain: bool) -> Self {
+        Self { has_typed_caller: arguments::has_typed_caller(&call.envelope().data), is_plain }
     }
 
     /// Encodes the result of a method.
@@ -72,7 +73,7 @@ impl ReplyEncoder {
     fn write(self, subject: &str, value: &dyn AnyValue, to: &mut Vec<u8>) -> Result<(), String> {
         let start = to.len();
         json::write(value, to).map_err(|error| format!("{subject} has no JSON: {error}"))?;
-        if self.checks_round_trip {
+        if self.has_typed_caller && !self.is_plain {
             let json = to.get(start..).unwrap_or_default();
             round_trip::check_json(value, json).map_err(|error| format!("cannot send {subject}: {error}"))?;
         }
@@ -82,7 +83,7 @@ impl ReplyEncoder {
     /// A refusal that would not arrive unchanged is sent only as text. It stays final, because the method has refused.
     #[cold]
     fn error<E: Refusal>(self, error: CallError<E>) -> GrainError {
-        if self.checks_round_trip
+        if self.has_typed_caller
             && let CallError::Refused(refusal) = &error
             && let Some(cause) = refusal.round_trip_error()
         {

@@ -38,6 +38,8 @@ pub(crate) struct UntypedCodec {
     pub(super) of: &'static ValueType,
     error_of: ErrorOf,
     reads_prost: bool,
+    /// A value's own JSON is [known](json::plain) to decode to that value.
+    is_plain: bool,
 }
 
 /// The state of any struct grain.
@@ -67,7 +69,12 @@ type FromProst<T> = fn(&[u8]) -> Result<T, prost::DecodeError>;
 
 impl<T: Value> Codec<T> {
     pub(crate) const JSON: Self = Self {
-        untyped: UntypedCodec { of: ValueType::of::<T>(), error_of: aliases::error_of::<T>, reads_prost: false },
+        untyped: UntypedCodec {
+            of: ValueType::of::<T>(),
+            error_of: aliases::error_of::<T>,
+            reads_prost: false,
+            is_plain: false,
+        },
         as_value: |value| value,
         from_json: json::decode,
         from_prost: None,
@@ -76,10 +83,14 @@ impl<T: Value> Codec<T> {
 }
 
 impl<T> Codec<T> {
+    pub(crate) const fn plain(self, is_plain: bool) -> Self {
+        Self { untyped: UntypedCodec { is_plain, ..self.untyped }, ..self }
+    }
+
     /// Also decodes the messages that a trait grain has stored.
     #[must_use]
     pub const fn reads_prost<M: Message + Default + Into<T>>(self) -> Self {
-        let untyped = UntypedCodec { reads_prost: true, ..self.untyped };
+        let untyped = UntypedCodec { reads_prost: true, is_plain: false, ..self.untyped };
         Self { untyped, from_prost: Some(|bytes| M::decode(bytes).map(M::into)), ..self }
     }
 
@@ -150,11 +161,27 @@ impl dyn AnyCodec + '_ {
 
     /// The JSON of a state, if that decodes to the same state.
     pub(crate) fn checked_json(&self, state: &AnyState) -> Result<Bytes, String> {
-        self.encode(state, self.json(state)?, Encoding::Json, &mut |_, _| {})
+        self.encode_own(state, self.json(state)?, Encoding::Json, &mut |_, _| {})
     }
 
-    pub(super) fn check_round_trip(&self, state: &AnyState, decoded: &AnyState) -> Result<(), String> {
-        round_trip::check(self.as_value(state), self.as_value(decoded))
+    /// Like [`encode`](AnyCodec::encode), for JSON to which no unknown data was added.
+    pub(super) fn encode_own(
+        &self,
+        state: &AnyState,
+        json: Bytes,
+        encoding: Encoding,
+        inspect: Inspect<'_>,
+    ) -> Result<Bytes, String> {
+        if !self.untyped().is_plain {
+            return self.encode(state, json, encoding, inspect);
+        }
+        inspect(&json, state);
+        Ok(json)
+    }
+
+    /// Whether a state may stand for another one with the same JSON. Two variants of an untagged enum may not.
+    pub(super) fn may_stand_for(&self, other: &AnyState, state: &AnyState) -> bool {
+        self.untyped().is_plain || round_trip::check(self.as_value(state), self.as_value(other)).is_ok()
     }
 
     pub(super) fn decode(&self, stored: &[u8]) -> Result<(Box<AnyState>, Option<Repaired>), String> {
@@ -250,9 +277,7 @@ impl Encoded {
 }
 
 pub(super) fn json_of(value: &dyn AnyValue) -> Result<Bytes, String> {
-    let json =
-        json::encode(value).map_err(|error| format!("`{}` has no JSON: {error}", (value.value_type().name)()))?;
-    Ok(json.into_boxed_slice().into())
+    json::encode_to_keep(value).map_err(|error| format!("`{}` has no JSON: {error}", (value.value_type().name)()))
 }
 
 fn with_marker(json: &[u8]) -> Vec<u8> {

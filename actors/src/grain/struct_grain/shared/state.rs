@@ -161,7 +161,7 @@ impl Current {
     pub(crate) fn has_same_stored_fields(&self, state: &AnyState) -> bool {
         let Some(AnyFormat { codec, .. }) = self.definition.format else { return false };
         codec.json(state).is_ok_and(|json| codec.json(&*self.state) == Ok(json))
-            && codec.check_round_trip(state, &*self.state).is_ok()
+            && codec.may_stand_for(&*self.state, state)
     }
 
     /// Whether neither this state nor `state` has JSON, which only a write-behind change can bring about.
@@ -180,7 +180,7 @@ impl Current {
         let Ok(json) = codec.json(state) else { return false };
         let encoded = match stored.retained.clone() {
             Some(mut retained) => encode_with(&mut retained, codec, state, &json, stored.limit, &mut |_, _| {}),
-            None => codec.encode(state, json, stored.encoding, &mut |_, _| {}),
+            None => codec.encode_own(state, json, stored.encoding, &mut |_, _| {}),
         };
         encoded.is_ok_and(|data| data.len() <= stored.limit)
     }
@@ -211,8 +211,7 @@ impl Current {
         }
 
         let json = codec.json(&*state).map_err(not_saved)?;
-        // Two variants of an untagged enum may have the same JSON.
-        if is_stored && json == old.json && codec.check_round_trip(&*state, &*self.state).is_ok() {
+        if is_stored && json == old.json && codec.may_stand_for(&*self.state, &*state) {
             return Ok((self.successor(state, Some(Arc::clone(old))), None));
         }
         if flusher.is_some() {
@@ -231,7 +230,7 @@ impl Current {
         let json = codec.json(&*self.state).map_err(not_saved)?;
         if json == old.json {
             // Two variants of an untagged enum may have the same JSON.
-            codec.encode(&*self.state, json, old.encoding, &mut |_, _| {}).map_err(not_saved)?;
+            codec.encode_own(&*self.state, json, old.encoding, &mut |_, _| {}).map_err(not_saved)?;
             return Ok(None);
         }
         let (stored, save) = old.replace_by(codec, &*self.state, json, scope)?;
@@ -278,7 +277,7 @@ impl Stored {
         };
         let encoded = match &mut retained {
             Some(retained) => encode_with(retained, codec, state, &json, self.limit, &mut index),
-            None => codec.encode(state, json.clone(), self.encoding, &mut index),
+            None => codec.encode_own(state, json.clone(), self.encoding, &mut index),
         };
         let data = encoded.map_err(not_saved)?;
         check_size(data.len(), self.limit)?;
