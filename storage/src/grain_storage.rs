@@ -250,6 +250,12 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(self.commit(commit).map_ok(|()| Vec::new()))
     }
 
+    /// Like [`commit_and_locate`](Self::commit_and_locate), for a backend that would otherwise copy the commit.
+    #[doc(hidden)]
+    fn commit_owned(&self, commit: Commit) -> StorageFuture<'_, Vec<Appended>> {
+        Box::pin(async move { self.commit_and_locate(&commit).await })
+    }
+
     /// Reads rows through a secondary index. Returns `None` if the backend does not have it.
     #[doc(hidden)]
     fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {

@@ -8,6 +8,7 @@ use gristmill_core::placement::DeactivationReason;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -222,7 +223,12 @@ impl ClusterContext {
 
     /// The configured storage backend.
     pub(crate) fn storage(&self) -> Option<Store> {
-        self.node.config.storage.clone()
+        let storage = self.node.config.storage.as_ref()?;
+        let node = self.node();
+        let is_elsewhere = Handle::try_current().is_ok_and(|current| current.id() != node.runtime.id());
+        // Any other runtime may not be running.
+        let may_enter = node.runtime.runtime_flavor() == RuntimeFlavor::MultiThread && !node.is_stopping();
+        Some(if is_elsewhere && may_enter { storage.on_runtime(&node.runtime) } else { storage.clone() })
     }
 
     /// Whether this node answers its own queries. Otherwise it asks a member.

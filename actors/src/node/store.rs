@@ -2,6 +2,7 @@
 
 mod control;
 
+use std::future::poll_fn;
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -16,10 +17,12 @@ use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture};
+use tokio::runtime::Handle;
 
 pub(crate) use self::control::ControlStore;
 use crate::call::Running;
 use crate::call::storage_error::outage;
+use crate::runtime::control::enter_unless_current;
 use crate::telemetry::statistics::{Operations, StorageMonitor, StorageReport};
 
 /// How long a read that must not wait is attempted in a known outage, which may have just ended.
@@ -31,6 +34,8 @@ const OUTAGE_READ_TIMEOUT: Duration = Duration::from_millis(50);
 pub(crate) struct Store {
     shared: Arc<Shared>,
     caller: Option<Arc<Caller>>,
+    /// The runtime that gets the tasks and connections of an operation, if that is not the current one.
+    runtime: Option<Arc<Handle>>,
 }
 
 #[derive(Debug)]
@@ -55,7 +60,7 @@ impl Store {
     fn from_shared(backend: Arc<dyn GrainStorage>) -> Self {
         Caller::set_default(Running::storage_caller);
         let shared = Shared { monitor: StorageMonitor::default(), backend };
-        Self { shared: Arc::new(shared), caller: None }
+        Self { shared: Arc::new(shared), caller: None, runtime: None }
     }
 
     /// For wrapping the backend before a node starts.
@@ -65,7 +70,13 @@ impl Store {
 
     /// The same backend, for operations on behalf of `caller`.
     pub(crate) fn on_behalf_of(&self, caller: Caller) -> Self {
-        Self { shared: Arc::clone(&self.shared), caller: Some(Arc::new(caller)) }
+        Self { shared: Arc::clone(&self.shared), caller: Some(Arc::new(caller)), runtime: self.runtime.clone() }
+    }
+
+    /// The same backend, for a task of another runtime. That one may be busy, so it must not drive a connection or a
+    /// batch that grains share.
+    pub(crate) fn on_runtime(&self, runtime: &Handle) -> Self {
+        Self { runtime: Some(Arc::new(runtime.clone())), ..self.clone() }
     }
 
     pub(crate) fn runs_sql(&self) -> bool {
@@ -126,6 +137,15 @@ impl Store {
         fn check_configuration() -> Vec<String>;
     }
 
+    /// Like [`commit_and_locate`](Self::commit_and_locate) on behalf of `caller`, without a copy of the commit.
+    pub(crate) fn commit_owned(
+        &self,
+        caller: Caller,
+        commit: Commit,
+    ) -> impl Future<Output = Result<Vec<Appended>, StorageError>> {
+        self.run_for(Some(caller), Self::writes, || self.shared.backend.commit_owned(commit))
+    }
+
     /// The first rows of a range.
     pub(crate) async fn first_rows(&self, keys: Range<Bytes>, limit: usize) -> Result<Rows, StorageError> {
         self.scan(&keys.start..&keys.end, Order::Ascending, limit).await
@@ -171,18 +191,39 @@ impl Store {
         }
     }
 
-    /// Takes a closure because a backend may read its caller, or panic, before it returns its future.
-    async fn run<'a, T>(
+    fn run<'a, T>(
         &self,
+        counted_as: fn(&Self) -> Option<&Operations>,
+        begin: impl FnOnce() -> StorageFuture<'a, T>,
+    ) -> impl Future<Output = Result<T, StorageError>> {
+        self.run_for(self.caller.as_deref().cloned(), counted_as, begin)
+    }
+
+    /// Takes a closure because a backend may read its caller, or panic, before it returns its future.
+    async fn run_for<'a, T>(
+        &self,
+        caller: Option<Caller>,
         counted_as: fn(&Self) -> Option<&Operations>,
         begin: impl FnOnce() -> StorageFuture<'a, T>,
     ) -> Result<T, StorageError> {
         // Successes on the reserved connection would hide a failure of all others.
-        let is_reserved = self.caller.as_ref().is_some_and(|it| it.is_control_plane && self.has_control_connection());
+        let is_reserved = caller.as_ref().is_some_and(|it| it.is_control_plane && self.has_control_connection());
         let measured = counted_as(self).filter(|_| !is_reserved).map(Operations::begin);
-        let operation = AssertUnwindSafe(async { begin().await }).catch_unwind();
-        let result = match self.caller.as_deref() {
-            Some(caller) => caller.clone().scope(operation).await,
+        let operation = async {
+            let enter = || self.runtime.as_deref().and_then(enter_unless_current);
+            let mut operation = {
+                let _runtime = enter();
+                begin()
+            };
+            poll_fn(|context| {
+                let _runtime = enter();
+                operation.as_mut().poll(context)
+            })
+            .await
+        };
+        let operation = AssertUnwindSafe(operation).catch_unwind();
+        let result = match caller {
+            Some(caller) => caller.scope(operation).await,
             None => operation.await,
         };
         let result = result.unwrap_or_else(|_| Err(StorageError::Failed("the storage backend panicked".into())));

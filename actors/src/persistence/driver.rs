@@ -17,6 +17,7 @@ mod startup;
 mod subscriptions;
 mod turns;
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -60,6 +61,11 @@ type Machine = transaction::Machine<CommitWaiter, Sql, StorageError>;
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
 type Out = transaction::Out<CommitWaiter, Sql, StorageError>;
 type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
+
+thread_local! {
+    /// An empty outbox, which saves an allocation for each input.
+    static SPARE_OUT: Cell<Out> = const { Cell::new(Out::new()) };
+}
 
 /// Connects the machine of an activation to the storage backend.
 pub(crate) struct Driver {
@@ -418,7 +424,7 @@ impl Driver {
     /// Feeds an input to the machine, and performs its effects after releasing the lock.
     fn handle(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
         let is_alive = |id| self.cluster.is_alive(id);
-        let mut out = Out::new();
+        let mut out = SPARE_OUT.try_with(Cell::take).unwrap_or_default();
         let environment =
             Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
         let was_broken = inner.machine.is_broken();
@@ -480,6 +486,7 @@ impl Driver {
                 Effect::Reload => {}
             }
         }
+        let _ = SPARE_OUT.try_with(|spare| spare.set(out));
         next
     }
 

@@ -592,9 +592,13 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
+        self.commit_owned(commit.clone())
+    }
+
+    fn commit_owned(&self, commit: Commit) -> StorageFuture<'_, Vec<Appended>> {
         match &*self.tables {
             Tables::Single(single) => single.commit(commit, self.sql_transactions),
-            Tables::Citus(citus) => Box::pin(citus.commit(commit.clone(), self.sql_transactions)),
+            Tables::Citus(citus) => Box::pin(citus.commit(commit, self.sql_transactions)),
         }
     }
 

@@ -53,6 +53,7 @@ impl GrainStorage for WiredStorage {
         fn replace(grain: &'a ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
         fn commit(commit: &'a Commit) -> ();
         fn commit_and_locate(commit: &'a Commit) -> Vec<Appended>;
+        fn commit_owned(commit: Commit) -> Vec<Appended>;
         fn scan(keys: Range<&'a [u8]>, order: Order, limit: usize) -> Rows;
         fn scan_index(scan: &'a IndexScan) -> Option<Rows>;
         fn count_rows(keys: Range<&'a [u8]>) -> u64;

@@ -139,6 +139,15 @@ impl Driver {
         self.record_size_after(commit.state.as_ref());
 
         let is_save = self.lock().machine.is_saving();
+        if is_save || self.is_movable || !commit.sql.is_empty() {
+            return Box::pin(self.commit_borrowed(commit, is_save)).await;
+        }
+        let stored = self.storage.commit_owned(self.caller_of_commit(), commit).await;
+        stored.map_err(|error| self.commit_error(error, &[]))
+    }
+
+    /// Stores a save, or a commit that is needed again after an error.
+    async fn commit_borrowed(&self, commit: Commit, is_save: bool) -> Result<Vec<Appended>, CommitError<StorageError>> {
         let storage = self.storage.on_behalf_of(self.caller_of_commit());
         // A backend without transactions supports only `replace`.
         let stored = match commit.state.as_ref().filter(|_| is_save && commit.rows.is_empty()) {

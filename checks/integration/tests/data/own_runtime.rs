@@ -3,11 +3,12 @@
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use gristmill::query::Index;
 use gristmill::{
     Cluster, ClusterActor, ClusterConfig, ClusterContext, GrainStorage as _, Kind, PostgresStorage, Shutdown,
 };
 use gristmill_support::postgres::Server;
-use gristmill_support::wait::TIMEOUT;
+use gristmill_support::wait::{TIMEOUT, eventually};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 
@@ -20,6 +21,8 @@ struct Vehicle {
 
 #[gristmill::grain]
 impl Vehicle {
+    const POSITION: Index<VehicleClient, Self, u64> = Index::new("position", |vehicle| Some(vehicle.position));
+
     fn place(&mut self, position: u64) {
         self.position = position;
     }
@@ -68,12 +71,21 @@ fn member_needs_no_worker_of_the_application() {
     let url = grains.block_on(server.create("own_runtime", ""));
     let (cluster, context) = grains.block_on(start_member(&url));
 
+    let query = async || context.find(Vehicle::POSITION).equal(1).count().await;
+    grains.block_on(eventually("the index is complete", async || query().await.is_ok()));
+
     let application = runtime();
     let blocked = block_workers(&application);
     application.block_on(async {
         let vehicle = VehicleClient::new(&context, "van");
         assert_eq!(vehicle.position().await, Ok(0));
         vehicle.place(1).once("key").await.unwrap();
+        // The application's timers do not run either.
+        let timeout = grains.spawn(async { tokio::time::sleep(TIMEOUT).await });
+        tokio::select! {
+            count = query() => assert_eq!(count.unwrap(), 1),
+            _ = timeout => panic!("the query waits for a worker of the application"),
+        }
         vehicle.report(2).await.unwrap();
     });
     drop(blocked);

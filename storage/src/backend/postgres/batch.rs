@@ -10,6 +10,7 @@ pub(super) mod load;
 mod queue;
 pub(super) mod scan;
 pub(super) mod sql_commit;
+mod text_array;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -156,20 +156,16 @@ impl Single {
         }
     }
 
-    pub(super) fn commit(
-        &self,
-        commit: &Commit,
-        sql_transactions: SqlTransactions,
-    ) -> StorageFuture<'_, Vec<Appended>> {
+    pub(super) fn commit(&self, commit: Commit, sql_transactions: SqlTransactions) -> StorageFuture<'_, Vec<Appended>> {
         if !self.has_rows {
             return Box::pin(ready(Err(StorageError::NoTurns)));
         }
         if commit.sql.is_empty() {
-            return Box::pin(self.commits.run(commit.clone()));
+            return Box::pin(self.commits.run(commit));
         }
         match sql_transactions {
-            SqlTransactions::Shared => Box::pin(self.sql_commits.run(commit.clone())),
-            SqlTransactions::Separate => Box::pin(self.sql_commits.run_alone(commit.clone())),
+            SqlTransactions::Shared => Box::pin(self.sql_commits.run(commit)),
+            SqlTransactions::Separate => Box::pin(self.sql_commits.run_alone(commit)),
         }
     }
 

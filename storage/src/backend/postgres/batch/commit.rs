@@ -10,6 +10,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 use super::sql_commit::CommitStatements;
+use super::text_array::TextArray;
 use super::{Batching, share};
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::schema::optional::OptionalObjects;
@@ -270,16 +271,17 @@ const fn parts(new: &NewState) -> (Option<i64>, Option<&Record>) {
 
 /// Returns arrays of the kinds, names, old and new versions, schemas and data.
 pub(in crate::backend::postgres) fn states<'a>(changes: impl Iterator<Item = &'a StateChange>) -> Values {
-    let mut kinds = Vec::new();
-    let mut identities = Vec::new();
-    let mut old = Vec::new();
-    let mut new = Vec::new();
-    let mut schemas = Vec::new();
-    let mut data = Vec::new();
+    let capacity = changes.size_hint().1.unwrap_or(0);
+    let mut kinds = TextArray::with_capacity(capacity);
+    let mut identities = TextArray::with_capacity(capacity);
+    let mut old = Vec::with_capacity(capacity);
+    let mut new = Vec::with_capacity(capacity);
+    let mut schemas = Vec::with_capacity(capacity);
+    let mut data = Vec::with_capacity(capacity);
     for state in changes {
         let (version, record) = parts(&state.new);
-        kinds.push(state.grain.kind.clone());
-        identities.push(state.grain.identity.clone());
+        kinds.push(&state.grain.kind);
+        identities.push(&state.grain.identity);
         old.push(state.old.map(u64::cast_signed));
         new.push(version);
         schemas.push(record.map(|record| record.schema.cast_signed()));

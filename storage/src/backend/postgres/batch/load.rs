@@ -8,6 +8,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::scan::{self, MAX_SCANS, Scan};
+use super::text_array::TextArray;
 use super::{Batching, share};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::schema::optional::OptionalObjects;
@@ -88,7 +89,13 @@ async fn run_with_function(loads: &[Load], session: Session<'_>) -> Result<Vec<(
 
 /// Returns arrays of the kinds and of the names.
 pub(in crate::backend::postgres) fn values<'a>(grains: impl IntoIterator<Item = &'a ClusterIdentity>) -> Values {
-    let (kinds, names): (Vec<_>, Vec<_>) = grains.into_iter().map(|it| (it.kind.clone(), it.identity.clone())).unzip();
+    let grains = grains.into_iter();
+    let mut kinds = TextArray::with_capacity(grains.size_hint().0);
+    let mut names = TextArray::with_capacity(grains.size_hint().0);
+    for grain in grains {
+        kinds.push(&grain.kind);
+        names.push(&grain.identity);
+    }
     vec![(Box::new(kinds), Type::TEXT_ARRAY), (Box::new(names), Type::TEXT_ARRAY)]
 }
 
