@@ -22,12 +22,14 @@ use crate::call::reserved::{CLOSE, PULL, STREAM};
 use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Running};
 use crate::grain::GrainContext;
 use crate::node::Node;
+use crate::request::stream::LARGE_BATCH_BYTES;
 use crate::runtime::blocking;
 use crate::runtime::boxed::BoxFuture;
 use crate::runtime::counts::Counted;
 use crate::runtime::environment::random;
 use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
+use crate::runtime::tasks::YIELDS_UNTIL_WRITTEN;
 use crate::telemetry::statistics::KindSlot;
 use crate::telemetry::unhandled::ErrorSource;
 
@@ -135,21 +137,26 @@ impl Outlet {
 
         let mut stream = pin!(Some(stream));
         let mut serving = Serving::new(&self.node);
-        let mut timer = pin!(sleep_until(self.node.clock.instant(serving.0.deadline())));
+        let mut timer = pin!(sleep_until(self.node.clock.instant(serving.producer.deadline())));
         poll_fn(|cx| {
             let mut source = TypedSource { stream: stream.as_mut(), encode: &encode };
-            self.poll_serve(&mut serving.0, &mut source, timer.as_mut(), cx)
+            self.poll_serve(&mut serving, &mut source, timer.as_mut(), cx)
         })
         .await;
     }
 
     fn poll_serve(
         &self,
-        producer: &mut Producer<ReplyTo>,
+        Serving { producer, yields }: &mut Serving,
         source: &mut dyn Source,
         mut timer: Pin<&mut Sleep>,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
+        if *yields > 0 {
+            *yields -= 1;
+            return pin!(tokio::task::yield_now()).poll(cx);
+        }
+
         let now = self.node.clock.now();
         {
             let mut inbox = lock(&self.inbox);
@@ -166,8 +173,11 @@ impl Outlet {
             return Poll::Ready(());
         }
         if let Some((caller, batch)) = producer.reply(now) {
+            // The reader decodes this batch while the next one is filled, provided that it is sent first.
+            if batch.len() >= LARGE_BATCH_BYTES {
+                *yields = YIELDS_UNTIL_WRITTEN;
+            }
             caller.answer(Ok(Reply { message: SmolStr::default(), data: batch.into() }));
-            // Yields before it fills the next batch, so that the connection's task sends this one first.
             cx.waker().wake_by_ref();
         }
 
@@ -251,17 +261,21 @@ fn end_with(GrainError { code, message, details }: GrainError) -> End {
 }
 
 /// Tells a waiting reader at once that its stream has ended.
-struct Serving(Producer<ReplyTo>);
+struct Serving {
+    producer: Producer<ReplyTo>,
+    /// The number of times that the task yields before it continues.
+    yields: u8,
+}
 
 impl Serving {
     fn new(node: &Node) -> Self {
-        Self(Producer::new(node.clock.now(), node.peers.local().config().frame_limit))
+        Self { producer: Producer::new(node.clock.now(), node.peers.local().config().frame_limit), yields: 0 }
     }
 }
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        if let Some(caller) = self.0.take_caller() {
+        if let Some(caller) = self.producer.take_caller() {
             caller.answer(Err(gone()));
         }
     }

@@ -23,6 +23,9 @@ use super::message::{Encoded, Outgoing};
 use super::{GrainRef, RequestError};
 use crate::runtime::boxed::SyncFuture;
 
+/// From this size on, a batch takes long enough to fill and to decode that both should happen at the same time.
+pub(crate) const LARGE_BATCH_BYTES: usize = gristmill_core::stream::MAX_BATCH_BYTES / 8;
+
 /// The encoded items of a streaming reply, from [`GrainRef::stream_encoded`]. Dropping it ends the stream.
 ///
 /// Items arrive in order, once and without gaps. An error is the last item, so `None` without one means that the

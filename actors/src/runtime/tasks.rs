@@ -83,3 +83,7 @@ pub(crate) fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
         tokio::task::spawn_blocking(work);
     }
 }
+
+/// The number of times that a task has to yield, so that a connection writes the frame that the task has queued. Its
+/// writer yields once itself, to gather more frames.
+pub(crate) const YIELDS_UNTIL_WRITTEN: u8 = 2;

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join;
 use gristmill_core::stream::{Batch, End, Pull, RENEWAL_INTERVAL};
 use gristmill_messages::MemberId;
 use tokio::sync::mpsc;
+use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use super::heartbeat;
+use super::{LARGE_BATCH_BYTES, heartbeat};
 use crate::call::request_error::RequestError;
 use crate::call::reserved::{CLOSE, PULL, STREAM};
 use crate::call::{ErrorCode, GrainError};
@@ -15,6 +17,7 @@ use crate::node::{Node, SourceNode};
 use crate::request::GrainRef;
 use crate::request::message::{Outgoing, Typed};
 use crate::runtime::counts::Counted;
+use crate::runtime::tasks::YIELDS_UNTIL_WRITTEN;
 
 pub(super) type Pulled = Result<Batch, RequestError>;
 
@@ -92,9 +95,11 @@ impl Puller {
     }
 
     async fn pull_all(&self, reader: &Reader) -> Option<Pulled> {
+        let mut previous = None;
         for number in 1.. {
             // The pull does not wait for room, so that it is in flight while the reader decodes the previous batch.
-            let batch = match self.call(PULL, number).await {
+            let (pulled, ()) = join(self.call(PULL, number), pass_on(previous.take())).await;
+            let batch = match pulled {
                 Ok(batch) if batch.end.is_some() => return Some(Ok(batch)),
                 Ok(batch) if batch.lengths.is_empty() => continue,
                 Ok(batch) => Box::new(Ok(batch)),
@@ -104,7 +109,7 @@ impl Puller {
                 Err(error) => return Some(Err(interrupted(error))),
             };
             match self.await_room(reader).await {
-                Ok(place) => place?.send(batch),
+                Ok(place) => previous = Some((place?, batch)),
                 Err(failure) => return Some(Err(interrupted(failure))),
             }
         }
@@ -132,6 +137,17 @@ impl Puller {
         let malformed = |problem| RequestError::UnexpectedReply { expected: "a batch".into(), problem };
         reply.data.decode().map_err(|error| malformed(error.to_string()))
     }
+}
+
+/// Passes a batch to the reader. A large one waits for the next pull to be written, which its decoding would delay.
+async fn pass_on(batch: Option<(mpsc::Permit<'_, Box<Pulled>>, Box<Pulled>)>) {
+    let Some((place, batch)) = batch else { return };
+    if matches!(&*batch, Ok(batch) if batch.items.len() >= LARGE_BATCH_BYTES) {
+        for _ in 0..YIELDS_UNTIL_WRITTEN {
+            yield_now().await;
+        }
+    }
+    place.send(batch);
 }
 
 /// Each stream has a pull in flight, and the other calls to its member need a share of the connection.
