@@ -4,12 +4,14 @@ mod activation;
 pub(crate) mod awaited;
 #[cfg(feature = "serde")]
 pub(crate) mod blob;
+pub(crate) mod by_identity;
 #[cfg(feature = "serde")]
 pub(crate) mod call_error;
 pub(crate) mod classification;
 mod error;
 #[cfg(feature = "serde")]
 pub(crate) mod json;
+mod keyed;
 pub(crate) mod metadata;
 pub(crate) mod other_codes;
 pub(crate) mod outcome;
@@ -34,8 +36,9 @@ pub(crate) use self::activation::{
     ActivationHandle, ActivationStatus, Answered, Ended, Envelope, Refused, ReplyTo, Unanswered,
 };
 pub use self::error::{ErrorCode, GrainError};
+pub(crate) use self::keyed::KeyedCall;
 use self::metadata::{MetadataKey, MetadataValue};
-pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
+pub(crate) use self::reserved::{DELETE, KEYED, TICKET, WAKE};
 pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, RefusedKey, Running, is_same_activation};
 use self::trace::w3c;
 

@@ -1,12 +1,15 @@
 //! Layer 5: calls to grains.
 //!
 //! A [`GrainRef`] starts a [`delivery`], which makes an [`attempt`] and may [`retry`] it. A message that has to wait
-//! joins a [`send_queue`], and also waits for a [`flush`] if its grain has moved. Both preserve message order.
+//! joins a [`send_queue`], and also waits for a [`flush`] if its grain has moved. Both preserve message order. A call
+//! with an idempotency key may be sent [`by_identity`] instead of waiting for a lookup.
 
 mod attempt;
+mod by_identity;
 mod delivery;
 mod error;
 mod flush;
+mod last_pid;
 mod message;
 pub(crate) mod message_stream;
 mod observed;
@@ -22,7 +25,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use gristmill_core::transaction::into_canonical;
 use gristmill_messages::cluster::DeactivationRequest;
@@ -33,6 +35,7 @@ use prost::Message;
 use smol_str::SmolStr;
 
 pub(crate) use self::flush::{flush_connections, reject_or_flush};
+use self::last_pid::LastPid;
 pub(crate) use self::message::{Encoded, Outgoing, Typed};
 pub(crate) use self::redeliver::serve_backlog;
 pub(crate) use self::redirect::redirect_to_owners;
@@ -45,7 +48,7 @@ use crate::call::{
     CallMode, EarlierCommits, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running,
 };
 use crate::node::context::ClusterContext;
-use crate::node::{CachedPid, Node, Pid};
+use crate::node::{Node, Pid};
 use crate::runtime::boxed::SyncFuture;
 use crate::runtime::timer::deadline_in;
 
@@ -127,7 +130,7 @@ pub struct GrainRef {
     /// It takes precedence over the inherited metadata.
     metadata: Values,
     /// The last known activation. `None` in a reference for a single call.
-    cached_pid: Option<ArcSwapOption<CachedPid>>,
+    cached_pid: Option<LastPid>,
 }
 
 impl Clone for GrainRef {
@@ -140,7 +143,7 @@ impl Clone for GrainRef {
             key: self.key.clone(),
             trace: self.trace.clone(),
             metadata: self.metadata.clone(),
-            cached_pid: self.cached_pid.as_ref().map(|cached_pid| ArcSwapOption::new(cached_pid.load_full())),
+            cached_pid: self.cached_pid.clone(),
             ..*self
         }
     }
@@ -148,7 +151,7 @@ impl Clone for GrainRef {
 
 impl GrainRef {
     pub(crate) fn for_many_calls(cluster: ClusterContext, identity: ClusterIdentity) -> Self {
-        Self { cached_pid: Some(ArcSwapOption::empty()), ..Self::for_one_call(cluster, identity) }
+        Self { cached_pid: Some(LastPid::default()), ..Self::for_one_call(cluster, identity) }
     }
 
     pub(crate) fn for_one_call(cluster: ClusterContext, identity: ClusterIdentity) -> Self {
@@ -392,7 +395,7 @@ impl GrainRef {
         if node.config.propagator.is_some() || node.in_flight.is_closed() {
             return false;
         }
-        let cached_pid = self.cached_pid.as_ref().map(ArcSwapOption::load);
+        let cached_pid = self.cached_pid.as_ref().and_then(LastPid::load);
         let cached = cached_pid.as_ref().and_then(|cached_pid| cached_pid.as_deref());
         let Some(cached) = cached else { return false };
         if !cached.is_known() || !self.is_next_in_order(node) || !self.is_plain() || Running::earlier().is_some() {

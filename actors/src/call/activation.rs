@@ -16,6 +16,7 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::call::by_identity::Answer;
 use crate::call::metadata::Values;
 use crate::call::reserved::{RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH};
 use crate::call::{GrainError, Origin, Reply};
@@ -249,6 +250,8 @@ pub(crate) struct ReplyTo(Option<ReplyChannel>);
 enum ReplyChannel {
     Local(oneshot::Sender<Answered>),
     Remote(Responder),
+    /// A remote caller that has sent its call [by identity](super::by_identity), and does not know this activation.
+    ByIdentity(Box<(Responder, ActivationId)>),
     /// No channel: a one-way message that has been waiting for the next activation since this time.
     Late(Instant),
 }
@@ -260,6 +263,10 @@ impl ReplyTo {
 
     pub(crate) const fn remote(caller: Responder) -> Self {
         Self(Some(ReplyChannel::Remote(caller)))
+    }
+
+    pub(crate) fn by_identity(caller: Responder, activation: ActivationId) -> Self {
+        Self(Some(ReplyChannel::ByIdentity(Box::new((caller, activation)))))
     }
 
     /// Marks a one-way message that has been waiting for the next activation since this time.
@@ -286,6 +293,7 @@ impl ReplyTo {
         match &self.0 {
             Some(ReplyChannel::Local(caller)) => caller.is_closed(),
             Some(ReplyChannel::Remote(caller)) => caller.is_cancelled(),
+            Some(ReplyChannel::ByIdentity(caller)) => caller.0.is_cancelled(),
             Some(ReplyChannel::Late(_)) | None => false,
         }
     }
@@ -302,12 +310,8 @@ impl ReplyTo {
             (Some(ReplyChannel::Local(caller)), answer) => {
                 drop(caller.send(answer.map_err(|error| Box::new(Unanswered::Rejected(error)))));
             }
-            (Some(ReplyChannel::Remote(caller)), Ok(Reply { message, data })) => {
-                caller.respond(Outcome::Response { message, data });
-            }
-            (Some(ReplyChannel::Remote(caller)), Err(GrainError { code, message, details })) => {
-                caller.respond(Outcome::Rejected { code: code.as_str().into(), message, details });
-            }
+            (Some(ReplyChannel::Remote(caller)), answer) => caller.respond(outcome_of_answer(answer)),
+            (Some(ReplyChannel::ByIdentity(caller)), answer) => answer_with_location(*caller, answer),
             (Some(ReplyChannel::Late(_)) | None, _) => {}
         }
     }
@@ -319,15 +323,38 @@ impl ReplyTo {
     pub(crate) fn fail(mut self, failure: Failure) {
         match self.0.take() {
             Some(ReplyChannel::Local(caller)) => drop(caller.send(Err(Box::new(Unanswered::Failed(failure))))),
-            Some(ReplyChannel::Remote(caller)) => caller.respond(match failure {
-                Failure::NotDelivered(reason, detail) => Outcome::NotDelivered { reason: reason.into(), detail },
-                Failure::UnknownOutcome(detail) => Outcome::UnknownOutcome { detail },
-                // A remote caller handles lookups and its deadline on its own node.
-                Failure::Unresolved(_) | Failure::DeadlinePassed { .. } => {
-                    Outcome::NotDelivered { reason: Reason::Stopping, detail: String::new() }
-                }
+            Some(ReplyChannel::Remote(caller)) => caller.respond(outcome_of_failure(failure)),
+            Some(ReplyChannel::ByIdentity(caller)) => caller.0.respond(match failure {
+                Failure::Unresolved(unresolved) => Answer::Unresolved(unresolved).into_outcome(),
+                failure => outcome_of_failure(failure),
             }),
             Some(ReplyChannel::Late(_)) | None => {}
+        }
+    }
+}
+
+#[inline(always)]
+fn outcome_of_answer(answer: Result<Reply, GrainError>) -> Outcome {
+    match answer {
+        Ok(Reply { message, data }) => Outcome::Response { message, data },
+        Err(GrainError { code, message, details }) => {
+            Outcome::Rejected { code: code.as_str().into(), message, details }
+        }
+    }
+}
+
+#[inline(never)]
+fn answer_with_location((caller, activation): (Responder, ActivationId), answer: Result<Reply, GrainError>) {
+    caller.respond(Answer::Call(outcome_of_answer(answer), Some(activation)).into_outcome());
+}
+
+fn outcome_of_failure(failure: Failure) -> Outcome {
+    match failure {
+        Failure::NotDelivered(reason, detail) => Outcome::NotDelivered { reason: reason.into(), detail },
+        Failure::UnknownOutcome(detail) => Outcome::UnknownOutcome { detail },
+        // A remote caller handles lookups and its deadline on its own node.
+        Failure::Unresolved(_) | Failure::DeadlinePassed { .. } => {
+            Outcome::NotDelivered { reason: Reason::Stopping, detail: String::new() }
         }
     }
 }

@@ -3,13 +3,9 @@
 //! Some reserved kinds have no grains: a member hosts them to advertise a capability. The names of reserved messages
 //! begin with `+`, unlike those of methods and protobuf messages, so that a member of an older version rejects them.
 
-use bytes::Bytes;
-use gristmill_core::transaction::OriginalHashes;
-use prost::Message;
-
-/// A [`KeyedCall`].
+/// A [`KeyedCall`](super::KeyedCall).
 pub(crate) const KEYED: &str = "+once";
-/// A call with [metadata](crate::calls::MetadataKey). It may contain a [`KeyedCall`], and is unwrapped when it arrives.
+/// A call with [metadata](crate::calls::MetadataKey). It may contain a [`KEYED`], and is unwrapped when it arrives.
 pub(crate) const WITH: &str = "+with";
 /// Pulls a batch of a stream, or renews the stream.
 pub(crate) const PULL: &str = "+pull";
@@ -21,6 +17,10 @@ pub(crate) const HEARTBEAT: &str = "+heartbeat";
 pub(crate) const PING: &str = "+ping";
 /// A call that passes through a third member.
 pub(crate) const RELAY: &str = "+relay";
+/// A call that is addressed [by identity](super::by_identity), and the names of two of its replies.
+pub(crate) const BY_IDENTITY: &str = "+identity";
+pub(crate) const LOCATED: &str = "+located";
+pub(crate) const UNRESOLVED: &str = "+unresolved";
 /// Gives a turn to a typed timer. It never leaves the node.
 pub(crate) const TICK: &str = "+tick";
 /// The name of the reply that opens a stream.
@@ -58,26 +58,6 @@ pub(crate) const UNNAMED_REPLY: &str = "+unnamed";
 
 pub(super) const RESERVED_PREFIX: u8 = b'+';
 
-/// A call with an idempotency key. It runs once, however often it is sent.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct KeyedCall {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(string, tag = "2")]
-    pub(crate) method: String,
-    /// The message by which calls are compared.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) message: Bytes,
-    /// The JSON from which `message` was re-encoded, and which the method receives instead. Version 0.1.2 ignores it.
-    #[prost(bytes = "bytes", optional, tag = "4")]
-    pub(crate) original: Option<Bytes>,
-    #[prost(message, optional, tag = "5")]
-    pub(crate) original_hashes: Option<OriginalHashes>,
-    /// The number of jobs that have led to this call.
-    #[prost(uint32, tag = "6")]
-    pub(crate) job_depth: u32,
-}
-
 /// The kind of the grains that implement topics.
 pub(crate) const TOPIC_KIND: &str = "topic";
 
@@ -110,6 +90,9 @@ pub(crate) const MOVES: &str = gristmill_core::placement::moves::MARKER;
 
 /// The same kind also advertises that its host relays calls, and reports its broken links.
 pub(crate) const RELAYS: &str = MOVES;
+
+/// The same kind also advertises that its host accepts [`BY_IDENTITY`].
+pub(crate) const CALLS_BY_IDENTITY: &str = MOVES;
 
 /// The markers that every host advertises, as far as it has room for them.
 pub(crate) const HOST_MARKERS: [&str; 3] = [LIVE_TOPICS, BULK_HANDOVER, MOVES];

@@ -64,9 +64,9 @@ impl Intercepted {
     /// Returns the message if it may pass, and otherwise answers it.
     fn admit(&self, mut envelope: Envelope) -> Option<Envelope> {
         // The grain rejects a malformed call.
-        let keyed = (envelope.message == KEYED).then(|| envelope.data.decode::<KeyedCall>().unwrap_or_default());
+        let keyed = (envelope.message == KEYED).then(|| KeyedCall::decode(&envelope.data).unwrap_or_default());
         let is_internal = envelope.is_reserved() && keyed.is_none() && envelope.message != DELETE;
-        let name = keyed.as_ref().map_or(&*envelope.message, |call| &call.method);
+        let name = keyed.as_ref().map_or(&*envelope.message, |call| call.method);
         let by_type = self.message_types.find(name);
         // An untyped topic marks its messages as the grain's own, which must not let any publisher call a method.
         let is_own = envelope.origin.metadata.is_own() && by_type.is_none();

@@ -143,14 +143,13 @@ fn stored_call_hash_never_changes() {
 
 #[test]
 fn keyed_call_encoding_never_changes() {
-    let call =
-        KeyedCall { key: "order-17".into(), method: "pay".into(), message: MESSAGE.into(), ..KeyedCall::default() };
-    assert_encoding(&call, &[b"\x0a\x08order-17", b"\x12\x03pay", b"\x1a\x02\x08\x1e"]);
+    let call = KeyedCall { key: "order-17", method: "pay", message: MESSAGE, ..KeyedCall::default() };
+    assert_eq!(*call.encode(), *b"\x0a\x08order-17\x12\x03pay\x1a\x02\x08\x1e");
     assert_eq!(KEYED, "+once");
 
     let original_hashes = Some(OriginalHashes { text: 1, hidden: 2 });
-    let call = KeyedCall { original: Some("{}".into()), original_hashes, ..KeyedCall::default() };
-    assert_encoding(&call, &[b"\x22\x02{}", b"\x2a\x12", b"\x09\x01\0\0\0\0\0\0\0", b"\x11\x02\0\0\0\0\0\0\0"]);
+    let call = KeyedCall { original: Some(b"{}"), original_hashes, ..KeyedCall::default() };
+    assert_eq!(*call.encode(), *b"\x22\x02{}\x2a\x12\x09\x01\0\0\0\0\0\0\0\x11\x02\0\0\0\0\0\0\0");
 }
 
 #[test]

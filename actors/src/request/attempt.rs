@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::request::Failure;
-use gristmill_core::transaction::scoped_key;
+use gristmill_core::transaction::borrow_scoped_key;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, Payload};
 use gristmill_transport::{CallError, Lane, Outcome, Request, Target};
@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::GrainRef;
 use super::error::AttemptError;
+use super::last_pid::LastPid;
 use super::message::{Expect, Outgoing};
 use super::redeliver::serve_backlog;
 use crate::call::awaited::GrainMethod;
@@ -47,9 +48,8 @@ impl Attempts<'_> {
         if node.send_queues.has(*hash, identity) {
             return Err(NotDispatched::Blocked);
         }
-        // Not cloned: the callers of a grain would contend for the reference count.
-        if let Some(cached_pid) = cached_pid
-            && let Some(cached) = cached_pid.load().as_deref().filter(|cached| cached.is_known())
+        if let Some(last) = cached_pid.as_ref().and_then(LastPid::load)
+            && let Some(cached) = last.as_deref().filter(|cached| cached.is_known())
         {
             return self.send(node, cached, now);
         }
@@ -58,7 +58,7 @@ impl Attempts<'_> {
         if let Some(cached_pid) = cached_pid
             && !may_form_cycle(node, &identity.kind, &cached.pid)
         {
-            cached_pid.store(Some(cached));
+            cached_pid.offer(cached);
         }
         begun
     }
@@ -72,6 +72,7 @@ impl Attempts<'_> {
             }
             Dispatched::Local { answer, .. } => local_reply(answer.await.ok()),
             Dispatched::Remote(answer) => remote_reply(answer.await),
+            Dispatched::ByIdentity(answer) => remote_reply(answer.await),
         }
     }
 
@@ -145,6 +146,11 @@ impl Attempts<'_> {
         !self.message.is_read() && self.context.as_ref().is_some_and(|context| !context.callers.is_empty())
     }
 
+    /// Whether it is a call with an idempotency key.
+    pub(super) const fn is_keyed(&self) -> bool {
+        matches!(self.expect, Expect::Reply) && self.grain.key.is_some()
+    }
+
     pub(super) fn name(&self) -> SmolStr {
         match (self.metadata.is_none(), &self.grain.key) {
             (true, None) => self.message.owned_name(),
@@ -161,8 +167,7 @@ impl Attempts<'_> {
         let Some(key) = &self.grain.key else {
             return self.metadata.wrap(self.message.name(), &self.message.encode());
         };
-        let key = scoped_key(&self.grain.metadata.idempotency_scope(), key);
-        let data = Payload::encode(&self.message.keyed(key));
+        let data = self.message.encode_keyed(&borrow_scoped_key(&self.grain.metadata.idempotency_scope(), key));
         if self.metadata.is_none() { data } else { self.metadata.wrap(KEYED, &data) }
     }
 }

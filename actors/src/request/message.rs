@@ -18,8 +18,8 @@ pub(crate) trait Outgoing: Sync {
     }
 
     /// Encodes it with an idempotency key.
-    fn keyed(&self, key: String) -> KeyedCall {
-        keyed_call(key, self.name(), &self.encode())
+    fn encode_keyed(&self, key: &str) -> Payload {
+        encode_keyed(key, self.name(), &self.encode())
     }
 }
 
@@ -90,12 +90,6 @@ impl Outgoing for Box<dyn Outgoing + Send> {
     }
 }
 
-fn keyed_call(key: String, method: &str, message: &Payload) -> KeyedCall {
-    KeyedCall {
-        key,
-        method: method.into(),
-        message: message.into(),
-        job_depth: Running::job_depth(),
-        ..KeyedCall::default()
-    }
+fn encode_keyed(key: &str, method: &str, message: &[u8]) -> Payload {
+    KeyedCall { key, method, message, job_depth: Running::job_depth(), ..KeyedCall::default() }.encode()
 }

@@ -7,6 +7,7 @@ use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unre
 use tokio::time::{Instant, timeout};
 
 use super::attempt::{Attempts, NotDispatched};
+use super::by_identity::has_remote_owner;
 use super::error::{AttemptError, is_full_mailbox};
 use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
@@ -37,6 +38,7 @@ impl Attempts<'_> {
             _ if self.is_kind_closed(node) => return Attempt::Failed(no_host()),
             // The queue repeats a failed attempt, and keeps later messages behind it.
             NotDispatched::Failed(AttemptError::Retryable(_)) | NotDispatched::Blocked => QueueReason::Blocked,
+            NotDispatched::NotCached if self.is_keyed() && has_remote_owner(node, self.grain) => QueueReason::Blocked,
             NotDispatched::NotCached => return self.begin_with_lookup(node, now),
         };
         Attempt::Queued(self.enqueue(reason, now))
@@ -105,7 +107,11 @@ impl Attempts<'_> {
     fn leave_queue(&mut self, dequeued: Option<Dequeued>, retries: &mut Retries) -> Result<Attempt, RequestError> {
         // This is not yet the error of the call, because an earlier attempt may have run.
         let not_running = Attempt::Failed(AttemptError::Final(RequestError::NotRunning));
-        let Some(dequeued) = dequeued else { return Ok(not_running) };
+        let Some(dequeued) = dequeued else {
+            // The task of the queue was dropped while it served this message, which it may have sent by identity.
+            let unknown = RequestError::UnknownOutcome { detail: "the runtime of this node has shut down".into() };
+            return if self.is_keyed() { Err(unknown) } else { Ok(not_running) };
+        };
         *retries = dequeued.retries;
         self.tried = dequeued.tried;
         match dequeued.result {
@@ -138,7 +144,7 @@ impl Attempts<'_> {
         };
 
         if let Some(cached_pid) = &self.grain.cached_pid {
-            cached_pid.store(None);
+            cached_pid.clear();
         }
         if matches!(failure, Failure::Unresolved(_)) {
             node.telemetry.metrics.unresolved.add_one();

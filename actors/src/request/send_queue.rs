@@ -21,7 +21,7 @@ use super::attempt::Attempts;
 use super::error::{AttemptError, is_full_mailbox, unreachable_failure};
 use super::message::{Encoded, Expect};
 use super::resolve::Lookup;
-use super::{GrainRef, RequestError, flush, stored};
+use super::{GrainRef, RequestError, by_identity, flush, stored};
 use crate::call::metadata::Values;
 use crate::call::{EarlierCommits, Running};
 use crate::node::{Dequeued, Dispatched, Front, Hold, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
@@ -44,7 +44,7 @@ pub(super) struct Ticket {
 
 /// The reason for which a message is queued.
 pub(super) enum QueueReason {
-    /// The message is behind another one, or its destination is full.
+    /// The message is behind another one, its destination is full, or it may be sent [`by_identity`].
     Blocked,
     /// The calling grain has commits in flight.
     Commits(watch::Receiver<EarlierCommits>),
@@ -75,6 +75,7 @@ impl Attempts<'_> {
             data: self.encode(),
             context: self.context.clone(),
             is_call: matches!(self.expect, Expect::Reply),
+            is_keyed: self.is_keyed(),
             timeout: self.timeout,
             deadline: self.deadline,
             earlier,
@@ -150,11 +151,13 @@ struct QueueSender {
     tried: Option<ActivationId>,
     /// Whether a message was sent since the last failure.
     has_sent: bool,
+    /// Whether no message has been attempted yet.
+    is_first: bool,
 }
 
 impl QueueSender {
     const fn new(node: Arc<Node>, key: QueueKey, grain: GrainRef, lookup: Option<Lookup>) -> Self {
-        Self { node, key: Some(key), grain, lookup, backoff: None, tried: None, has_sent: false }
+        Self { node, key: Some(key), grain, lookup, backoff: None, tried: None, has_sent: false, is_first: true }
     }
 
     async fn run(mut self) {
@@ -172,7 +175,7 @@ impl QueueSender {
         let sent = tokio::select! {
             biased;
             () = queued.caller.closed() => return,
-            sent = timeout_at(deadline, self.send(&queued.message)) => sent.unwrap_or(Err(EXPIRED.into())),
+            sent = self.attempt(&queued.message) => sent,
         };
         let result = match sent {
             Ok(begun) => Ok(Ok(begun)),
@@ -191,11 +194,22 @@ impl QueueSender {
         self.finish(queued, result);
     }
 
-    async fn send(&mut self, message: &Unsent) -> Result<Dispatched, AttemptError> {
+    async fn attempt(&mut self, message: &Unsent) -> Result<Dispatched, AttemptError> {
         self.tried = None;
-        if message.deadline <= Instant::now() {
-            return Err(EXPIRED.into());
+        in_time(message, self.await_turn(message)).await?;
+        // The later calls of a burst share one lookup.
+        if std::mem::take(&mut self.is_first)
+            && self.lookup.is_none()
+            && let Some(key) = &self.key
+            && let Some(sent) = by_identity::send(&self.node, key, &self.grain, message).await
+        {
+            return sent;
         }
+        in_time(message, self.send(message)).await
+    }
+
+    /// Waits for the commits of the calling grain, and for the end of a backoff.
+    async fn await_turn(&mut self, message: &Unsent) -> Result<(), AttemptError> {
         if let Some(earlier) = &message.earlier {
             stored(earlier.clone()).await.map_err(AttemptError::Final)?;
         }
@@ -203,7 +217,10 @@ impl QueueSender {
             drop(timeout_at(retry_at, view.changed()).await);
             self.backoff = None;
         }
+        Ok(())
+    }
 
+    async fn send(&mut self, message: &Unsent) -> Result<Dispatched, AttemptError> {
         let pid = self.locate(Expect::of(message)).await?;
         self.tried = Some(pid.activation());
         flush::before_sending(&self.grain, &pid).await;
@@ -262,7 +279,8 @@ impl QueueSender {
             // Decided under the lock, so that no message returns after its caller has tried to withdraw it.
             queue.insert(position, queued);
             // The mailbox may have capacity again by the time the next message is sent.
-            let last = if is_full_mailbox(failure) { Some(position) } else { queue.keys().next_back().copied() };
+            let is_shared = has_not_run(failure) && !is_full_mailbox(failure);
+            let last = if is_shared { queue.keys().next_back().copied() } else { Some(position) };
             let mut errors = Vec::new();
             for (position, Queued { message, .. }) in queue.range_mut(position..=last.unwrap_or(position)) {
                 let encoded = Encoded(message.name.clone(), message.data.clone());
@@ -300,11 +318,25 @@ impl QueueSender {
     }
 }
 
+/// Runs a step that precedes the sending of a message, unless its deadline passes.
+async fn in_time<T>(message: &Unsent, step: impl Future<Output = Result<T, AttemptError>>) -> Result<T, AttemptError> {
+    if message.deadline <= Instant::now() {
+        return Err(EXPIRED.into());
+    }
+    timeout_at(message.deadline, step).await.unwrap_or(Err(EXPIRED.into()))
+}
+
+const fn has_not_run(failure: &Failure) -> bool {
+    matches!(failure, Failure::NotDelivered(..) | Failure::Unresolved(_))
+}
+
 impl Drop for QueueSender {
     /// Fails the remaining messages if the runtime drops the task.
     fn drop(&mut self) {
         if let Some(key) = &self.key {
-            self.node.send_queues.remove(key);
+            for queued in self.node.send_queues.remove(key) {
+                self.finish(queued, Err(RequestError::NotRunning));
+            }
         }
     }
 }

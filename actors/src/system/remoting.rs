@@ -5,6 +5,7 @@
 //! reader task of their connection.
 
 mod actor;
+mod by_identity;
 mod event;
 mod relay;
 mod router;

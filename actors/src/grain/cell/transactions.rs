@@ -217,9 +217,9 @@ impl Cell {
 
     /// Handles a call with an idempotency key. Waits for the key lookup, so that no later message overtakes the call.
     async fn handle_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<InternalStep, GrainError> {
-        let malformed = |error: prost::DecodeError| GrainError::new(ErrorCode::InvalidArgument, error.to_string());
-        let call: KeyedCall = message.data.decode().map_err(malformed)?;
-        let key = self.key_of(driver, &call)?;
+        let malformed = || GrainError::new(ErrorCode::InvalidArgument, "the call with an idempotency key is malformed");
+        let call = KeyedCall::decode(&message.data).ok_or_else(malformed)?;
+        let key = driver.key_of(&KeyedCall { method: self.method_of(&call), ..call })?;
         let deadline = message.origin.deadline.map(|deadline| deadline.end);
         loop {
             let mut caller = self.take_caller().reply;
@@ -234,7 +234,7 @@ impl Cell {
                     }
                     let call = Envelope {
                         message: SmolStr::new(call.method),
-                        data: Payload::from(call.original.unwrap_or(call.message)),
+                        data: call.received(&message.data),
                         origin: message.origin.clone(),
                         reply: ReplyTo::default(),
                     };
@@ -258,16 +258,9 @@ impl Cell {
         }
     }
 
-    fn key_of(&self, driver: &Driver, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
-        match self.method_by_type(call) {
-            Some(method) => driver.key_of(&KeyedCall { method: method.into(), ..call.clone() }),
-            None => driver.key_of(call),
-        }
-    }
-
     /// A call has the same key whether it names its method, or identifies it by the type of its message.
-    fn method_by_type(&self, call: &KeyedCall) -> Option<&'static str> {
-        self.settings.message_types.find(&call.method).map(|types| types.method)
+    fn method_of<'a>(&self, call: &KeyedCall<'a>) -> &'a str {
+        self.settings.message_types.find(call.method).map_or(call.method, |types| types.method)
     }
 
     /// Looks up a key in one batch with the keys of the calls queued behind it.
@@ -298,9 +291,8 @@ impl Cell {
             waiting.filter(|call| call.message == KEYED).map(|call| call.data.clone()).collect()
         };
         let key_of = |data: &Payload| {
-            let call: KeyedCall = data.decode().ok()?;
-            let method = self.method_by_type(&call).unwrap_or(&call.method);
-            IdempotencyKey::new(&self.context.identity, method, &call.key, &[])
+            let call = KeyedCall::decode(data)?;
+            IdempotencyKey::new(&self.context.identity, self.method_of(&call), call.key, &[])
         };
         calls.iter().filter_map(key_of).collect()
     }

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use gristmill_core::RequestId;
 use gristmill_core::request::{Failure, Request};
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, ClusterIdentity, Payload, TopologyHash};
-use gristmill_transport::{PendingCall, watch};
+use gristmill_transport::{CallError, Outcome, PendingCall, watch};
 use rustc_hash::FxHashMap;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::call::{Answered, EarlierCommits};
 use crate::node::Clock;
+use crate::runtime::boxed::SyncFuture;
 use crate::runtime::sync::lock;
 
 /// A call takes a lock only if a grain of its shard has a queue.
@@ -36,7 +38,14 @@ pub(crate) struct SendQueues {
 struct QueueShard {
     /// The number of queues.
     len: AtomicUsize,
-    queues: Mutex<FxHashMap<QueueKey, BTreeMap<Position, Queued>>>,
+    queues: Mutex<FxHashMap<QueueKey, Queue>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    messages: BTreeMap<Position, Queued>,
+    /// Set by [`SendQueues::poll_message`].
+    waker: Option<Waker>,
 }
 
 /// The sending task and the grain of a queue.
@@ -70,6 +79,8 @@ pub(crate) struct Unsent {
     pub(crate) data: Payload,
     pub(crate) context: Option<Arc<RequestContext>>,
     pub(crate) is_call: bool,
+    /// It is a call with an idempotency key.
+    pub(crate) is_keyed: bool,
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
     /// Commits of the calling grain that must finish first.
@@ -107,6 +118,8 @@ pub(crate) enum Dispatched {
     Local { answer: oneshot::Receiver<Answered>, needs_timer: bool },
     /// A call to a grain of another member.
     Remote(PendingCall),
+    /// The same, if it was addressed by the identity of the grain.
+    ByIdentity(SyncFuture<'static, Result<Outcome, CallError>>),
 }
 
 /// The front of a queue.
@@ -149,16 +162,31 @@ impl SendQueues {
         let shard = self.shard(key.hash);
         let mut queues = lock(&shard.queues);
         let before = queues.len();
-        queues.entry(key.clone()).or_default().insert(position, message);
+        let queue = queues.entry(key.clone()).or_default();
+        queue.messages.insert(position, message);
+        if let Some(waker) = queue.waker.take() {
+            waker.wake();
+        }
         shard.len.store(queues.len(), Ordering::Release);
         queues.len() > before
+    }
+
+    /// Lets the task of a queue wait until that has a message.
+    pub(crate) fn poll_message(&self, key: &QueueKey, context: &Context<'_>) -> Poll<()> {
+        match lock(&self.shard(key.hash).queues).get_mut(key) {
+            Some(Queue { messages, waker }) if messages.is_empty() => {
+                *waker = Some(context.waker().clone());
+                Poll::Pending
+            }
+            _ => Poll::Ready(()),
+        }
     }
 
     /// Takes the first message, or removes the queue if it is empty.
     pub(crate) fn pop(&self, key: &QueueKey) -> Option<Front> {
         let shard = self.shard(key.hash);
         let mut queues = lock(&shard.queues);
-        let Some(mut first) = queues.get_mut(key)?.first_entry() else {
+        let Some(mut first) = queues.get_mut(key)?.messages.first_entry() else {
             queues.remove(key);
             shard.len.store(queues.len(), Ordering::Release);
             return None;
@@ -175,15 +203,16 @@ impl SendQueues {
         key: &QueueKey,
         change: impl FnOnce(&mut BTreeMap<Position, Queued>) -> T,
     ) -> Option<T> {
-        lock(&self.shard(key.hash).queues).get_mut(key).map(change)
+        lock(&self.shard(key.hash).queues).get_mut(key).map(|queue| change(&mut queue.messages))
     }
 
-    /// Removes a queue with all its messages.
-    pub(crate) fn remove(&self, key: &QueueKey) {
+    /// Removes a queue, and returns its messages.
+    pub(crate) fn remove(&self, key: &QueueKey) -> Vec<Queued> {
         let shard = self.shard(key.hash);
         let mut queues = lock(&shard.queues);
-        queues.remove(key);
+        let queue = queues.remove(key).unwrap_or_default();
         shard.len.store(queues.len(), Ordering::Release);
+        queue.messages.into_values().collect()
     }
 
     #[inline]

@@ -185,10 +185,10 @@ impl Driver {
     }
 
     /// Builds the idempotency key of a call.
-    pub(crate) fn key_of(&self, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
-        let canonical = self.struct_grain.as_ref().map(|struct_grain| (struct_grain.canonical)(&call.message));
-        let message = canonical.as_deref().unwrap_or(&call.message);
-        let Some(key) = IdempotencyKey::new(&self.grain, &call.method, &call.key, message) else {
+    pub(crate) fn key_of(&self, call: &KeyedCall<'_>) -> Result<IdempotencyKey, GrainError> {
+        let canonical = self.struct_grain.as_ref().map(|struct_grain| (struct_grain.canonical)(call.message));
+        let message = canonical.as_deref().unwrap_or(call.message);
+        let Some(key) = IdempotencyKey::new(&self.grain, call.method, call.key, message) else {
             let problem =
                 format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));

@@ -158,17 +158,26 @@ async fn first_keyed_call_takes_two_round_trips() {
     assert_eq!(runs.load(SeqCst), 8);
 }
 
-/// The key arrives only after the activation. Its lookup also reads the first page of the key filter.
 #[tokio::test]
-async fn first_remote_keyed_call_takes_three_round_trips() {
+async fn first_remote_keyed_call_takes_two_round_trips() {
     let Some((database, _server)) = postgres("first_remote_call").await else { return };
     let mut cluster = database.member(Kind::with::<Counter>(Arc::default()), None).await;
     let client = cluster.add_client().await;
-    let counter = CounterClient::new(cluster.member(client).context(), NAME);
-    assert_eq!(counter.add(1).once("a").await, Ok(1));
-    assert_eq!(database.take(), ["load", "scan", "scan", "commit"]);
-    assert_eq!(counter.add(1).once("b").await, Ok(2));
-    assert_eq!(database.take(), ["commit"]);
+    let context = cluster.member(client).context();
+    // This opens the connection.
+    CounterClient::new(context, "bob").add(1).await.unwrap();
+
+    let counter = CounterClient::new(context, NAME);
+    for sum in [1, 3] {
+        assert_eq!(counter.add(1).once(sum.to_string()).await, Ok(sum));
+        assert_eq!(database.take(), ["load with rows", "commit"]);
+        assert_eq!(counter.add(1).await, Ok(sum + 1));
+        assert_eq!(database.take(), ["commit"]);
+        // The client does not learn of this, so its next call finds a stale activation in its cache.
+        let member = cluster.member(0).context();
+        member.grain(("counter", NAME)).deactivate().await.unwrap();
+        eventually("the grain has ended", async || member.metrics().unwrap().activations == 1).await;
+    }
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ macro_rules! on_each_database {
 }
 
 mod backlog;
+mod by_identity;
 mod cost;
 mod delete;
 mod find;

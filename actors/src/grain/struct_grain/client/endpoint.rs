@@ -152,15 +152,16 @@ impl Outgoing for ExternalCall<'_> {
         self.original.clone().into()
     }
 
-    fn keyed(&self, key: String) -> KeyedCall {
-        KeyedCall {
+    fn encode_keyed(&self, key: &str) -> Payload {
+        let call = KeyedCall {
             key,
-            method: self.method.into(),
-            message: self.reencoded.as_ref().unwrap_or(&self.original).clone(),
-            original: self.reencoded.is_some().then(|| self.original.clone()),
+            method: self.method,
+            message: self.reencoded.as_ref().unwrap_or(&self.original),
+            original: self.reencoded.is_some().then_some(&self.original),
             original_hashes: Some(self.hashes),
             job_depth: 0,
-        }
+        };
+        call.encode()
     }
 }
 

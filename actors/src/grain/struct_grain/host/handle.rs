@@ -94,6 +94,7 @@ impl StructHandle {
         envelope
             .origin
             .deadline
+            .filter(|_| !envelope.is_reserved())
             .and_then(|_| self.activation.definition.find(envelope))
             .filter(|method| matches!(method.shape, Shape::Read | Shape::Stream))
     }
@@ -125,7 +126,7 @@ impl StructHandle {
         let definition = self.activation.definition;
         if definition.has_self_only
             && envelope.message == KEYED
-            && let Ok(call) = envelope.data.decode::<KeyedCall>()
+            && let Some(call) = KeyedCall::decode(&envelope.data)
             && let Some(method) = definition.methods.iter().find(|it| it.is_self_only && it.name == call.method)
         {
             return method.check_caller(|| envelope.origin.metadata.is_own());
