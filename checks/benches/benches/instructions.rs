@@ -1,32 +1,64 @@
-//! `CALLS` (100,000) remote calls, 1,000 in flight, for `valgrind --tool=callgrind`. Both nodes run on one thread, so
-//! that the count is reproducible. Subtract two runs of different lengths to exclude the startup. With `LOCAL=1`, the
-//! member that hosts the grains makes the calls.
+//! The user-space instructions and the allocations of a remote call, on both nodes together. Needs Valgrind.
 //!
-//! | `CASE` | call |
+//! 1,000 calls are in flight, and both nodes run on one thread, so that the count is reproducible. Two runs that differ
+//! by up to `CALLS` (10,000) are subtracted, to exclude the startup. With `LOCAL=1`, the member that hosts the grains makes
+//! the calls. Types are `#[gristmill::value]`s, except in the cases that are `checked`.
+//!
+//! | `ONLY` | call |
 //! | --- | --- |
-//! | `trait` (the default) | a trait grain echoes 64 bytes |
+//! | `trait-echo` | a trait grain echoes 64 bytes |
 //! | `trait-integer` | a trait grain adds an integer |
 //! | `trait-fields` | the same, but the argument has ten fields |
-//! | `memory` | a struct grain in memory adds an integer |
-//! | `fields` | the same, but the argument has ten fields |
+//! | `memory-integer` | a struct grain in memory adds an integer |
+//! | `memory-fields`, `memory-fields-checked` | the same, but the argument has ten fields |
 //! | `read` | a stored struct grain returns an integer |
-//! | `stored` | a stored struct grain adds an integer, and commits it to `MemoryStorage` |
-//! | `job` | the same starts a job of ten steps, and a read waits for its end |
+//! | `stored-integer` | a stored struct grain adds an integer, and commits it to `MemoryStorage` |
+//! | `stored-large`, `stored-large-checked` | the same, but the state has 10 KB |
+//! | `keyed-fields` | like `stored-integer`, with ten fields and an idempotency key; also counts the canonical form |
+//! | `job` | a stored struct grain starts a job of ten steps, and a read waits for its end |
+//! | `item-integer`, `item-fields`, `item-fields-checked` | not a call, but one item of a stream |
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
 use std::env;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _, stream};
 use gristmill::durable::Job;
 use gristmill::prost::bytes::Bytes;
 use gristmill::storage::MemoryStorage;
 use gristmill::{ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, GrainError, Kind, Turn, View};
-use gristmill_benches::Order;
+use gristmill_benches::callgrind::{self, Profile};
+use gristmill_benches::{Order, argument, report, setting, wanted};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const IN_FLIGHT: u64 = 1_000;
+
+const CASES: [&str; 15] = [
+    "trait-echo",
+    "trait-integer",
+    "trait-fields",
+    "memory-integer",
+    "memory-fields",
+    "memory-fields-checked",
+    "read",
+    "stored-integer",
+    "stored-large",
+    "stored-large-checked",
+    "keyed-fields",
+    "job",
+    "item-integer",
+    "item-fields",
+    "item-fields-checked",
+];
+
+/// Has the JSON of a `T`, but no proof that it decodes unchanged.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+struct Checked<T>(T);
 
 #[gristmill::grain]
 trait Remote {
@@ -67,9 +99,68 @@ impl Tally {
         self.0 += order.cents.unsigned_abs();
         self.0
     }
+
+    fn place_checked(&mut self, order: Checked<Order>) -> u64 {
+        self.place(order.0)
+    }
+
+    fn integers(&self, items: i64) -> impl Stream<Item = i64> {
+        stream::iter(0..items)
+    }
+
+    fn orders(&self, items: i64) -> impl Stream<Item = Order> {
+        stream::iter((0..items).map(Order::new))
+    }
+
+    fn checked_orders(&self, items: i64) -> impl Stream<Item = Checked<Order>> {
+        stream::iter((0..items).map(Order::new).map(Checked))
+    }
+}
+
+/// Its JSON has 10 KB.
+#[gristmill::value]
+#[derive(Clone)]
+struct Ledger {
+    sum: u64,
+    entries: Vec<Entry>,
+}
+
+#[gristmill::value]
+#[derive(Clone)]
+struct Entry {
+    number: u64,
+    author: String,
+    text: String,
+}
+
+impl Default for Ledger {
+    fn default() -> Self {
+        let entry = |number| Entry { number, author: "alice".into(), text: "x".repeat(55) };
+        Self { sum: 0, entries: (1_000_000..1_000_100).map(entry).collect() }
+    }
+}
+
+#[gristmill::grain]
+impl Ledger {
+    fn add(&mut self, amount: u64) -> u64 {
+        self.sum += amount;
+        self.sum
+    }
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]
+#[serde(transparent)]
+struct CheckedLedger(Ledger);
+
+#[gristmill::grain]
+impl CheckedLedger {
+    fn add(&mut self, amount: u64) -> u64 {
+        self.0.add(amount)
+    }
+}
+
+#[gristmill::value]
+#[derive(Default, Clone)]
 struct Counter {
     sum: u64,
 }
@@ -81,12 +172,17 @@ impl Counter {
         self.sum
     }
 
+    fn place(&mut self, order: Order) -> u64 {
+        self.add(order.cents.unsigned_abs())
+    }
+
     fn get(&self) -> u64 {
         self.sum
     }
 }
 
-#[derive(Default, Clone, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Default, Clone)]
 struct Worker {
     finished: u64,
 }
@@ -123,15 +219,15 @@ async fn start(host: ClusterConfigBuilder) -> ClusterContext {
 }
 
 /// Each caller is a task with a grain of its own.
-macro_rules! measure {
-    ($host:expr, $client:ident, |$grain:ident| $call:expr) => {{
-        let calls: u64 = env::var("CALLS").map_or(100_000, |calls| calls.parse().unwrap());
+macro_rules! call {
+    ($calls:expr, $host:expr, $client:ident, |$grain:ident $(, $number:ident)?| $call:expr) => {{
         let context = start($host).await;
         let mut callers = JoinSet::new();
         for name in 0..IN_FLIGHT {
             let $grain = $client::new(&context, name.to_string());
             callers.spawn(async move {
-                for _ in 0..calls / IN_FLIGHT {
+                for _number in 0..$calls / IN_FLIGHT {
+                    $(let $number = _number;)?
                     $call.await.unwrap();
                 }
             });
@@ -140,21 +236,71 @@ macro_rules! measure {
     }};
 }
 
+macro_rules! read_stream {
+    ($items:expr, $host:expr, $method:ident) => {{
+        let grain = TallyClient::new(&start($host).await, "0");
+        let items = grain.$method($items.cast_signed()).await.unwrap();
+        assert_eq!(items.map(Result::unwrap).count().await as u64, $items);
+    }};
+}
+
 #[tokio::main(flavor = "current_thread")]
-async fn main() {
+async fn run(case: &str, calls: u64) {
     let echoes = || config().kind(Echoes::kind(Echoes::default));
     let tallies = || config().kind(Kind::of::<Tally>());
-    let counters = || config().storage(MemoryStorage::new()).kind(Kind::of::<Counter>());
-    let workers = || config().storage(MemoryStorage::new()).kind(Kind::of::<Worker>());
-    match env::var("CASE").as_deref().unwrap_or("trait") {
-        "trait" => measure!(echoes(), RemoteClient, |grain| grain.echo(Bytes::from_static(&[7; 64]))),
-        "trait-integer" => measure!(echoes(), RemoteClient, |grain| grain.add(1)),
-        "trait-fields" => measure!(echoes(), RemoteClient, |grain| grain.place(Order::new(1))),
-        "memory" => measure!(tallies(), TallyClient, |grain| grain.add(1)),
-        "fields" => measure!(tallies(), TallyClient, |grain| grain.place(Order::new(1))),
-        "read" => measure!(counters(), CounterClient, |grain| grain.get()),
-        "stored" => measure!(counters(), CounterClient, |grain| grain.add(1)),
-        "job" => measure!(workers(), WorkerClient, |grain| grain.finished_after(grain.start().await.unwrap())),
-        other => panic!("CASE is {other}: the header of this program lists the cases"),
+    let stored = |kind| config().storage(MemoryStorage::new()).kind(kind);
+    let counters = || stored(Kind::of::<Counter>());
+    let order = || Order::new(1);
+    match case {
+        "trait-echo" => call!(calls, echoes(), RemoteClient, |grain| grain.echo(Bytes::from_static(&[7; 64]))),
+        "trait-integer" => call!(calls, echoes(), RemoteClient, |grain| grain.add(1)),
+        "trait-fields" => call!(calls, echoes(), RemoteClient, |grain| grain.place(order())),
+        "memory-integer" => call!(calls, tallies(), TallyClient, |grain| grain.add(1)),
+        "memory-fields" => call!(calls, tallies(), TallyClient, |grain| grain.place(order())),
+        "memory-fields-checked" => call!(calls, tallies(), TallyClient, |grain| grain.place_checked(Checked(order()))),
+        "read" => call!(calls, counters(), CounterClient, |grain| grain.get()),
+        "stored-integer" => call!(calls, counters(), CounterClient, |grain| grain.add(1)),
+        "stored-large" => call!(calls, stored(Kind::of::<Ledger>()), LedgerClient, |grain| grain.add(1)),
+        "stored-large-checked" => {
+            call!(calls, stored(Kind::of::<CheckedLedger>()), CheckedLedgerClient, |grain| grain.add(1));
+        }
+        "keyed-fields" => {
+            call!(calls, counters(), CounterClient, |grain, number| grain.place(order()).once(number.to_string()));
+        }
+        "job" => call!(calls, stored(Kind::of::<Worker>()), WorkerClient, |grain| {
+            grain.finished_after(grain.start().await.unwrap())
+        }),
+        "item-integer" => read_stream!(calls, tallies(), integers),
+        "item-fields" => read_stream!(calls, tallies(), orders),
+        "item-fields-checked" => read_stream!(calls, tallies(), checked_orders),
+        other => panic!("unknown case {other}"),
+    }
+}
+
+fn measure(case: &str) {
+    // Five calls are enough for each grain to keep its task. The expensive cases have fewer.
+    let divisor = if case == "job" || case.starts_with("stored-large") { 5 } else { 1 };
+    let warm_up = 5 * IN_FLIGHT / divisor;
+    let calls = (setting("CALLS", 10_000) / divisor).next_multiple_of(IN_FLIGHT);
+    let [short, long] = [warm_up, warm_up + calls].map(|calls| callgrind::run(&format!("{case} {calls}")));
+    let per_call = |of: &dyn Fn(&Profile) -> f64| vec![(of(&long) - of(&short)) / calls as f64];
+    report(case, "instructions", "per call", per_call(&Profile::instructions));
+    report(case, "allocations", "per call", per_call(&Profile::allocations));
+    if case == "keyed-fields" {
+        let canonical = per_call(&|profile| profile.instructions_in("canonical::canonical"));
+        report(case, "instructions of the canonical form", "per call", canonical);
+    }
+}
+
+fn main() {
+    if let Some(argument) = argument() {
+        let (case, calls) = argument.split_once(' ').unwrap();
+        return run(case, calls.parse().unwrap());
+    }
+    if !callgrind::is_installed() {
+        return println!("skipped: valgrind is not installed");
+    }
+    for case in CASES.into_iter().filter(|case| wanted(case)) {
+        measure(case);
     }
 }

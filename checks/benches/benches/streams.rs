@@ -22,7 +22,6 @@ use futures_util::{Stream, StreamExt as _};
 use gristmill::{ClusterActor, ClusterConfig, GrainError, Kind, ProtoService};
 use gristmill_benches::{Order, OtherProcess, argument, repetitions, report, run, say, setting, wanted};
 use gristmill_grpc::Gateway;
-use serde::{Deserialize, Serialize};
 use tonic::server::{Grpc, ServerStreamingService};
 use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
@@ -32,12 +31,15 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest as Question, HealthCheckResponse as Answer};
 use tonic_prost::ProstCodec;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ORDERS_PATH: &str = "/bench.Orders/Watch";
 
 #[derive(Default, Clone)]
 struct Ticker;
 
-#[derive(Serialize, Deserialize)]
+#[gristmill::value]
 struct Tick {
     status: i32,
 }

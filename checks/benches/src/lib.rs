@@ -7,7 +7,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a benchmark reports by failing
 
 pub mod bare;
+pub mod baseline;
+pub mod callgrind;
 mod order;
+pub mod pool;
 
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -102,6 +105,11 @@ pub fn setting(name: &str, default: u64) -> u64 {
 #[must_use]
 pub fn repetitions() -> u64 {
     setting("REPS", 5)
+}
+
+/// Returns the indexes below `count`, in the opposite order in every second round.
+pub fn alternating(round: u64, count: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |index| if round.is_multiple_of(2) { index } else { count - 1 - index })
 }
 
 /// Returns whether `ONLY` selects this case.
@@ -289,6 +297,12 @@ impl OtherProcess {
     #[must_use]
     pub fn start_behind(argument: &str) -> Self {
         Self::spawn(Command::new("nice").args(["-n", "19"]).arg(std::env::current_exe().unwrap()).arg(argument))
+    }
+
+    /// Like [`start`](Self::start), under [`callgrind`].
+    #[must_use]
+    pub fn start_counted(argument: &str) -> Self {
+        Self::spawn(callgrind::paused().arg(argument))
     }
 
     fn spawn(command: &mut Command) -> Self {

@@ -1,9 +1,8 @@
 //! The message of ten fields.
 
-use serde::{Deserialize, Serialize};
-
 /// A message of ten fields. Its JSON has about 200 bytes. Only a trait grain uses the protobuf encoding.
-#[derive(Clone, PartialEq, Serialize, Deserialize, prost::Message)]
+#[gristmill::value]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct Order {
     #[prost(uint64, tag = "1")]
     id: u64,

@@ -22,6 +22,9 @@ use gristmill_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const GRAINS: usize = 1_000;
 
 #[gristmill::grain]

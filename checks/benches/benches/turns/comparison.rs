@@ -3,13 +3,13 @@
 //! Each round starts each system on an empty database, in the opposite order of the previous round. A ratio compares
 //! measurements of the same round, and its baseline is the pool size with the higher median.
 
-use gristmill_benches::{repetitions, report, setting, wanted};
+use gristmill_benches::{alternating, repetitions, report, setting, wanted};
 
-use crate::baseline::{Baseline, Better, median};
 use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
 use crate::member::{Form, Settings};
-use crate::system::{Measurement, Service, System, alternating, report_rounds};
+use crate::system::{Measurement, Service, System, report_rounds};
+use gristmill_benches::baseline::{Baseline, Better, median};
 
 /// With their numbers of callers. No name of a workload or a system has a comma, at which `ONLY` is split.
 const WORKLOADS: [(&str, Workload, usize); 8] = [

@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
-use gristmill_benches::{repetitions, report, setting};
+use gristmill_benches::{alternating, repetitions, report, setting};
 
-use crate::baseline::{Baseline, Better};
 use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
-use crate::system::{Measurement, Service, System, alternating, report_rounds};
+use crate::system::{Measurement, Service, System, report_rounds};
+use gristmill_benches::baseline::{Baseline, Better};
 
 /// A connection is busy for a whole round trip, so the larger pool is nearly all that the server allows by default.
 const SYSTEMS: [(&str, Service); 3] = [

@@ -4,12 +4,12 @@
 //! the figures exclude deactivation. As in the [`comparison`](crate::comparison), a ratio is that of one round, against
 //! the pool with the best median.
 
-use gristmill_benches::{repetitions, report};
+use gristmill_benches::{alternating, repetitions, report};
 
-use crate::baseline::{Baseline, Better};
 use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
-use crate::system::{Measurement, Service, System, alternating, report_rounds};
+use crate::system::{Measurement, Service, System, report_rounds};
+use gristmill_benches::baseline::{Baseline, Better};
 
 const CALLERS: [(&str, usize); 2] = [("first calls from one caller", 1), ("first calls from 100 callers", 100)];
 

@@ -5,12 +5,14 @@
 //! thread. After each measurement, the stored balances and row counts are compared with the replies.
 //!
 //! Gristmill runs as the guide recommends: struct grains, the database as the witness, and a secret. `TRAITS=1` adds a
-//! member with trait grains to the comparison.
+//! member with trait grains to the comparison. All services allocate with mimalloc, like the production templates.
 //!
 //! | `ONLY` | measurement | settings and their defaults |
 //! | --- | --- | --- |
 //! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000), `TRAITS` (0) |
 //! | `first` | the comparison with plain SQL, for calls that activate their grain | `REPS` (5), `LOOP_MS` (2000), `GRAINS` (1000000) |
+//! | `instructions` | the instructions and allocations of a request, under Valgrind | `CALLS` (5000), `CASE` (a part of a case's name) |
+//! | `hops` | the tasks that run one after another in a keyed call | `REPS` (5) |
 //! | `topic` | a durable topic, compared with an outbox table | `REPS` (5), `SUBSCRIBERS` (1,100,10000), `DELIVERIES` (50000), `POOLS` (4,12,40) |
 //! | `distance` | the comparison with plain SQL, with a delay before the database | `REPS` (5), `LOOP_MS` (2000), `DISTANCES_MS` (1,5), `RATE` (1000) |
 //! | `restart` | a rolling restart with a million active grains | `REPS` (1), `LOOP_MS` (2000), `GRAINS` (1000000), `MEMBERS` (3), `RATE` (2000), `GRACE_S` (60) |
@@ -23,17 +25,17 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // reports by failing
 
 mod backlog;
-mod baseline;
 mod comparison;
 mod database;
 mod distance;
 mod first;
+mod hops;
 mod http;
+mod instructions;
 mod load;
 mod member;
 mod node;
 mod plain;
-mod pool;
 mod process;
 mod proxy;
 mod restart;
@@ -52,6 +54,9 @@ use gristmill_support::postgres;
 
 use crate::role::Role;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The number of accounts, which are numbered from 0.
 static ACCOUNTS: LazyLock<i64> = LazyLock::new(|| {
     let default = if std::env::var("ONLY").as_deref() == Ok("first") { 1_000_000 } else { 10_000 };
@@ -69,6 +74,8 @@ fn main() {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         match std::env::var("ONLY").as_deref() {
             Ok("first") => first::run().await,
+            Ok("instructions") => instructions::run().await,
+            Ok("hops") => hops::run().await,
             Ok("members") => scaling::run().await,
             Ok("servers") => servers::run().await,
             Ok("backlog") => backlog::run().await,

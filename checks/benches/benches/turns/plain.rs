@@ -11,7 +11,7 @@ use deadpool_postgres::tokio_postgres::{Client, Error, Statement};
 
 use crate::ACCOUNTS;
 use crate::http::{self, Arrivals, Request};
-use crate::pool::{Pool, Prepare, Select};
+use gristmill_benches::pool::{Pool, Prepare, Select};
 
 pub(crate) fn schema() -> String {
     format!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use gristmill_benches::OtherProcess;
 use serde::{Deserialize, Serialize};
 
-use crate::member;
+use crate::{instructions, member};
 
 /// What a child process does. Its JSON is the argument of that process.
 #[derive(Serialize, Deserialize)]
@@ -21,7 +21,12 @@ pub(crate) enum Role {
 impl Role {
     /// Starts the process, and waits until it listens.
     pub(crate) fn start(&self) -> OtherProcess {
-        OtherProcess::start(&serde_json::to_string(self).unwrap())
+        let argument = serde_json::to_string(self).unwrap();
+        if instructions::is_selected() {
+            OtherProcess::start_counted(&argument)
+        } else {
+            OtherProcess::start(&argument)
+        }
     }
 }
 

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use gristmill_benches::{repetitions, report, setting};
+use gristmill_benches::{alternating, repetitions, report, setting};
 
 use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
-use crate::system::{Measurement, Service, System, alternating, report_rounds};
+use crate::system::{Measurement, Service, System, report_rounds};
 
 /// The number of members, and of the connections of their pooler if they have one.
 const CASES: [(usize, Option<usize>); 5] = [(1, None), (3, None), (10, None), (20, None), (20, Some(10))];

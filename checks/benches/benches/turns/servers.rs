@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_benches::{repetitions, report, setting};
+use gristmill_benches::{alternating, repetitions, report, setting};
 use gristmill_support::target::Target;
 
 use crate::database::{Database, Observer};
 use crate::load::{Pace, Workload, loop_time};
-use crate::system::{Service, System, alternating};
+use crate::system::{Service, System};
 
 const WORKLOADS: [(&str, Workload); 2] = [("increment", Workload::Increment), ("transfer", Workload::Transfer)];
 

@@ -190,9 +190,14 @@ impl System {
         self.database.server.number(count).await
     }
 
+    /// Returns the process ids of the services.
+    pub(crate) fn processes(&self) -> impl Iterator<Item = u32> {
+        self.processes.iter().map(OtherProcess::id)
+    }
+
     /// Returns the resident memory of the services in megabytes.
     pub(crate) fn resident(&self) -> f64 {
-        self.processes.iter().map(|service| process::resident(service.id())).sum()
+        self.processes().map(process::resident).sum()
     }
 
     async fn usage(&self) -> Usage {
@@ -211,9 +216,4 @@ pub(crate) fn report_rounds(case: &str, rounds: &[Measurement]) {
     metric("WAL", "B/op", |round| round.wal_bytes);
     metric("operations per write transaction", "op", |round| round.per_transaction);
     metric("retried requests", "requests", |round| round.retries);
-}
-
-/// Returns the indexes below `count`, in the opposite order in every second round.
-pub(crate) fn alternating(round: u64, count: usize) -> impl Iterator<Item = usize> {
-    (0..count).map(move |index| if round.is_multiple_of(2) { index } else { count - 1 - index })
 }

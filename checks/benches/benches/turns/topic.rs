@@ -11,11 +11,10 @@ pub(crate) mod outbox;
 mod system;
 mod tally;
 
-use gristmill_benches::{repetitions, report, setting};
+use gristmill_benches::{alternating, repetitions, report, setting};
 
 use self::system::{Measurement, Service, Shape, System};
-use crate::baseline::{Baseline, Better};
-use crate::system::alternating;
+use gristmill_benches::baseline::{Baseline, Better};
 
 const SHAPES: [(&str, Shape); 2] = [("one integer", Shape::Integer), ("ten fields", Shape::Order)];
 

@@ -3,7 +3,7 @@
 //! The scale is logarithmic and bars begin at the baseline, so half as fast and twice as fast have the same length. The
 //! chart has no background, and its colours have a contrast of more than 4:1 with both white and black.
 
-use crate::figures::{Figure, Goal};
+use crate::figures::Figure;
 use crate::results::{Results, Value};
 
 const GREY: &str = "#72787f";
@@ -66,10 +66,6 @@ impl Chart {
         let right = self.x(value.median.max(1.0));
         self.rectangle(left, right - left, 10.0, colour);
         self.rectangle(self.x(1.0) - 0.5, 1.0, ROW, GREY);
-        if let Some(Goal::AtLeast(goal)) = figure.goal {
-            let diamond = format!("M{:.1} {}l5 5-5 5-5-5z", self.x(goal), self.y - 9.0);
-            self.elements.push(format!(r#"<path d="{diamond}" stroke="white"/>"#));
-        }
         let style = format!(r#" text-anchor="end" font-weight="bold" fill="{colour}""#);
         self.text(WIDTH - 8.0, &style, &format!("{}×", value.format(value.median)));
     }
@@ -81,7 +77,7 @@ impl Chart {
             self.text(self.x(ratio), r#" text-anchor="middle""#, &label);
         }
         self.y += ROW;
-        let legend = "median throughput relative to the baseline; ◆ is the goal";
+        let legend = "median throughput relative to the baseline";
         self.text(f64::midpoint(PLOT_LEFT, PLOT_RIGHT), r#" text-anchor="middle""#, legend);
     }
 

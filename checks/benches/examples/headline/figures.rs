@@ -1,6 +1,5 @@
-//! The headline figures: their goals, and the `RESULT` lines that have their values.
+//! The headline figures, and the `RESULT` lines that have their values.
 
-const PLAIN_SQL: &str = "Transactions, relative to plain SQL";
 const RELATIVE_TO_PLAIN_SQL: &str = "throughput relative to plain SQL";
 
 pub(crate) struct Figure {
@@ -9,22 +8,11 @@ pub(crate) struct Figure {
     pub(crate) label: String,
     pub(crate) case: String,
     pub(crate) metric: String,
-    pub(crate) goal: Option<Goal>,
-}
-
-#[derive(Clone, Copy)]
-pub(crate) enum Goal {
-    AtLeast(f64),
-    AtMost(f64),
 }
 
 impl Figure {
     fn new(group: &'static str, label: impl Into<String>, case: impl Into<String>, metric: impl Into<String>) -> Self {
-        Self { group, label: label.into(), case: case.into(), metric: metric.into(), goal: None }
-    }
-
-    fn at_least(self, goal: f64) -> Self {
-        Self { goal: Some(Goal::AtLeast(goal)), ..self }
+        Self { group, label: label.into(), case: case.into(), metric: metric.into() }
     }
 
     pub(crate) fn is_throughput_ratio(&self) -> bool {
@@ -33,13 +21,31 @@ impl Figure {
 }
 
 pub(crate) fn turns() -> Vec<Figure> {
-    let figure =
-        |label, workload| Figure::new(PLAIN_SQL, label, format!("{workload}: one member"), RELATIVE_TO_PLAIN_SQL);
+    let figure = |label, workload, system| {
+        let group = "Keyed calls of active grains, relative to plain SQL";
+        Figure::new(group, label, format!("{workload}: {system}"), RELATIVE_TO_PLAIN_SQL)
+    };
     vec![
-        figure("keyed increment, 100 callers", "keyed increment from 100 callers").at_least(2.0),
-        figure("the same with ten fields", "ten fields from 100 callers"),
-        figure("transfer, 100 callers", "transfer from 100 callers").at_least(1.2),
-        figure("keyed increment, one caller", "keyed increment from one caller"),
+        figure("increment, 100 callers", "keyed increment from 100 callers", "one member"),
+        figure("the same on three members", "keyed increment from 100 callers", "three members"),
+        figure("ten fields, 100 callers", "ten fields from 100 callers", "one member"),
+        figure("transfer, 100 callers", "transfer from 100 callers", "one member"),
+        figure("the same on three members", "transfer from 100 callers", "three members"),
+        figure("increment, one caller", "keyed increment from one caller", "one member"),
+        figure("the same on three members", "keyed increment from one caller", "three members"),
+    ]
+}
+
+pub(crate) fn first() -> Vec<Figure> {
+    let figure = |label, callers, system| {
+        let group = "Keyed increments that activate their grain, relative to plain SQL";
+        Figure::new(group, label, format!("first calls from {callers}: {system}"), RELATIVE_TO_PLAIN_SQL)
+    };
+    vec![
+        figure("100 callers", "100 callers", "one member"),
+        figure("the same on three members", "100 callers", "three members"),
+        figure("one caller", "one caller", "one member"),
+        figure("the same on three members", "one caller", "three members"),
     ]
 }
 
@@ -51,7 +57,7 @@ pub(crate) fn distance() -> Vec<Figure> {
             Figure::new(group, format!("{away}, {label}"), format!("{away}{case}: one member"), metric)
         };
         figures.extend([
-            figure("one caller", ", one caller", RELATIVE_TO_PLAIN_SQL).at_least(0.9),
+            figure("one caller", ", one caller", RELATIVE_TO_PLAIN_SQL),
             figure("100 callers", ", 100 callers", RELATIVE_TO_PLAIN_SQL),
             figure("p99 at a fixed rate (less is better)", ", fixed rate", "p99 relative to plain SQL"),
             figure("that p99 itself", ", fixed rate", "p99"),
@@ -68,22 +74,19 @@ pub(crate) fn topic() -> Vec<Figure> {
             let group = "Durable topic, relative to a hand-written outbox";
             let case = format!("subscribers x{subscribers}, {shape}: durable topic");
             let figure = Figure::new(group, format!("{label}, {shape}"), case, "throughput relative to the outbox");
-            figures.push(figure.at_least(1.5));
+            figures.push(figure);
         }
     }
     figures
 }
 
 pub(crate) fn jobs() -> Vec<Figure> {
-    let figure = |label, case: &str| {
-        let metric = format!("call x100 throughput relative to twelve changes {case}");
-        let group = "100 jobs of ten steps, relative to twelve changes each";
-        Figure::new(group, label, format!("job {case}"), metric)
-    };
+    let group = "100 jobs of ten steps, relative to a hand-written job table";
+    let figure = |label, case| Figure::new(group, label, case, "throughput relative to the job table");
     vec![
-        figure("in different grains", "in 1000 grains").at_least(0.8),
-        figure("the same with ten fields", "with ten fields in 1000 grains"),
-        figure("in one grain", "in 1 grains").at_least(0.7),
+        figure("in different grains", "100 jobs in 1000 grains"),
+        figure("the same with ten fields", "100 jobs with ten fields"),
+        figure("in one grain", "100 jobs in one grain"),
     ]
 }
 
@@ -94,11 +97,11 @@ pub(crate) fn structs() -> Vec<Figure> {
         Figure::new(group, label, format!("struct {case}"), metric)
     };
     vec![
-        figure("read, 100 in flight", "read", 100).at_least(0.9),
-        figure("read, 1,000 in flight", "read", 1_000).at_least(0.9),
+        figure("read, 100 in flight", "read", 100),
+        figure("read, 1,000 in flight", "read", 1_000),
         figure("the same with ten fields", "returns ten fields", 1_000),
-        figure("change in memory, 100 in flight", "in memory", 100).at_least(0.9),
-        figure("change in memory, 1,000 in flight", "in memory", 1_000).at_least(0.9),
+        figure("change in memory, 100 in flight", "in memory", 100),
+        figure("change in memory, 1,000 in flight", "in memory", 1_000),
         figure("the same with ten fields", "takes ten fields", 1_000),
     ]
 }
@@ -106,10 +109,7 @@ pub(crate) fn structs() -> Vec<Figure> {
 pub(crate) fn streams() -> Vec<Figure> {
     let group = "Stream of a struct grain, relative to tonic";
     let figure = |label, case| Figure::new(group, label, case, "stream throughput relative to tonic");
-    vec![
-        figure("items of one integer", "struct grain").at_least(0.7),
-        figure("items of ten fields", "struct grain with ten fields"),
-    ]
+    vec![figure("items of one integer", "struct grain"), figure("items of ten fields", "struct grain with ten fields")]
 }
 
 pub(crate) fn restart() -> Vec<Figure> {
@@ -119,6 +119,6 @@ pub(crate) fn restart() -> Vec<Figure> {
         figure("duration", "duration"),
         figure("worst latency", "worst latency during"),
         figure("resident memory for each grain", "resident memory for each grain"),
-        Figure { goal: Some(Goal::AtMost(0.0)), ..figure("failed calls", "failed calls") },
+        figure("failed calls", "failed calls"),
     ]
 }

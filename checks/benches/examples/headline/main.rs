@@ -1,4 +1,4 @@
-//! Measures the headline figures, prints them as a Markdown table beside their goals, and draws them as a chart.
+//! Measures the headline figures, prints them as a Markdown table, and draws them as a chart.
 //!
 //! ```console
 //! $ cargo run --profile bench -p gristmill-benches --example headline
@@ -18,7 +18,7 @@
 //! | `PROFILE` | `bench` | the Cargo profile of the benchmarks |
 //!
 //! Other variables, such as `REPS` and `LOOP_MS`, reach all benchmarks. The program fails if a benchmark fails, or does
-//! not report one of its figures. A missed goal is only shown.
+//! not report one of its figures.
 #![allow(clippy::unwrap_used, clippy::expect_used)] // reports by failing
 
 mod chart;

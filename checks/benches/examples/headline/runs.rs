@@ -1,4 +1,4 @@
-//! The runs of benchmarks: `structs`, `streams`, `jobs`, `topic`, `turns`, `distance` and `restart`.
+//! The runs of benchmarks: `turns`, `first`, `distance`, `topic`, `jobs`, `structs`, `streams` and `restart`.
 
 use std::env;
 use std::io::{BufRead as _, BufReader};
@@ -25,14 +25,16 @@ pub(crate) struct Outcome {
 
 pub(crate) fn all() -> Vec<Run> {
     let run = |name, bench, only, defaults, figures| Run { name, bench, only, defaults, figures };
-    let turns = "keyed increment from one caller: one member,keyed increment from 100 callers: one member,\
-        ten fields from 100 callers: one member,transfer from 100 callers: one member";
+    let turns = "keyed increment from one caller,keyed increment from 100 callers,transfer from 100 callers,\
+        ten fields from 100 callers: one member";
+    let topic = &[("REPS", "3"), ("DELIVERIES", "20000"), ("POOLS", "12,40")];
     let calls = "struct read call x100,struct in memory call x100,ten fields call x1000";
     vec![
         run("turns", "turns", turns, &[], figures::turns()),
-        run("distance", "turns", "distance", &[], figures::distance()),
-        run("topic", "turns", "topic", &[("REPS", "3")], figures::topic()),
-        run("jobs", "jobs", "grains call x100", &[], figures::jobs()),
+        run("first", "turns", "first", &[], figures::first()),
+        run("distance", "turns", "distance", &[("REPS", "3"), ("LOOP_MS", "1000")], figures::distance()),
+        run("topic", "turns", "topic", topic, figures::topic()),
+        run("jobs", "jobs", "100 jobs", &[], figures::jobs()),
         run("structs", "structs", calls, &[("REPS", "21"), ("LOOP_MS", "200")], figures::structs()),
         run("streams", "streams", "struct grain", &[("REPS", "7")], figures::streams()),
         run("restart", "turns", "restart", &[], figures::restart()),

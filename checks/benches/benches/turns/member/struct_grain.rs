@@ -3,13 +3,13 @@
 use gristmill::storage::Sql;
 use gristmill::{CallError, ClusterContext, Collection, Kind, Turn};
 use gristmill_benches::Order;
-use serde::{Deserialize, Serialize};
 
 use super::{DEADLINE, HISTORY};
 use crate::ACCOUNTS;
 use crate::http::{Argument, Arrivals, Request};
 
-#[derive(Default, Clone, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Default, Clone)]
 pub(crate) struct Account {
     cents: i64,
 }

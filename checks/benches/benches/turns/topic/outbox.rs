@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::tally::{self, BASE, MODULUS};
 use crate::http::{self, Argument, Request};
-use crate::pool::{Pool, Prepare};
+use gristmill_benches::pool::{Pool, Prepare};
 
 pub(super) const SCHEMA: &str = "
     CREATE TABLE subscribers (

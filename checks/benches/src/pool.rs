@@ -8,28 +8,31 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 
 /// Connections that each have the prepared statements `S`.
-pub(crate) struct Pool<S> {
+#[derive(Debug)]
+pub struct Pool<S> {
     /// A stack, so that a single caller always gets the server process whose caches are warm.
     idle: Mutex<Vec<(Client, S)>>,
     permits: Semaphore,
 }
 
 /// Selects one of the statements.
-pub(crate) type Select<S> = fn(&S) -> &Statement;
+pub type Select<S> = fn(&S) -> &Statement;
 
 /// The statements of one connection.
-pub(crate) trait Prepare {
+pub trait Prepare {
+    /// Prepares them on a new connection.
     fn prepare(client: &Client) -> impl Future<Output = Self> + Send;
 }
 
 impl<S: Prepare> Pool<S> {
-    pub(crate) async fn open(url: &str, connections: usize) -> Self {
+    /// Opens all connections at once.
+    pub async fn open(url: &str, connections: usize) -> Self {
         let idle = join_all((0..connections).map(|_| Self::connect(url))).await;
         Self { idle: Mutex::new(idle), permits: Semaphore::new(connections) }
     }
 
     /// Not cancellation safe, but the load generator waits for every reply.
-    pub(crate) async fn query(&self, select: Select<S>, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+    pub async fn query(&self, select: Select<S>, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
         let _permit = self.permits.acquire().await.unwrap();
         let (client, statements) = self.idle.lock().unwrap().pop().unwrap();
         let rows = client.query(select(&statements), values).await;

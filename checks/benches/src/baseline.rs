@@ -4,18 +4,21 @@
 //! which is better than any pool really is.
 
 /// Which of two values is the better one.
-#[derive(Clone, Copy)]
-pub(crate) enum Better {
+#[derive(Debug, Clone, Copy)]
+pub enum Better {
+    /// As for a throughput.
     Higher,
+    /// As for a latency.
     Lower,
 }
 
 /// The values of one pool, for each round.
-pub(crate) struct Baseline(Vec<f64>);
+#[derive(Debug)]
+pub struct Baseline(Vec<f64>);
 
 impl Baseline {
     /// Chooses the pool with the best median.
-    pub(crate) fn best(pools: impl IntoIterator<Item = Vec<f64>>, better: Better) -> Self {
+    pub fn best(pools: impl IntoIterator<Item = Vec<f64>>, better: Better) -> Self {
         let pools = pools.into_iter().map(Self);
         let by_median = |one: &Self, other: &Self| one.median().total_cmp(&other.median());
         let best = match better {
@@ -25,17 +28,19 @@ impl Baseline {
         best.unwrap()
     }
 
-    pub(crate) fn median(&self) -> f64 {
+    /// Returns the median of the rounds.
+    pub fn median(&self) -> f64 {
         median(self.0.clone())
     }
 
     /// Divides each value by that of the baseline in the same round.
-    pub(crate) fn ratios(&self, rounds: &[f64]) -> Vec<f64> {
+    pub fn ratios(&self, rounds: &[f64]) -> Vec<f64> {
         rounds.iter().zip(&self.0).map(|(own, baseline)| own / baseline).collect()
     }
 }
 
-pub(crate) fn median(mut values: Vec<f64>) -> f64 {
+/// Returns the upper median.
+pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
 }
