@@ -134,24 +134,29 @@ pub fn grain(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///
 #[doc = include_str!("value/example.md")]
 ///
+/// Put it before the type's other attributes.
+///
 /// # Fields
-/// Each field has one of these types, and the type must not contain itself:
+/// Each field has one of these types:
 ///
 /// - another `#[gristmill::value]`;
-/// - an integer, `NonZero`, a float, `bool`, `char`, `()`, `String`, `Blob`, `Duration` or `SystemTime`;
-/// - with Gristmill's feature of that name: `uuid::Uuid`, `chrono::DateTime<Utc>`, `chrono::NaiveDate`,
-///   `jiff::Timestamp` or `jiff::civil::Date`;
-/// - an `Option`, `Result`, `Box`, `Arc`, array, `Vec`, `VecDeque`, set or map of the standard library, or a tuple of
-///   up to four, of these types.
+/// - an integer, `NonZero`, a float, `bool`, `char`, `()`, `String`, `Blob`, `Duration`, `SystemTime`, `PathBuf`,
+///   `IpAddr` or `PhantomData`;
+/// - `uuid::Uuid`, `chrono::DateTime<Utc>`, `chrono::NaiveDate`, `jiff::Timestamp` or `jiff::civil::Date`, which need
+///   Gristmill's feature for that crate, and the crate's feature `serde`;
+/// - an `Option`, `Result`, `Box`, array, `Vec`, `VecDeque`, set or map of the standard library, or a tuple of up to
+///   four, of these types. So may an `Arc`, with serde's feature `rc`.
 ///
-/// A generic type is proved wherever its parameters are such types, and is checked elsewhere.
+/// The type must not contain itself. If it does so through another type, the compiler reports a cycle (E0391). A
+/// generic type skips the check only with parameters for which its fields have such types.
 ///
 /// # Attributes of serde
-/// It accepts `default`, `rename`, `rename_all`, `rename_all_fields`, `alias`, `deny_unknown_fields` and
-/// `transparent`. A name must be the same in both directions, and differ from those of the other fields or variants.
-/// For any other attribute or type, use serde's derives instead.
+/// It accepts `default`, `rename = "…"`, `rename_all = "…"`, `rename_all_fields = "…"`, `alias`,
+/// `skip_serializing_if = "Option::is_none"`, `deny_unknown_fields` and `transparent`. For any other attribute or type,
+/// use serde's derives instead.
 ///
-/// A value that JSON cannot represent, such as NaN or `Some(None)`, is still rejected.
+/// A value that JSON cannot represent is still rejected when it is sent or stored, such as NaN, `Some(None)` or a map
+/// with tuples as keys.
 #[proc_macro_attribute]
 pub fn value(arguments: TokenStream, item: TokenStream) -> TokenStream {
     value::expand(&arguments.into(), &item.into()).into()

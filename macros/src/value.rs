@@ -8,9 +8,9 @@ use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens as _, quote, quote_spanned};
 use syn::punctuated::Punctuated;
 use syn::spanned::Spanned as _;
-use syn::{Attribute, Data, DeriveInput, Error, Field, Fields, Path, Result, Token, parse_quote};
+use syn::{Attribute, Data, DataEnum, DeriveInput, Error, Fields, Path, Result, Token, Type, parse_quote};
 
-use self::attributes::{Case, Names, Options};
+use self::attributes::{Names, Options};
 
 /// Keeps the item after an error, so that its uses cause no further ones.
 pub(crate) fn expand(arguments: &TokenStream, item: &TokenStream) -> TokenStream {
@@ -51,46 +51,46 @@ fn is_serde_trait(name: &Ident) -> bool {
     name == "Serialize" || name == "Deserialize"
 }
 
+/// The type of a field.
+struct Part<'a> {
+    of: &'a Type,
+    /// It is left out if it is `None`.
+    is_optional: bool,
+}
+
 /// Implements `Plain`. The compiler checks the types of the fields.
 pub(crate) fn prove(item: DeriveInput) -> Result<TokenStream> {
     let DeriveInput { attrs, ident, mut generics, data, .. } = item;
     let options = Options::of(&attrs)?;
-    let mut fields: Vec<&Field> = Vec::new();
     // A variant with several fields is an array or an object within an object.
-    let levels: usize = match &data {
-        Data::Struct(data) => {
-            check_fields(&data.fields, options.case)?;
-            fields.extend(&data.fields);
-            1
-        }
-        Data::Enum(data) => {
-            let mut names = Names::new(options.case);
-            for variant in &data.variants {
-                let own = Options::of(&variant.attrs)?;
-                names.add(&variant.ident, &own)?;
-                check_fields(&variant.fields, own.case.max(options.case_of_fields))?;
-                fields.extend(&variant.fields);
-            }
-            2
-        }
+    let (levels, parts) = match &data {
+        Data::Struct(data) => (1_usize, parts_of_fields(&data.fields, &options)?),
+        Data::Enum(data) => (2, parts_of_variants(data, &options)?),
         Data::Union(_) => return Err(Error::new_spanned(ident, "a union has no JSON")),
     };
-    if let Some(field) = fields.iter().find(|field| mentions(field.ty.to_token_stream(), &ident)) {
+    if let Some(part) = parts.iter().find(|part| mentions(part.of.to_token_stream(), &ident)) {
         let problem = "a #[gristmill::value] cannot contain itself, because decoding limits the nesting: derive \
                        `Serialize` and `Deserialize` instead";
-        return Err(Error::new_spanned(&field.ty, problem));
+        return Err(Error::new_spanned(part.of, problem));
     }
 
     let support = quote!(::gristmill::generated::structure);
-    let depths = fields
-        .iter()
-        .map(|Field { ty, .. }| quote_spanned!(ty.span()=> <#ty as ::gristmill::generated::structure::Plain>::DEPTH));
-    for parameter in generics.type_params_mut() {
-        parameter.bounds.push(parse_quote!(#support::Plain));
+    let is_generic = !generics.params.is_empty();
+    let mut depths = Vec::new();
+    for Part { of, is_optional } in &parts {
+        let name = Ident::new(if *is_optional { "Optional" } else { "Plain" }, of.span());
+        let bound = quote_spanned!(of.span()=> ::gristmill::generated::structure::#name);
+        depths.push(quote_spanned!(of.span()=> <#of as #bound>::DEPTH));
+        if is_generic {
+            generics.make_where_clause().predicates.push(parse_quote!(#of: #bound));
+        }
     }
     let (parameters, arguments, bounds) = generics.split_for_impl();
     // Reports a cycle through another type here, instead of at the first use.
-    let evaluation = generics.params.is_empty().then(|| quote!(const _: usize = <#ident as #support::Plain>::DEPTH;));
+    let evaluation = (!is_generic).then(|| quote!(let _ = <#ident as #support::Plain>::DEPTH;));
+    // `Option::is_none` must not be the function of another type with that name.
+    let option =
+        parts.iter().any(|it| it.is_optional).then(|| quote!(let _: Option<()> = ::core::option::Option::None;));
     Ok(quote! {
         #[automatically_derived]
         #[allow(deprecated)]
@@ -98,19 +98,38 @@ pub(crate) fn prove(item: DeriveInput) -> Result<TokenStream> {
             const DEPTH: usize = #levels + #support::deepest(&[#(#depths),*]);
         }
         #[allow(deprecated)]
-        const _: () = { #evaluation };
+        const _: () = { #evaluation #option };
     })
 }
 
-fn check_fields(fields: &Fields, case: Case) -> Result<()> {
-    let mut names = Names::new(case);
+fn parts_of_variants<'a>(data: &'a DataEnum, container: &Options) -> Result<Vec<Part<'a>>> {
+    let mut names = Names::new(container.case);
+    let mut parts = Vec::new();
+    for variant in &data.variants {
+        let mut options = Options::of(&variant.attrs)?;
+        names.add(&variant.ident, &options)?;
+        options.case = options.case.max(container.case_of_fields);
+        parts.extend(parts_of_fields(&variant.fields, &options)?);
+    }
+    Ok(parts)
+}
+
+fn parts_of_fields<'a>(fields: &'a Fields, container: &Options) -> Result<Vec<Part<'a>>> {
+    let mut names = Names::new(container.case);
+    let mut parts = Vec::new();
     for field in fields {
         let options = Options::of(&field.attrs)?;
         if let Some(ident) = &field.ident {
             names.add(ident, &options)?;
         }
+        if options.skips_none && !(field.ident.is_some() && options.is_none_if_missing(container)) {
+            let problem = "a field with `skip_serializing_if` must have a name, and be `None` if it is missing: give \
+                           it `#[serde(default)]` without a function";
+            return Err(Error::new_spanned(&field.ty, problem));
+        }
+        parts.push(Part { of: &field.ty, is_optional: options.skips_none });
     }
-    Ok(())
+    Ok(parts)
 }
 
 /// Whether a type names `Self` or `name`, other than after a module's path.

@@ -6,7 +6,7 @@ use syn::ext::IdentExt as _;
 use syn::meta::ParseNestedMeta;
 use syn::{Attribute, Error, LitStr, Result, Token};
 
-/// What the attributes of a type, a variant or a field say about names.
+/// The attributes of a type, a variant or a field.
 #[derive(Default)]
 pub(super) struct Options {
     rename: Option<String>,
@@ -15,6 +15,16 @@ pub(super) struct Options {
     pub(super) case: Case,
     /// That of the fields in an enum's variants.
     pub(super) case_of_fields: Case,
+    default: Option<DefaultValue>,
+    /// It has `skip_serializing_if = "Option::is_none"`.
+    pub(super) skips_none: bool,
+}
+
+/// Where a missing value comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DefaultValue {
+    OfType,
+    Function,
 }
 
 /// Whether a rule such as `rename_all` converts names.
@@ -28,7 +38,12 @@ pub(super) enum Case {
 /// The names under which the fields of one object, or the variants of one enum, are read.
 pub(super) struct Names {
     case: Case,
-    taken: Vec<(String, Ident)>,
+    taken: Vec<(Name, Ident)>,
+}
+
+struct Name {
+    text: String,
+    case: Case,
 }
 
 impl Options {
@@ -41,6 +56,14 @@ impl Options {
         Ok(options)
     }
 
+    /// Whether a missing `Option` is decoded as `None`. The default of its container could have any value.
+    pub(super) fn is_none_if_missing(&self, container: &Self) -> bool {
+        match self.default {
+            Some(default) => default == DefaultValue::OfType,
+            None => container.default.is_none(),
+        }
+    }
+
     fn read(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
         let name = option.path.to_token_stream().to_string();
         let text = || {
@@ -51,8 +74,11 @@ impl Options {
         };
         match &*name {
             "deny_unknown_fields" | "transparent" => {}
-            "default" if !option.input.peek(Token![=]) => {}
-            "crate" | "default" => drop(text()?),
+            "crate" => drop(text()?),
+            "default" if !option.input.peek(Token![=]) => self.default = Some(DefaultValue::OfType),
+            "default" => self.default = text().and(Ok(Some(DefaultValue::Function)))?,
+            "skip_serializing_if" if text()? == "Option::is_none" => self.skips_none = true,
+            "skip_serializing_if" => return Err(unsupported(option, "another condition than `Option::is_none`")),
             "alias" => self.aliases.push(text()?),
             "rename" => self.rename = Some(text()?),
             "rename_all" => self.case = text().and(Ok(Case::Converted))?,
@@ -82,23 +108,30 @@ impl Names {
 
     /// Adds the names of a field or a variant, unless another one may have any of them.
     pub(super) fn add(&mut self, ident: &Ident, options: &Options) -> Result<()> {
-        let own = options.rename.clone().unwrap_or_else(|| ident.unraw().to_string());
-        for name in options.aliases.iter().chain([&own]) {
-            let name = self.comparable(name);
-            if let Some((_, other)) = self.taken.iter().find(|(taken, owner)| *taken == name && owner != ident) {
-                let problem = format!("`{ident}` and `{other}` may have the same name in JSON: rename one");
+        let explicit = |text: &String| Name { text: text.clone(), case: Case::Kept };
+        let own =
+            options.rename.as_ref().map_or_else(|| Name { text: ident.unraw().to_string(), case: self.case }, explicit);
+        for name in options.aliases.iter().map(explicit).chain([own]) {
+            if let Some((_, other)) = self.taken.iter().find(|(taken, owner)| owner != ident && taken.may_equal(&name))
+            {
+                let problem = format!(
+                    "`{ident}` and `{other}` may have the same name in JSON: state the name of each with `rename`"
+                );
                 return Err(Error::new_spanned(ident, problem));
             }
             self.taken.push((name, ident.clone()));
         }
         Ok(())
     }
+}
 
+impl Name {
     /// Each of serde's rules changes only the case of ASCII letters, and the separators between words.
-    fn comparable(&self, name: &str) -> String {
-        match self.case {
-            Case::Kept => name.into(),
-            Case::Converted => name.replace(['_', '-'], "").to_ascii_lowercase(),
+    fn may_equal(&self, other: &Self) -> bool {
+        let letters = |name: &Self| name.text.replace(['_', '-'], "").to_ascii_lowercase();
+        match self.case.max(other.case) {
+            Case::Kept => self.text == other.text,
+            Case::Converted => letters(self) == letters(other),
         }
     }
 }

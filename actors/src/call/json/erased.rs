@@ -82,7 +82,8 @@ impl ValueType {
     }
 }
 
-/// Whether each value of a type that has JSON is known to be decoded unchanged. The optimizer evaluates this.
+/// Whether a type is one of the common [plain](super::plain) ones without fields. Unlike the proof for all plain types,
+/// this works in generic code. The optimizer evaluates it.
 #[inline]
 pub(crate) fn is_lossless<T: 'static>() -> bool {
     is_lossless_type(TypeId::of::<T>())

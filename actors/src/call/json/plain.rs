@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::marker::PhantomData;
+use std::net::IpAddr;
 use std::num::NonZero;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +30,17 @@ pub trait Plain {
     /// The most arrays and objects that its JSON nests. This constant would be cyclic for a recursive type, which
     /// can exceed the recursion limit of decoding.
     const DEPTH: usize;
+}
+
+/// The type of a field that is left out if it is `None`.
+#[diagnostic::on_unimplemented(message = "only an `Option` can have `skip_serializing_if = \"Option::is_none\"`")]
+pub trait Optional {
+    /// See [`Plain::DEPTH`].
+    const DEPTH: usize;
+}
+
+impl<T: Plain> Optional for Option<T> {
+    const DEPTH: usize = T::DEPTH;
 }
 
 /// Tells generated code whether a concrete type needs no check. `Proof::<T>::IS_PLAIN` resolves to the inherent
@@ -83,7 +96,7 @@ macro_rules! integers {
 }
 
 integers!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
-leaves!(0: (), bool, char, f32, f64, str, String, Blob);
+leaves!(0: (), bool, char, f32, f64, str, String, Blob, PathBuf, IpAddr);
 leaves!(1: Duration, SystemTime);
 #[cfg(feature = "chrono")]
 leaves!(0: chrono::DateTime<chrono::Utc>, chrono::NaiveDate);
@@ -108,6 +121,10 @@ containers! { 1:
     (A, B) where A, B;
     (A, B, C) where A, B, C;
     (A, B, C, D) where A, B, C, D;
+}
+
+impl<T: ?Sized> Plain for PhantomData<T> {
+    const DEPTH: usize = 0;
 }
 
 impl<T: Plain + ?Sized> Plain for Box<T> {

@@ -27,7 +27,7 @@ pub use crate::call::json::Value;
 pub use crate::call::json::arguments::Arguments;
 use crate::call::json::arguments::{self, Names};
 use crate::call::json::name::{self, NameError};
-pub use crate::call::json::plain::{NoProof, Plain, Proof, deepest};
+pub use crate::call::json::plain::{NoProof, Optional, Plain, Proof, deepest};
 use crate::call::{Call, GrainError, json};
 use crate::grain::durable::turn::{Scope, Turn};
 pub use crate::grain::stream::Outlet;

@@ -54,3 +54,4 @@ use gristmill::timing::{
     GossipConfig as _, InvalidGossipConfig as _, InvalidMembershipConfig as _, InvalidRetryPolicy as _,
     MembershipConfig as _, RetryPolicy as _,
 };
+use gristmill::value as _;

@@ -3,7 +3,10 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::net::IpAddr;
 use std::num::NonZero;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use futures_util::{Stream, stream};
@@ -147,6 +150,8 @@ enum Shape<T> {
         r#type: T,
         #[serde(default, rename = "n", alias = "number")]
         count: u8,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<T>,
         #[cfg(any())]
         #[serde(skip)]
         absent: std::fs::File,
@@ -187,7 +192,7 @@ fn assert_plain<T: Plain + Value + Clone + Ord + Debug>(values: &[T]) {
             Shape::Newtype(value.clone()),
             Shape::Tuple(value.clone(), None),
             Shape::EmptyTuple(),
-            Shape::Struct { r#type: value.clone(), count: 1 },
+            Shape::Struct { r#type: value.clone(), count: 1, note: None },
         ];
         assert!(round_trips(&shapes));
     }
@@ -209,6 +214,7 @@ fn extremes_of_each_plain_type_round_trip() {
     assert_plain(&[String::new(), "null".into(), "1".into(), "\"\\\u{0}\u{10ffff}".into()]);
     assert_plain(&[false, true]);
     assert_plain(&[Unit]);
+    assert_plain(&[(PathBuf::from("a//b/../"), IpAddr::from([0xffff_u16; 8]), PhantomData::<Cell<u8>>)]);
     assert_plain(&[Some(Box::<str>::from("null"))]);
     assert_plain(&[Ok(()), Err((1_u8, 'a', [2_i8; 3], Box::<[u8]>::from([4])))]);
     assert_plain(&[Shape::<u8>::UnitVariant]);
@@ -221,7 +227,7 @@ fn extremes_of_each_plain_type_round_trip() {
 
 #[test]
 fn json_is_that_of_the_derives() {
-    let shapes = (Shape::<u8>::UnitVariant, Shape::Struct { r#type: Id { inner: 7_u8 }, count: 1 }, Unit);
+    let shapes = (Shape::<u8>::UnitVariant, Shape::Struct { r#type: Id { inner: 7_u8 }, count: 1, note: None }, Unit);
     assert_eq!(serde_json::to_string(&shapes).unwrap(), r#"["unit-variant",{"box":{"TYPE":7,"n":1}},null]"#);
 }
 

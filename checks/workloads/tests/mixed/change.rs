@@ -64,7 +64,8 @@ pub(crate) struct ChangeId {
 }
 
 /// Identifies one execution of a change. A grain's state is the log of those that it has committed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ExecutionId(pub(crate) u32);
 
 /// How the first executions of a change on a grain end.

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 
 use gristmill::Turn;
 use gristmill::durable::Recurrence;
-use serde::{Deserialize, Serialize};
 
 /// The meter that schedules all series.
 pub(crate) const HOLDER: &str = "holder";
@@ -15,7 +14,8 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 /// The number of runs after which a series is cancelled.
 const RUNS: usize = 3;
 
-#[derive(Default, Clone, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Default, Clone)]
 pub(crate) struct Meter {
     /// The start of each series of this grain, by name.
     pub(crate) started: BTreeMap<String, SystemTime>,
@@ -24,7 +24,8 @@ pub(crate) struct Meter {
     pub(crate) runs: BTreeMap<String, Vec<Run>>,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Debug, Clone)]
 pub(crate) struct Run {
     pub(crate) due: SystemTime,
     pub(crate) is_after_cancellation: bool,

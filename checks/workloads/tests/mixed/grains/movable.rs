@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::change::{ExecutionId, Grain};
@@ -11,7 +10,8 @@ use crate::recorder::Recorder;
 /// Long enough for a fault or a further move to interrupt a hook.
 const HOOK_DURATION: Duration = Duration::from_millis(30);
 
-#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Memory {
     /// The last [`Opened::number`], so that the states of any two activations differ.
     pub(crate) opening: Option<usize>,
@@ -20,7 +20,8 @@ pub(crate) struct Memory {
     pub(crate) closings: usize,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Timer {
     pub(crate) starter: ExecutionId,
     pub(crate) period: Duration,

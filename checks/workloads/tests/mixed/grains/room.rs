@@ -1,7 +1,6 @@
 //! The movable struct grain. No hook starts its timers, so they tick after a move only if they have moved.
 
 use gristmill::{CallError, Turn};
-use serde::{Deserialize, Serialize};
 
 use super::execution::{Refused, execute};
 use super::movable::{Memory, Timer};
@@ -13,7 +12,8 @@ use crate::recorder::Recorder;
 /// The number of the tick that stops its timer.
 const TICKS: usize = 8;
 
-#[derive(Default, Clone, Serialize, Deserialize)]
+#[gristmill::value]
+#[derive(Default, Clone)]
 pub(crate) struct Room {
     memory: Memory,
 }

@@ -58,6 +58,56 @@ enum Converted {
 }
 
 #[gristmill::value]
+#[serde(rename_all = "snake_case")]
+enum Stated {
+    #[serde(rename = "sign_up")]
+    SignUp,
+    #[serde(rename = "signup")]
+    Signup,
+}
+
+#[gristmill::value]
+#[derive(Default)]
+#[serde(default)]
+struct DefaultOfContainer {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    own: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inherited: Option<u8>,
+    //^ be `None` if it is missing
+}
+
+#[gristmill::value]
+struct DefaultOfFunction {
+    #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
+    limit: Option<u8>,
+    //^ be `None` if it is missing
+}
+
+#[gristmill::value]
+struct Positional(#[serde(default, skip_serializing_if = "Option::is_none")] Option<u8>);
+//^ must have a name
+
+#[gristmill::value]
+struct Dereferenced {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    boxed: Box<Option<u8>>,
+    //^ only an `Option`
+}
+
+#[gristmill::value]
+struct OtherCondition {
+    #[serde(default, skip_serializing_if = "Option::is_some")]
+    //^ another condition than `Option::is_none`
+    limit: Option<u8>,
+}
+
+#[gristmill::value]
+#[serde(rename = "$serde_json::private::RawValue")]
+//^ does not support this name
+struct Raw(String);
+
+#[gristmill::value]
 struct Tree {
     children: Vec<Tree>,
     //^ cannot contain itself
