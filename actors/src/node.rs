@@ -231,6 +231,9 @@ pub(crate) trait Activator: Send + Sync {
     /// Cancels a [`locate`](Self::locate) request.
     fn withdraw(&self, node: &Arc<Node>, request: RequestId);
 
+    /// Returns the activation of a grain in any state, and starts none.
+    fn find(&self, grain: &ClusterIdentity) -> Option<ActivationId>;
+
     /// Becomes true once this node can activate grains, because all other members know it, or once it has stopped.
     fn serves(&self) -> watch::Receiver<bool>;
 

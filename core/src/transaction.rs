@@ -54,7 +54,7 @@ pub mod write_behind;
 
 pub use self::batch::hook::Hook;
 pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
-pub use self::batch::key_scope::{borrow_scoped_key, scoped_key};
+pub use self::batch::key_scope::scoped_key;
 pub use self::batch::pipeline::{MAX_BYTES, MAX_ROWS, MAX_TURNS};
 pub use self::batch::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
 pub use self::changes::{DurableCallStatus, Entry};

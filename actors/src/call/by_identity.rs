@@ -35,6 +35,7 @@ struct LocatedReply {
 }
 
 /// What the owner has answered.
+#[derive(Debug)]
 pub(crate) enum Answer {
     /// The outcome of the call, and the activation if the owner has named it.
     Call(Outcome, Option<ActivationId>),
@@ -59,15 +60,6 @@ impl Answer {
         }
     }
 
-    pub(crate) fn from_outcome(outcome: Outcome) -> Self {
-        let answer = match &outcome {
-            Outcome::Response { message, data } if message == LOCATED => Self::located(data),
-            Outcome::Response { message, data } if message == UNRESOLVED => Self::unresolved(data),
-            _ => return Self::Call(outcome, None),
-        };
-        answer.unwrap_or_else(|| Self::Call(Outcome::unknown("the owner's answer is malformed"), None))
-    }
-
     fn located(data: &Payload) -> Option<Self> {
         let LocatedReply { activation, message, data } = data.decode().ok()?;
         Some(Self::Call(Outcome::Response { message: message.into(), data: data.into() }, activation.try_into().ok()))
@@ -76,5 +68,46 @@ impl Answer {
     fn unresolved(data: &Payload) -> Option<Self> {
         let response: ActivationResponse = data.decode().ok()?;
         wire::from_response(response).ok()?.err().map(Self::Unresolved)
+    }
+}
+
+impl From<Outcome> for Answer {
+    fn from(outcome: Outcome) -> Self {
+        let answer = match &outcome {
+            Outcome::Response { message, data } if message == LOCATED => Self::located(data),
+            Outcome::Response { message, data } if message == UNRESOLVED => Self::unresolved(data),
+            _ => return Self::Call(outcome, None),
+        };
+        answer.unwrap_or_else(|| Self::Call(Outcome::unknown("the owner's answer is malformed"), None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::call::reserved::{BY_IDENTITY, IS_ACTIVE};
+
+    fn response(name: &str, data: &'static [u8]) -> Outcome {
+        Outcome::Response { message: name.into(), data: data.into() }
+    }
+
+    #[test]
+    fn messages_keep_their_bytes() {
+        assert_eq!([BY_IDENTITY, IS_ACTIVE, UNRESOLVED], ["+identity", "+active", "+unresolved"]);
+        let call =
+            CallByIdentity { grain: Some(ClusterIdentity::new("k", "a")), message: "m".into(), data: "d".into() };
+        assert_eq!(call.encode_to_vec(), b"\x0a\x06\x0a\x01a\x12\x01k\x12\x01m\x1a\x01d");
+
+        let located = Answer::Call(response("m", b"d"), 7.try_into().ok()).into_outcome();
+        let Outcome::Response { message, data } = located else { panic!("{located:?}") };
+        assert_eq!((&*message, &*data), ("+located", &b"\x08\x07\x12\x01m\x1a\x01d"[..]));
+    }
+
+    #[test]
+    fn malformed_answer_is_an_unknown_outcome() {
+        for name in [LOCATED, UNRESOLVED] {
+            let answer = Answer::from(response(name, b"\xff"));
+            assert!(matches!(answer, Answer::Call(Outcome::UnknownOutcome { .. }, None)), "{answer:?}");
+        }
     }
 }

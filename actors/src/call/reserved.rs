@@ -21,6 +21,8 @@ pub(crate) const RELAY: &str = "+relay";
 pub(crate) const BY_IDENTITY: &str = "+identity";
 pub(crate) const LOCATED: &str = "+located";
 pub(crate) const UNRESOLVED: &str = "+unresolved";
+/// Asks whether a grain that was called by identity is active yet. It activates nothing.
+pub(crate) const IS_ACTIVE: &str = "+active";
 /// Gives a turn to a typed timer. It never leaves the node.
 pub(crate) const TICK: &str = "+tick";
 /// The name of the reply that opens a stream.

@@ -154,7 +154,9 @@ impl Outlet {
     ) -> Poll<()> {
         if *yields > 0 {
             *yields -= 1;
-            return pin!(tokio::task::yield_now()).poll(cx);
+            // Unlike `wake_by_ref`, this lets the tasks run that have yielded before.
+            let _ = pin!(tokio::task::yield_now()).poll(cx);
+            return Poll::Pending;
         }
 
         let now = self.node.clock.now();

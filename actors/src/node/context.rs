@@ -226,7 +226,7 @@ impl ClusterContext {
         let storage = self.node.config.storage.as_ref()?;
         let node = self.node();
         let is_elsewhere = Handle::try_current().is_ok_and(|current| current.id() != node.runtime.id());
-        // Any other runtime may not be running.
+        // A current-thread runtime runs its tasks only inside `block_on`.
         let may_enter = node.runtime.runtime_flavor() == RuntimeFlavor::MultiThread && !node.is_stopping();
         Some(if is_elsewhere && may_enter { storage.on_runtime(&node.runtime) } else { storage.clone() })
     }

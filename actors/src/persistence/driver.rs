@@ -63,7 +63,7 @@ type Out = transaction::Out<CommitWaiter, Sql, StorageError>;
 type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
 
 thread_local! {
-    /// An empty outbox, which saves an allocation for each input.
+    /// An empty buffer for effects, which saves an allocation for each input.
     static SPARE_OUT: Cell<Out> = const { Cell::new(Out::new()) };
 }
 

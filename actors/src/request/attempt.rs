@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::request::Failure;
-use gristmill_core::transaction::borrow_scoped_key;
+use gristmill_core::transaction::scoped_key;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, Payload};
 use gristmill_transport::{CallError, Lane, Outcome, Request, Target};
@@ -167,7 +167,7 @@ impl Attempts<'_> {
         let Some(key) = &self.grain.key else {
             return self.metadata.wrap(self.message.name(), &self.message.encode());
         };
-        let data = self.message.encode_keyed(&borrow_scoped_key(&self.grain.metadata.idempotency_scope(), key));
+        let data = self.message.encode_keyed(&scoped_key(&self.grain.metadata.idempotency_scope(), key));
         if self.metadata.is_none() { data } else { self.metadata.wrap(KEYED, &data) }
     }
 }

@@ -7,7 +7,7 @@ use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unre
 use tokio::time::{Instant, timeout};
 
 use super::attempt::{Attempts, NotDispatched};
-use super::by_identity::has_remote_owner;
+use super::by_identity::with_owner;
 use super::error::{AttemptError, is_full_mailbox};
 use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
@@ -38,7 +38,9 @@ impl Attempts<'_> {
             _ if self.is_kind_closed(node) => return Attempt::Failed(no_host()),
             // The queue repeats a failed attempt, and keeps later messages behind it.
             NotDispatched::Failed(AttemptError::Retryable(_)) | NotDispatched::Blocked => QueueReason::Blocked,
-            NotDispatched::NotCached if self.is_keyed() && has_remote_owner(node, self.grain) => QueueReason::Blocked,
+            NotDispatched::NotCached if self.is_keyed() && with_owner(node, self.grain, |_| ()).is_some() => {
+                QueueReason::ByIdentity
+            }
             NotDispatched::NotCached => return self.begin_with_lookup(node, now),
         };
         Attempt::Queued(self.enqueue(reason, now))

@@ -44,8 +44,10 @@ pub(super) struct Ticket {
 
 /// The reason for which a message is queued.
 pub(super) enum QueueReason {
-    /// The message is behind another one, its destination is full, or it may be sent [`by_identity`].
+    /// The message is behind another one, or its destination is full.
     Blocked,
+    /// The grain is not in the PID cache, but the message may be sent [`by_identity`].
+    ByIdentity,
     /// The calling grain has commits in flight.
     Commits(watch::Receiver<EarlierCommits>),
     /// The grain is not in the PID cache.
@@ -63,7 +65,7 @@ impl Attempts<'_> {
         let mut lookup = None;
         let mut retries = None;
         match reason {
-            QueueReason::Blocked => {}
+            QueueReason::Blocked | QueueReason::ByIdentity => {}
             QueueReason::Commits(commits) => earlier = Some(commits),
             QueueReason::Lookup(begun) => lookup = Some(begun),
             QueueReason::Retry(so_far) => retries = Some(so_far),
@@ -203,7 +205,8 @@ impl QueueSender {
             && let Some(key) = &self.key
             && let Some(sent) = by_identity::send(&self.node, key, &self.grain, message).await
         {
-            return sent;
+            self.tried = sent.activation;
+            return sent.result;
         }
         in_time(message, self.send(message)).await
     }

@@ -69,14 +69,14 @@ async fn struct_grains() {
     let config = ClusterConfig::builder("structs").storage(MemoryStorage::new()).kind(Kind::of::<Counter>());
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     let counter = CounterClient::new(&context, "warm");
-    assert_eq!(allocations(async || counter.add(1).await.unwrap()).await, 23);
-    assert_eq!(allocations(async || counter.add_async(1).await.unwrap()).await, 23);
+    assert_eq!(allocations(async || counter.add(1).await.unwrap()).await, 20);
+    assert_eq!(allocations(async || counter.add_async(1).await.unwrap()).await, 20);
     assert_eq!(allocations(async || _ = counter.get().await.unwrap()).await, 2);
     assert_eq!(allocations(async || _ = counter.get_async().await.unwrap()).await, 4);
 
     // The first call activates a grain, and the second one finds it cold.
     let counters: Vec<_> = (0..CALLS).map(|name| CounterClient::new(&context, name.to_string())).collect();
-    for expected in [51, 27] {
+    for expected in [48, 24] {
         let mut counters = counters.iter();
         assert_eq!(allocations(async || counters.next().unwrap().add(1).await.unwrap()).await, expected);
     }

@@ -425,7 +425,8 @@ impl Traffic {
                     let _ = timeout_at(stalls_at, self.ready.notified()).await;
                 }
             }
-            // Yield to all runnable senders, so that one write carries all their frames.
+            // Yield to all runnable senders, so that one write carries all their frames. Streams know that there is
+            // one yield: see `YIELDS_UNTIL_WRITTEN` in `gristmill`.
             tokio::task::yield_now().await;
             gathered = true;
         }

@@ -108,6 +108,10 @@ impl Activator for Reports {
 
     fn withdraw(&self, _: &Arc<Node>, _: RequestId) {}
 
+    fn find(&self, _: &ClusterIdentity) -> Option<ActivationId> {
+        unreachable!()
+    }
+
     fn serves(&self) -> watch::Receiver<bool> {
         unreachable!()
     }

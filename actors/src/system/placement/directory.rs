@@ -307,10 +307,6 @@ impl Directory {
         self.step(node, Input::ShutDown(grace));
     }
 
-    pub(super) fn find(&self, grain: &ClusterIdentity) -> Option<ActivationId> {
-        self.lock().as_ref()?.activations.of_identity(grain)
-    }
-
     /// The number of grains of each kind.
     pub(super) fn counts(&self) -> BTreeMap<KindName, usize> {
         let guard = self.lock();
@@ -354,6 +350,10 @@ impl Activator for Directory {
             Some(LocalRequest { identity, .. }) => inner.step(node, Input::Withdrawn(request, identity)),
             None => Vec::new(),
         });
+    }
+
+    fn find(&self, grain: &ClusterIdentity) -> Option<ActivationId> {
+        self.lock().as_ref()?.activations.of_identity(grain)
     }
 
     fn serves(&self) -> watch::Receiver<bool> {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use gristmill_core::request::NotDeliveredReason;
-use gristmill_messages::{ActivationId, ClusterIdentity};
-use gristmill_transport::{IncomingRequest, Lane, Peer};
+use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
+use gristmill_transport::{IncomingRequest, Lane, Outcome, Peer};
+use smol_str::SmolStr;
 
-use crate::call::by_identity::CallByIdentity;
+use crate::call::by_identity::{Answer, CallByIdentity};
 use crate::call::{Deadline, Envelope, Origin, ReplyTo};
 use crate::node::{Node, not_delivered};
 
@@ -36,6 +37,20 @@ pub(super) fn receive(node: &Arc<Node>, from: &Peer, request: IncomingRequest) {
         handle.begin();
         envelope.refuse(reason);
     }
+}
+
+/// Names the activation of a grain once that has become active, even if it is draining.
+#[inline(never)]
+pub(super) fn answer_if_active(node: &Node, request: IncomingRequest) {
+    let is_active = |id: &ActivationId| node.activation_handle(*id).is_some_and(|it| !it.status().is_activating);
+    let find = |grain| node.parts()?.directory.find(&grain).filter(is_active);
+    request.responder.respond(match request.data.decode().ok().and_then(find) {
+        Some(activation) => {
+            let empty = Outcome::Response { message: SmolStr::default(), data: Payload::default() };
+            Answer::Call(empty, Some(activation)).into_outcome()
+        }
+        None => not_delivered(NotDeliveredReason::NoSuchActivation, ""),
+    });
 }
 
 /// The activation may be waiting for its first message.

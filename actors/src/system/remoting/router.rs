@@ -13,7 +13,7 @@ use ractor::{ActorRef, MessagingErr};
 use super::event::ConnectionEvent;
 use super::{RemotingMessage, by_identity, relay};
 use crate::call::outcome::Outcome;
-use crate::call::reserved::{BY_IDENTITY, HEARTBEAT, RELAY};
+use crate::call::reserved::{BY_IDENTITY, HEARTBEAT, IS_ACTIVE, RELAY};
 use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo};
 use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
@@ -73,6 +73,7 @@ impl Handler for Router {
                 Some(handle) => deliver(&node, &*handle, envelope(request)),
                 None if request.message == HEARTBEAT => node.stream_readers.heard(peer.member),
                 None if request.message == BY_IDENTITY => by_identity::receive(&node, peer, request),
+                None if request.message == IS_ACTIVE => by_identity::answer_if_active(&node, request),
                 None if request.message == RELAY => {
                     if let Some((caller, request)) = relay::receive(&node, peer, request) {
                         self.request(&caller, request);

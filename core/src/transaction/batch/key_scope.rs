@@ -1,7 +1,6 @@
 //! Scopes of idempotency keys. The sender derives one key from the caller's key and its scope, so that members need
 //! not know about scopes.
 
-use alloc::borrow::Cow;
 use alloc::format;
 use alloc::string::String;
 
@@ -16,13 +15,6 @@ const PREFIX: &str = "\u{1}gristmill/scoped/";
 /// choose their keys and often their names.
 #[must_use]
 pub fn scoped_key(scope: &[(&str, &str)], key: &str) -> String {
-    borrow_scoped_key(scope, key).into_owned()
-}
-
-/// Like [`scoped_key`], but does not copy a key that stays as it is.
-#[doc(hidden)]
-#[must_use]
-pub fn borrow_scoped_key<'a>(scope: &[(&str, &str)], key: &'a str) -> Cow<'a, str> {
     if scope.is_empty() && !key.starts_with(PREFIX) {
         return key.into();
     }
@@ -32,5 +24,5 @@ pub fn borrow_scoped_key<'a>(scope: &[(&str, &str)], key: &'a str) -> Cow<'a, st
         hasher.update(field);
     }
     let hash = hasher.finalize().first_chunk().copied().map_or(0, u128::from_be_bytes);
-    format!("{PREFIX}{hash:032x}").into()
+    format!("{PREFIX}{hash:032x}")
 }

@@ -89,7 +89,7 @@ impl StructHandle {
         })
     }
 
-    /// Returns the method of a message, if it is a read or a stream whose caller waits.
+    /// Returns the method of a message, if it is a read or a stream whose caller waits. No reserved message is one.
     fn read_method(&self, envelope: &Envelope) -> Option<&'static Method> {
         envelope
             .origin

@@ -172,7 +172,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "IgnoredConflict",
         rule: "reply_follows_its_commit",
         file: "actors/src/persistence/driver/io.rs",
-        text: "stored.map_err(",
+        text: "stored.map_err(|error| self.commit_error(error, &[]))",
         replacement: "if $ON && matches!(stored, Err(StorageError::StaleWriter)) { return Ok(Vec::new()); } $0",
     },
     // A commit replaces any version of the record.

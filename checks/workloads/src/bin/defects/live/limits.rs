@@ -160,7 +160,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "KeyOfMessageName",
         rule: "message_types::idempotency_key_is_shared_with_the_client",
         file: "actors/src/grain/cell/transactions.rs",
-        text: "message_types.find(&call.method)",
+        text: "message_types.find(call.method)",
         replacement: "$0.filter(|_| !$ON)",
     },
     // An interceptor sees the name of the message.
