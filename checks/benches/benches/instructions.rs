@@ -1,8 +1,8 @@
 //! The user-space instructions and the allocations of a remote call, on both nodes together. Needs Valgrind.
 //!
 //! 1,000 calls are in flight, and both nodes run on one thread, so that the count is reproducible. Two runs that differ
-//! by up to `CALLS` (10,000) are subtracted, to exclude the startup. With `LOCAL=1`, the member that hosts the grains makes
-//! the calls. Types are `#[gristmill::value]`s, except in the cases that are `checked`.
+//! by up to `CALLS` (10,000) are subtracted, to exclude the startup. With `LOCAL=1`, the member that hosts the grains
+//! makes the calls. Types are `#[gristmill::value]`s, except in the cases that are `checked`.
 //!
 //! | `ONLY` | call |
 //! | --- | --- |
@@ -278,17 +278,17 @@ async fn run(case: &str, calls: u64) {
 }
 
 fn measure(case: &str) {
-    // Five calls are enough for each grain to keep its task. The expensive cases have fewer.
+    // After five calls, a grain keeps its task. The expensive cases make a fifth of the calls, to save time.
     let divisor = if case == "job" || case.starts_with("stored-large") { 5 } else { 1 };
     let warm_up = 5 * IN_FLIGHT / divisor;
     let calls = (setting("CALLS", 10_000) / divisor).next_multiple_of(IN_FLIGHT);
     let [short, long] = [warm_up, warm_up + calls].map(|calls| callgrind::run(&format!("{case} {calls}")));
     let per_call = |of: &dyn Fn(&Profile) -> f64| vec![(of(&long) - of(&short)) / calls as f64];
-    report(case, "instructions", "per call", per_call(&Profile::instructions));
-    report(case, "allocations", "per call", per_call(&Profile::allocations));
+    report(case, "instructions", "each", per_call(&Profile::instructions));
+    report(case, "allocations", "each", per_call(&Profile::allocations));
     if case == "keyed-fields" {
         let canonical = per_call(&|profile| profile.instructions_in("canonical::canonical"));
-        report(case, "instructions of the canonical form", "per call", canonical);
+        report(case, "instructions of the canonical form", "each", canonical);
     }
 }
 

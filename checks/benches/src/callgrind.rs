@@ -61,17 +61,21 @@ impl Profile {
     /// Returns the instructions within the functions whose path ends in this way, including their callees.
     #[must_use]
     pub fn instructions_in(&self, function: &str) -> f64 {
-        self.calls().iter().filter(|calls| calls.callee.ends_with(function)).map(|calls| calls.instructions).sum()
+        self.total(|calls| calls.callee.ends_with(function).then_some(calls.instructions))
     }
 
     /// Returns the allocations and reallocations of a program that uses mimalloc.
     #[must_use]
     pub fn allocations(&self) -> f64 {
         let is_mimalloc = |function: &str| function.trim_start_matches('_').starts_with("mi_");
-        let allocates = |calls: &&Calls<'_>| {
-            is_mimalloc(calls.callee) && calls.callee.contains("alloc") && !is_mimalloc(calls.caller)
-        };
-        self.calls().iter().filter(allocates).map(|calls| calls.count).sum()
+        let allocates = |calls: &Calls<'_>| is_mimalloc(calls.callee) && calls.callee.contains("alloc");
+        self.total(|calls| (allocates(calls) && !is_mimalloc(calls.caller)).then_some(calls.count))
+    }
+
+    fn total(&self, of: impl Fn(&Calls<'_>) -> Option<f64>) -> f64 {
+        let total = self.calls().iter().filter_map(of).sum();
+        assert!(total > 0.0, "the profile has no such calls: the function may have been inlined or renamed");
+        total
     }
 
     fn read(suffix: &str) -> Self {

@@ -1,7 +1,7 @@
 //! Jobs of ten trivial steps on PostgreSQL with `fsync`, compared with a hand-written [job table](table).
 //!
 //! Either takes twelve commits: the start, the steps and the end. An operation ends when the last step is recorded, so
-//! the job's end overlaps with the next one. The baseline has the faster of 10 and 40 connections.
+//! the job's end overlaps with the next one. The baseline has the fastest of 10, 40 and 100 connections.
 //!
 //! | `ONLY` | measurement |
 //! | --- | --- |
@@ -170,10 +170,11 @@ async fn check(server: &Server, workers: &[WorkerClient]) {
     assert_eq!(STEPS_RUN.load(Relaxed), started * STEPS);
     let in_table: i64 = session.query_one("SELECT sum(started)::bigint FROM workers", &[]).await.unwrap().get(0);
     assert_eq!(in_table.cast_unsigned(), TABLE_JOBS.load(Relaxed));
+    Wait::up_to(TIMEOUT).becomes(async || table::RECORDED_STEPS.load(Relaxed), in_table.cast_unsigned() * STEPS).await;
 }
 
 async fn measure() {
-    let server = Server::start_with("jobs", "fsync=on").await.unwrap();
+    let server = Server::start_with("jobs", "fsync=on max_connections=200").await.unwrap();
     let url = server.create("bench", "").await + "?sslmode=disable";
     let schema = format!("{}; INSERT INTO workers SELECT generate_series(0, {GRAINS} - 1), 0", table::SCHEMA);
     server.session("bench").await.batch_execute(&schema).await.unwrap();
@@ -182,20 +183,20 @@ async fn measure() {
     let (_member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     let workers = Vec::from_iter((0..GRAINS).map(|index| WorkerClient::new(&context, index.to_string()))).leak();
     let table = async |connections| System::Table(Box::leak(Box::new(Pool::open(&url, connections).await)));
-    let systems = [table(10).await, System::Grains(workers), table(40).await];
+    let systems = [table(10).await, table(40).await, System::Grains(workers), table(100).await];
     // This also activates the grains.
     check(&server, workers).await;
 
     for (case, values, grains, in_flight) in CASES.into_iter().filter(|(case, ..)| wanted(case)) {
-        let mut rounds: [Vec<f64>; 3] = Default::default();
+        let mut rounds: [Vec<f64>; 4] = Default::default();
         for round in 0..repetitions() {
             for index in alternating(round, systems.len()) {
                 rounds[index].push(systems[index].measure(values, grains, in_flight).await);
                 check(&server, workers).await;
             }
         }
-        let [small_pool, own, large_pool] = rounds;
-        let baseline = Baseline::best([small_pool, large_pool], Better::Higher);
+        let [small_pool, medium_pool, own, large_pool] = rounds;
+        let baseline = Baseline::best([small_pool, medium_pool, large_pool], Better::Higher);
         report(case, "throughput relative to the job table", "times", baseline.ratios(&own));
         report(case, "throughput", "jobs/s", own);
         report(case, "throughput of the job table", "jobs/s", vec![baseline.median()]);

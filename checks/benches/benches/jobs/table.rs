@@ -1,7 +1,10 @@
 //! The baseline: a job table and a table of steps, with one prepared statement for each commit.
 //!
 //! The process that starts a job runs it. In the baseline's favour, nothing claims a job, renews a lease or polls for
-//! the jobs of a crashed process.
+//! the jobs of a crashed process. Against it, starts for one worker wait for the lock of its row, each on a connection.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use deadpool_postgres::tokio_postgres::{Client, Statement};
 use gristmill_benches::pool::{Pool, Prepare};
@@ -13,11 +16,14 @@ pub(crate) const SCHEMA: &str = "CREATE TABLE workers (id BIGINT PRIMARY KEY, st
     CREATE TABLE jobs (id BIGSERIAL PRIMARY KEY, worker BIGINT NOT NULL, input BYTEA NOT NULL);
     CREATE TABLE steps (job BIGINT, number BIGINT, result BYTEA NOT NULL, PRIMARY KEY (job, number))";
 
+/// The steps that the jobs had when they ended.
+pub(crate) static RECORDED_STEPS: AtomicU64 = AtomicU64::new(0);
+
 pub(crate) struct Statements {
     /// Changes the worker, and adds the job.
     start: Statement,
     step: Statement,
-    /// Removes the job and its steps.
+    /// Removes the job, and returns the number of its steps.
     end: Statement,
 }
 
@@ -25,7 +31,8 @@ impl Prepare for Statements {
     async fn prepare(client: &Client) -> Self {
         let start = "WITH own AS (UPDATE workers SET started = started + 1 WHERE id = $1)
             INSERT INTO jobs (worker, input) VALUES ($1, $2) RETURNING id";
-        let end = "WITH own AS (DELETE FROM steps WHERE job = $1) DELETE FROM jobs WHERE id = $1";
+        let end = "WITH own AS (DELETE FROM steps WHERE job = $1 RETURNING 1), job AS (DELETE FROM jobs WHERE id = $1)
+            SELECT count(*) FROM own";
         // The tables are nearly empty, so a cached plan could scan all of their dead rows.
         client.batch_execute("SET enable_seqscan = off").await.unwrap();
         Self {
@@ -43,5 +50,8 @@ pub(crate) async fn run_job<T: Serialize>(pool: &'static Pool<Statements>, worke
     for number in 1..=STEPS.cast_signed() {
         pool.query(|all| &all.step, &[&job, &number, &json(number)]).await.unwrap();
     }
-    tokio::spawn(async move { pool.query(|all| &all.end, &[&job]).await.unwrap() });
+    tokio::spawn(async move {
+        let steps: i64 = pool.query(|all| &all.end, &[&job]).await.unwrap()[0].get(0);
+        RECORDED_STEPS.fetch_add(steps.cast_unsigned(), Relaxed);
+    });
 }

@@ -2,7 +2,8 @@
 //!
 //! A member, a client and the connections to PostgreSQL share one thread with a task that blocks it in rounds. Any
 //! other task that is woken waits for the next round, and all I/O finishes within one. The rounds during a call are
-//! therefore its dependent hops. Those on a member's control thread are not counted.
+//! therefore its dependent hops. Those on a member's control thread are not counted. A slow disk adds rounds, so read
+//! the minimum.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The instructions and allocations of the services for one request, including those of HTTP.
 //!
-//! The services run under callgrind, which makes them some fifty times slower. Their batches are therefore larger than
-//! usual, and their periodic work counts more.
+//! The services run under callgrind, which makes them some fifty times slower. A member's batches are therefore larger
+//! than usual, which favours it, and its periodic work counts more. PostgreSQL's own work is not counted.
 
 use gristmill_benches::callgrind::{self, Profile};
 use gristmill_benches::{report, setting};
@@ -22,10 +22,6 @@ const CASES: [(&str, Service, Workload, usize); 7] = [
     ("first calls from 100 callers: one member", Service::members(1), Workload::First, 100),
     ("first calls from 100 callers: three members", Service::members(3), Workload::First, 100),
 ];
-
-pub(crate) fn is_selected() -> bool {
-    std::env::var("ONLY").as_deref() == Ok("instructions")
-}
 
 pub(crate) async fn run() {
     if !callgrind::is_installed() {

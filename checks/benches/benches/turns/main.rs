@@ -5,7 +5,8 @@
 //! thread. After each measurement, the stored balances and row counts are compared with the replies.
 //!
 //! Gristmill runs as the guide recommends: struct grains, the database as the witness, and a secret. `TRAITS=1` adds a
-//! member with trait grains to the comparison. All services allocate with mimalloc, like the production templates.
+//! member with trait grains to the comparison. The state and the order are `#[gristmill::value]`s. All services
+//! allocate with mimalloc, like the production templates.
 //!
 //! | `ONLY` | measurement | settings and their defaults |
 //! | --- | --- | --- |

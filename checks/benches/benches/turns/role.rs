@@ -5,7 +5,7 @@ use std::time::Duration;
 use gristmill_benches::OtherProcess;
 use serde::{Deserialize, Serialize};
 
-use crate::{instructions, member};
+use crate::member;
 
 /// What a child process does. Its JSON is the argument of that process.
 #[derive(Serialize, Deserialize)]
@@ -22,11 +22,8 @@ impl Role {
     /// Starts the process, and waits until it listens.
     pub(crate) fn start(&self) -> OtherProcess {
         let argument = serde_json::to_string(self).unwrap();
-        if instructions::is_selected() {
-            OtherProcess::start_counted(&argument)
-        } else {
-            OtherProcess::start(&argument)
-        }
+        let is_counted = std::env::var("ONLY").as_deref() == Ok("instructions");
+        if is_counted { OtherProcess::start_counted(&argument) } else { OtherProcess::start(&argument) }
     }
 }
 

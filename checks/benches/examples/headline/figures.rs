@@ -86,7 +86,6 @@ pub(crate) fn jobs() -> Vec<Figure> {
     vec![
         figure("in different grains", "100 jobs in 1000 grains"),
         figure("the same with ten fields", "100 jobs with ten fields"),
-        figure("in one grain", "100 jobs in one grain"),
     ]
 }
 

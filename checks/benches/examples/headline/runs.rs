@@ -34,7 +34,7 @@ pub(crate) fn all() -> Vec<Run> {
         run("first", "turns", "first", &[], figures::first()),
         run("distance", "turns", "distance", &[("REPS", "3"), ("LOOP_MS", "1000")], figures::distance()),
         run("topic", "turns", "topic", topic, figures::topic()),
-        run("jobs", "jobs", "100 jobs", &[], figures::jobs()),
+        run("jobs", "jobs", "in 1000 grains,with ten fields", &[], figures::jobs()),
         run("structs", "structs", calls, &[("REPS", "21"), ("LOOP_MS", "200")], figures::structs()),
         run("streams", "streams", "struct grain", &[("REPS", "7")], figures::streams()),
         run("restart", "turns", "restart", &[], figures::restart()),
