@@ -2,7 +2,7 @@
 //!
 //! The proof is an induction over the type. `#[gristmill::value]` supplies the step for a user's struct or enum. It
 //! does not cover the values that JSON writes as `null`, for which each value is still [checked](super::nulls).
-#![expect(clippy::disallowed_types, reason = "it names the types of users, and has no values of them")]
+#![allow(clippy::disallowed_types, reason = "it names the types of users, and has no values of them")]
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::marker::PhantomData;
