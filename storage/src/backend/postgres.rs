@@ -423,9 +423,9 @@ impl PostgresBuilder {
     /// 16 workers. The address must be that of the coordinator. Once the tables exist, every backend recognises them,
     /// also without this option.
     ///
-    /// Citus adds capacity for data, but lowers the throughput. With four workers, transfers between grains fell from
-    /// 2,100 to 170 a second: read `docs/operations/scaling.md` first. Existing tables are not converted. Connect to a
-    /// new schema or database, and move the data with [`copy_storage`](crate::copy_storage).
+    /// Citus adds capacity for data, but lowers the throughput. With four workers, transfers between grains fell to
+    /// a tenth: read `docs/operations/scaling.md` first. Existing tables are not converted. Connect to a new schema or
+    /// database, and move the data with [`copy_storage`](crate::copy_storage).
     #[must_use]
     #[doc(alias("distributed", "sharding"))]
     pub const fn citus(mut self) -> Self {
