@@ -59,6 +59,39 @@ fn members_create_a_file_concurrently() {
     }
 }
 
+/// On a slow disk, a busy member holds the write lock nearly all the time.
+#[tokio::test]
+async fn script_is_not_starved_by_a_busy_writer() {
+    const SYNC: Duration = Duration::from_millis(200);
+    const GAP: Duration = Duration::from_micros(300);
+    let folder = Folder::new("starved");
+    let path = folder.0.join("state");
+    let storage = open(&path);
+    storage.execute_batch("CREATE TABLE work (done INT)").await.unwrap();
+
+    let (locked, mut locks) = tokio::sync::mpsc::unbounded_channel();
+    let writer = std::thread::spawn(move || {
+        let connection = Connection::open(&path).unwrap();
+        connection.execute_batch("PRAGMA synchronous = OFF").unwrap();
+        loop {
+            connection.execute_batch("BEGIN IMMEDIATE; INSERT INTO work VALUES (1)").unwrap();
+            if locked.send(()).is_err() {
+                return;
+            }
+            std::thread::sleep(SYNC);
+            connection.execute_batch("COMMIT").unwrap();
+            std::thread::sleep(GAP);
+        }
+    });
+    for table in ["one", "two", "three"] {
+        while locks.try_recv().is_ok() {}
+        locks.recv().await.unwrap();
+        assert_eq!(storage.execute_batch(&format!("CREATE TABLE {table} (it INT)")).await, Ok(()));
+    }
+    drop(locks);
+    writer.join().unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "drill"]
 async fn a_save_waits_while_another_program_writes() {

@@ -16,6 +16,9 @@ const FORMAT: i64 = 1;
 /// How long to wait for another process to finish creating or indexing the file.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How often a connection polls for another one's lock, which takes at least 5 s.
+const MAX_LOCK_POLLS: i32 = 25_000;
+
 /// The size above which the write-ahead log is restarted and truncated: four times that of an automatic checkpoint.
 pub(super) const MAX_WAL_SIZE: u64 = 16 << 20;
 
@@ -61,7 +64,8 @@ pub(super) fn open(path: &Path) -> Result<Connection, StorageError> {
 }
 
 pub(super) fn connect(path: &Path) -> Result<Connection> {
-    let connection = Connection::open(path)?;
+    let mut connection = Connection::open(path)?;
+    connection.busy_handler(Some(poll_lock::<MAX_LOCK_POLLS>))?;
     let began = Instant::now();
     // SQLite does not call its busy handler here while another process is creating the file.
     while let Err(error) = connection.execute_batch("PRAGMA journal_mode = WAL") {
@@ -97,6 +101,18 @@ fn format(connection: &Connection) -> Result<i64> {
 pub(super) fn poll_lock<const TRIES: i32>(tries: i32) -> bool {
     sleep(Duration::from_micros(200));
     tries < TRIES
+}
+
+/// Begins a write transaction. Busy members release the lock only for an instant, so this waits as long as they commit.
+pub(super) fn begin_write(connection: &Connection) -> Result<()> {
+    let data_version = || connection.query_row("PRAGMA data_version", [], |row| row.get::<_, i64>(0));
+    loop {
+        let before = data_version()?;
+        match connection.execute_batch("BEGIN IMMEDIATE") {
+            Err(error) if is_locked(&error) && data_version()? != before => {}
+            begun => return begun,
+        }
+    }
 }
 
 /// Returns whether another connection holds the write lock.

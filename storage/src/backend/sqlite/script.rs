@@ -44,8 +44,8 @@ pub(super) fn run(path: &Path, text: &str) -> Result<(), StorageError> {
     }
 
     let enforces_foreign_keys = !needs_foreign_keys_off(&statements);
-    let begin = format!("PRAGMA foreign_keys = {enforces_foreign_keys}; BEGIN IMMEDIATE");
-    connection.execute_batch(&begin).map_err(file_error)?;
+    connection.execute_batch(&format!("PRAGMA foreign_keys = {enforces_foreign_keys}")).map_err(file_error)?;
+    file::begin_write(&connection).map_err(file_error)?;
     // Switching `defer_foreign_keys` off makes SQLite forget the violations so far.
     let defers = statements.iter().filter_map(Pragma::parse).any(|pragma| pragma.name == "defer_foreign_keys");
     // The check fails for a foreign key without a matching index, which the script may be about to repair.
