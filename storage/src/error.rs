@@ -7,7 +7,7 @@
 /// | [`Unavailable`](Self::Unavailable) | `Unavailable`: the call is retried automatically |
 /// | [`NotSaved`](Self::NotSaved), [`StaleWriter`](Self::StaleWriter) | `Aborted` |
 /// | [`Failed`](Self::Failed) | `Unknown` |
-/// | [`Constraint`](Self::Constraint) | `FailedPrecondition` |
+/// | [`Constraint`](Self::Constraint), [`NoAtomicCalls`](Self::NoAtomicCalls) | `FailedPrecondition` |
 /// | all others | `Internal` |
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -55,6 +55,13 @@ pub enum StorageError {
          may create tables"
     )]
     NoTurns,
+    /// The backend cannot store an atomic call, and has stored no part of it. See
+    /// [`GrainStorage::commit_all`](crate::GrainStorage::commit_all).
+    #[error(
+        "this storage backend does not support atomic calls: use SqliteStorage, PostgresStorage without Citus, or a \
+         backend that implements GrainStorage::commit_all"
+    )]
+    NoAtomicCalls,
     /// The backend does not support SQL. See [`GrainStorage::runs_sql`](crate::GrainStorage::runs_sql).
     #[error("this storage backend does not support SQL: use SqliteStorage, PostgresStorage, or `tables` in a test")]
     NoSql,

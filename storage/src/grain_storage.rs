@@ -132,6 +132,17 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(StorageError::NoTurns)))
     }
 
+    /// Applies several commits in one transaction: all of them, or none. Atomic calls require this method. Never
+    /// implement it as a loop over [`commit`](Self::commit).
+    ///
+    /// No grain occurs twice, and no key except with `RowChange::Append`. Appended rows are numbered in the order of
+    /// the commits. Their SQL statements run in that order too, if all preconditions hold. The errors are those of
+    /// `commit`, and concern all commits. The default implementation fails with [`StorageError::NoAtomicCalls`].
+    fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        let _ = commits;
+        Box::pin(ready(Err(StorageError::NoAtomicCalls)))
+    }
+
     /// Returns the first `limit` rows in the half-open range `keys`, sorted by key in the given order.
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         let _ = (keys, order, limit);

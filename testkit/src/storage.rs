@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`check_state`] | `load`, `replace` |
 //! | [`check_commits`] | `commit`, `scan`, `count_rows` |
+//! | [`check_commit_all`] | `commit_all`, with `load` and `scan` |
 //! | [`check_listing`] | `names`, `count_names`, `load_many` |
 //! | [`check_reminders`] | `reminders`, `replace_reminder`, `due_reminders` |
 //!
@@ -29,6 +30,7 @@
 //! ```
 #![allow(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+mod commit_all;
 mod commits;
 mod faulty;
 mod listing;
@@ -41,6 +43,7 @@ use std::sync::Arc;
 use gristmill::{ClusterIdentity, GrainStorage, Record, StorageError, StorageFuture};
 use tokio::task::JoinSet;
 
+pub use self::commit_all::check_commit_all;
 pub use self::commits::check_commits;
 pub use self::faulty::{FaultyStorage, StorageOperation};
 pub use self::listing::check_listing;

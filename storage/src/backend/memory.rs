@@ -160,6 +160,19 @@ impl GrainStorage for MemoryStorage {
         })
     }
 
+    fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        Box::pin(async move {
+            let mut data = lock(&self.0);
+            if !commits.iter().all(|commit| data.meets_preconditions(commit)) {
+                return Err(StorageError::StaleWriter);
+            }
+            for commit in commits {
+                data.apply(commit);
+            }
+            Ok(())
+        })
+    }
+
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         Box::pin(async move {
             if keys.is_empty() {

@@ -62,6 +62,7 @@ use gristmill_messages::{ClusterIdentity, logging};
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
+use self::batch::changes::CommitGroup;
 use self::citus::Citus;
 use self::connect::Connector;
 use self::connect::password::PasswordSource;
@@ -597,8 +598,18 @@ impl GrainStorage for PostgresStorage {
 
     fn commit_owned(&self, commit: Commit) -> StorageFuture<'_, Vec<Appended>> {
         match &*self.tables {
-            Tables::Single(single) => single.commit(commit, self.sql_transactions),
+            Tables::Single(single) => single.commit(commit.into(), self.sql_transactions),
             Tables::Citus(citus) => Box::pin(citus.commit(commit, self.sql_transactions)),
+        }
+    }
+
+    fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        match &*self.tables {
+            Tables::Single(single) => {
+                Box::pin(single.commit(CommitGroup::of_all(commits), self.sql_transactions).map_ok(drop))
+            }
+            // Groups of commits are not qualified under the failure of a worker.
+            Tables::Citus(_) => Box::pin(ready(Err(StorageError::NoAtomicCalls))),
         }
     }
 

@@ -416,6 +416,12 @@ impl GrainStorage for SqliteStorage {
         Box::pin(self.apply(commit, Positions::Report).map_ok(|applied| applied.appended))
     }
 
+    fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        let mut commits = commits.to_vec();
+        let sql = commits.iter_mut().flat_map(|commit| std::mem::take(&mut commit.sql)).collect();
+        Box::pin(self.change_with(sql, move |connection| change::commit_all(connection, &commits)).map_ok(drop))
+    }
+
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         const UP: &str = "SELECT key, value FROM gristmill_rows WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3";
         const DOWN: &str =

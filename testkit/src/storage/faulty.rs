@@ -58,6 +58,8 @@ pub enum StorageOperation {
     Load(ClusterIdentity),
     /// [`GrainStorage::commit`], or [`GrainStorage::replace`] as a commit that changes only a state.
     Commit(Commit),
+    /// [`GrainStorage::commit_all`], which stores an atomic call.
+    CommitAll(Vec<Commit>),
     /// [`GrainStorage::scan`].
     #[non_exhaustive]
     Scan {
@@ -185,6 +187,10 @@ impl GrainStorage for FaultyStorage {
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
         self.run(StorageOperation::Commit(commit.clone()), |backend| backend.commit(commit))
+    }
+
+    fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        self.run(StorageOperation::CommitAll(commits.to_vec()), |backend| backend.commit_all(commits))
     }
 
     fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {

@@ -52,6 +52,7 @@ impl GrainStorage for WiredStorage {
         fn load_many(kind: &'a str, names: &'a [String]) -> Vec<Option<Record>>;
         fn replace(grain: &'a ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
         fn commit(commit: &'a Commit) -> ();
+        fn commit_all(commits: &'a [Commit]) -> ();
         fn commit_and_locate(commit: &'a Commit) -> Vec<Appended>;
         fn commit_owned(commit: Commit) -> Vec<Appended>;
         fn scan(keys: Range<&'a [u8]>, order: Order, limit: usize) -> Rows;

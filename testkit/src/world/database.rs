@@ -14,6 +14,7 @@ use super::history::{CommitOutcome, Entry, Event, SentCommit};
 use super::host::{Host, ProcessId};
 use super::queue::Queue;
 use super::random::Random;
+use crate::stored::CommitSummary;
 
 /// How long the PostgreSQL backend waits for a server that does not respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,7 +35,8 @@ pub(super) struct Database {
 
 pub(super) struct Request {
     pub(super) process: ProcessId,
-    pub(super) commit: Option<Arc<SentCommit>>,
+    /// Empty for a read. Only an atomic call has several.
+    pub(super) commits: Vec<Arc<SentCommit>>,
     pub(super) execute: Execute,
     /// `None` once the caller has been sent an error.
     pub(super) caller: Option<oneshot::Sender<Response>>,
@@ -111,15 +113,15 @@ impl Database {
         match self.condition(now, request.process.host).max(self.condition_of_grain(now, &request)) {
             Some(Condition::Unreachable) => {
                 self.fail(now + RESPONSE_TIMEOUT, &mut request, StorageError::Failed("no response".into()));
-                history.extend(request.entry(now, CommitOutcome::Lost));
+                history.extend(request.entries(now, CommitOutcome::Lost));
             }
             Some(Condition::Down) => {
                 // A real backend reconnects until a deadline that depends on the caller.
                 let due = now + self.random.log_milliseconds(50..=2_000);
                 self.fail(due, &mut request, StorageError::Unavailable("the database is down".into()));
-                history.extend(request.entry(now, CommitOutcome::Lost));
+                history.extend(request.entries(now, CommitOutcome::Lost));
             }
-            Some(Condition::UnreliableCommits) if request.commit.is_some() && self.random.one_in(2) => {
+            Some(Condition::UnreliableCommits) if request.is_commit() && self.random.one_in(2) => {
                 let interruption = match self.random.below(3) {
                     0 => Interruption::Lost,
                     1 => Interruption::AppliedAfter(Duration::ZERO),
@@ -136,7 +138,7 @@ impl Database {
 
     /// Breaks the connections on which a host has commits in flight.
     pub(super) fn interrupt_commits(&mut self, now: Duration, host: Host, how: Interruption, history: &mut Vec<Entry>) {
-        let is_hit = |it: &Request| it.process.host == host && it.commit.is_some() && it.caller.is_some();
+        let is_hit = |it: &Request| it.process.host == host && it.is_commit() && it.caller.is_some();
         for request in self.requests.extract(is_hit) {
             self.interrupt(now, request, how, history);
         }
@@ -146,10 +148,10 @@ impl Database {
     pub(super) fn execute_due(&mut self, now: Duration, backend: &dyn GrainStorage, history: &mut Vec<Entry>) {
         while let Some(request) = self.requests.pop_due(now) {
             let latency = self.latency(now, &request);
-            let Request { process, commit, execute, caller } = request;
+            let Request { process, commits, execute, caller } = request;
             let response = execute(backend);
             let caller = caller.filter(|caller| !caller.is_closed());
-            if let Some(commit) = commit {
+            for commit in commits {
                 let outcome = match (&response, &caller) {
                     (Ok(_), Some(_)) => CommitOutcome::Applied,
                     (Ok(_), None) => CommitOutcome::Unacknowledged,
@@ -166,7 +168,7 @@ impl Database {
     fn interrupt(&mut self, now: Duration, mut request: Request, how: Interruption, history: &mut Vec<Entry>) {
         self.fail(now + BROKEN_CONNECTION_DELAY, &mut request, StorageError::Failed("the connection broke".into()));
         match how {
-            Interruption::Lost => history.extend(request.entry(now, CommitOutcome::Lost)),
+            Interruption::Lost => history.extend(request.entries(now, CommitOutcome::Lost)),
             Interruption::AppliedAfter(delay) => self.requests.push(now + delay, request),
         }
     }
@@ -179,17 +181,17 @@ impl Database {
 
     /// The latency in one direction. Reads can overtake commits and their acknowledgements.
     fn latency(&mut self, now: Duration, request: &Request) -> Duration {
-        match (self.condition(now, request.process.host), &request.commit) {
+        match (self.condition(now, request.process.host), request.is_commit()) {
             (Some(Condition::Slow), _) => self.random.log_milliseconds(10..=400),
-            (_, Some(_)) => self.random.milliseconds(1..=5),
-            (_, None) => Duration::ZERO,
+            (_, true) => self.random.milliseconds(1..=5),
+            (_, false) => Duration::ZERO,
         }
     }
 
     fn condition_of_grain(&self, now: Duration, request: &Request) -> Option<Condition> {
         let outage = self.grain_outage.as_ref()?;
-        let summary = request.commit.as_ref()?.summary.as_ref()?;
-        (now < outage.until && summary.grain == outage.grain).then_some(Condition::Down)
+        let is_affected = request.summaries().any(|summary| summary.grain == outage.grain);
+        (now < outage.until && is_affected).then_some(Condition::Down)
     }
 
     fn condition(&self, now: Duration, host: Host) -> Option<Condition> {
@@ -199,8 +201,17 @@ impl Database {
 }
 
 impl Request {
-    fn entry(&self, at: Duration, outcome: CommitOutcome) -> Option<Entry> {
-        Some(Entry { at, process: Some(self.process), event: Event::Commit(self.commit.clone()?, outcome) })
+    pub(super) fn summaries(&self) -> impl Iterator<Item = &CommitSummary> {
+        self.commits.iter().filter_map(|commit| commit.summary.as_ref())
+    }
+
+    const fn is_commit(&self) -> bool {
+        !self.commits.is_empty()
+    }
+
+    fn entries(&self, at: Duration, outcome: CommitOutcome) -> impl Iterator<Item = Entry> {
+        let events = self.commits.iter().map(move |commit| Event::Commit(Arc::clone(commit), outcome.clone()));
+        events.map(move |event| Entry { at, process: Some(self.process), event })
     }
 }
 

@@ -60,6 +60,8 @@ pub struct SentCommit {
     pub summary: Option<CommitSummary>,
     /// The time at which it was sent.
     pub sent_at: Duration,
+    /// It is a part of an atomic call. The process of the last part sends all of them, and they have one outcome.
+    pub is_part: bool,
 }
 
 /// What has become of a commit.

@@ -242,7 +242,7 @@ impl State {
     }
 
     pub(super) fn submit(&mut self, request: Request) {
-        if let Some(summary) = request.commit.as_ref().and_then(|commit| commit.summary.as_ref()) {
+        for summary in request.summaries() {
             self.last_activity = self.now;
             if matches!(&self.injection, Injection::AfterChange { called } if called.contains(&summary.grain)) {
                 self.injection = Injection::On;

@@ -24,16 +24,21 @@ pub(super) struct SimulatedStorage {
 }
 
 impl SimulatedStorage {
+    fn sent(&self, commit: &Commit, is_part: bool) -> Arc<SentCommit> {
+        let sent_at = self.shared.lock().now;
+        Arc::new(SentCommit { commit: commit.clone(), summary: summarize(commit), sent_at, is_part })
+    }
+
     fn request<T: Send + 'static>(
         &self,
-        commit: Option<Arc<SentCommit>>,
+        commits: Vec<Arc<SentCommit>>,
         operation: impl FnOnce(&dyn GrainStorage) -> Result<T, StorageError> + Send + 'static,
     ) -> StorageFuture<'_, T> {
         Box::pin(async move {
             let (caller, response) = oneshot::channel();
             self.shared.lock().submit(Request {
                 process: self.process,
-                commit,
+                commits,
                 execute: Box::new(|backend| Ok(Box::new(operation(backend)?))),
                 caller: Some(caller),
             });
@@ -55,7 +60,7 @@ pub(super) fn complete<T>(mut operation: StorageFuture<'_, T>) -> Result<T, Stor
 impl GrainStorage for SimulatedStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
         let grain = grain.clone();
-        self.request(None, move |backend| complete(backend.load(&grain)))
+        self.request(Vec::new(), move |backend| complete(backend.load(&grain)))
     }
 
     /// One request, as on PostgreSQL.
@@ -66,7 +71,7 @@ impl GrainStorage for SimulatedStorage {
     ) -> StorageFuture<'a, (Option<Record>, Vec<Rows>)> {
         let grain = grain.clone();
         let scans = scans.to_vec();
-        self.request(None, move |backend| {
+        self.request(Vec::new(), move |backend| {
             let record = complete(backend.load(&grain))?;
             let mut pages = Vec::new();
             for RowScan { keys, limit } in scans {
@@ -81,19 +86,24 @@ impl GrainStorage for SimulatedStorage {
     }
 
     fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
-        let sent_at = self.shared.lock().now;
-        let sent = Arc::new(SentCommit { commit: commit.clone(), summary: summarize(commit), sent_at });
-        self.request(Some(Arc::clone(&sent)), move |backend| complete(backend.commit_and_locate(&sent.commit)))
+        let sent = self.sent(commit, false);
+        self.request(vec![Arc::clone(&sent)], move |backend| complete(backend.commit_and_locate(&sent.commit)))
+    }
+
+    fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        let sent = commits.iter().map(|commit| self.sent(commit, true)).collect();
+        let commits = commits.to_vec();
+        self.request(sent, move |backend| complete(backend.commit_all(&commits)))
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         let keys = keys.start.to_vec()..keys.end.to_vec();
-        self.request(None, move |backend| complete(backend.scan(&keys.start..&keys.end, order, limit)))
+        self.request(Vec::new(), move |backend| complete(backend.scan(&keys.start..&keys.end, order, limit)))
     }
 
     fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
         let scan = scan.clone();
-        self.request(None, move |backend| complete(backend.scan_index(&scan)))
+        self.request(Vec::new(), move |backend| complete(backend.scan_index(&scan)))
     }
 
     fn names<'a>(
@@ -105,12 +115,12 @@ impl GrainStorage for SimulatedStorage {
     ) -> StorageFuture<'a, Vec<String>> {
         let kind = kind.to_owned();
         let after = after.map(str::to_owned);
-        self.request(None, move |backend| complete(backend.names(&kind, after.as_deref(), order, limit)))
+        self.request(Vec::new(), move |backend| complete(backend.names(&kind, after.as_deref(), order, limit)))
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
         let grain = grain.clone();
-        self.request(None, move |backend| complete(backend.reminders(&grain)))
+        self.request(Vec::new(), move |backend| complete(backend.reminders(&grain)))
     }
 
     fn replace_reminder<'a>(
@@ -122,11 +132,11 @@ impl GrainStorage for SimulatedStorage {
     ) -> StorageFuture<'a, ()> {
         let grain = grain.clone();
         let method = method.to_owned();
-        self.request(None, move |backend| complete(backend.replace_reminder(&grain, &method, old, new)))
+        self.request(Vec::new(), move |backend| complete(backend.replace_reminder(&grain, &method, old, new)))
     }
 
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
-        self.request(None, move |backend| complete(backend.due_reminders(now, again, limit)))
+        self.request(Vec::new(), move |backend| complete(backend.due_reminders(now, again, limit)))
     }
 
     fn runs_sql(&self) -> bool {
@@ -135,6 +145,6 @@ impl GrainStorage for SimulatedStorage {
 
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
         let sql = sql.clone();
-        self.request(None, move |backend| complete(backend.select(&sql)))
+        self.request(Vec::new(), move |backend| complete(backend.select(&sql)))
     }
 }

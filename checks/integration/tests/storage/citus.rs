@@ -20,7 +20,7 @@ use gristmill_support::target::Target;
 use gristmill_testkit::storage::check_commits;
 use prost::Message as _;
 
-use crate::{record, reminder, suite};
+use crate::{record, reminder, suite_without_atomic_calls};
 
 async fn target(name: &str) -> Option<Target> {
     match Target::given_citus().await {
@@ -69,7 +69,8 @@ async fn distributed_tables_pass_the_suite() {
         .try_into()
         .unwrap();
     assert_eq!(first.clone().without_durability_warnings().check_configuration().await, Ok(vec![]));
-    suite(Arc::new(first)).await;
+    assert_eq!(first.commit_all(&[Commit::default(), Commit::default()]).await, Err(StorageError::NoAtomicCalls));
+    suite_without_atomic_calls(Arc::new(first)).await;
     // The option is needed only to create the tables.
     check_commits(Arc::new(PostgresStorage::connect(&target.url).await.unwrap())).await;
     target.remove().await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gristmill::{ClusterIdentity, Commit, GrainStorage, MemoryStorage, Record, RowChange, StorageError, StorageFuture};
 use gristmill_testkit::storage::{
-    FaultyStorage, StorageOperation, check_commits, check_listing, check_reminders, check_state,
+    FaultyStorage, StorageOperation, check_commit_all, check_commits, check_listing, check_reminders, check_state,
 };
 
 use crate::{record, suite};
@@ -52,6 +52,23 @@ async fn suite_detects_ignored_versions() {
         data.replace(&state.grain, stored, state.old.map(|expected| record(expected, b""))).await
     }))
     .await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "`commit_all`")]
+async fn suite_detects_partial_groups() {
+    let data = MemoryStorage::new();
+    let storage = FaultyStorage::new(data.clone());
+    storage.before(move |operation| {
+        let data = data.clone();
+        async move {
+            if let StorageOperation::CommitAll(commits) = operation {
+                drop(data.commit(&commits[0]).await);
+            }
+            Ok(())
+        }
+    });
+    check_commit_all(Arc::new(storage)).await;
 }
 
 #[tokio::test]

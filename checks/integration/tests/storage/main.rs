@@ -44,7 +44,7 @@ use std::sync::Arc;
 use gristmill::{ClusterIdentity, GrainStorage, MemoryStorage, Record, RedbStorage, Reminder, StorageError};
 use gristmill_storage::internal::Caller;
 use gristmill_support::folder::Folder;
-use gristmill_testkit::storage::{check_commits, check_listing, check_reminders, check_state};
+use gristmill_testkit::storage::{check_commit_all, check_commits, check_listing, check_reminders, check_state};
 
 fn record(version: u64, data: &'static [u8]) -> Record {
     Record { version, schema: 7, data: data.into() }
@@ -61,6 +61,11 @@ async fn patiently<T>(operation: impl Future<Output = T>) -> T {
 
 /// The contract of a backend with all features.
 async fn suite(storage: Arc<dyn GrainStorage>) {
+    suite_without_atomic_calls(Arc::clone(&storage)).await;
+    check_commit_all(storage).await;
+}
+
+async fn suite_without_atomic_calls(storage: Arc<dyn GrainStorage>) {
     states_and_reminders(Arc::clone(&storage)).await;
     check_commits(Arc::clone(&storage)).await;
     check_listing(storage).await;

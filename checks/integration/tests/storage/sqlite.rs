@@ -66,7 +66,7 @@ async fn script_is_not_starved_by_a_busy_writer() {
     const GAP: Duration = Duration::from_micros(300);
     let folder = Folder::new("starved");
     let path = folder.0.join("state");
-    let storage = open(&path);
+    let storage = SqliteStorage::open(&path).unwrap();
     storage.execute_batch("CREATE TABLE work (done INT)").await.unwrap();
 
     let (locked, mut locks) = tokio::sync::mpsc::unbounded_channel();

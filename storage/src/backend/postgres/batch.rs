@@ -4,6 +4,7 @@
 //! the cost of a round trip and a commit. If the connection breaks, the outcome of the whole batch is unknown. After
 //! any other failure nothing was changed, and the batch is bisected to find the request that caused it.
 
+pub(super) mod changes;
 pub(super) mod commit;
 pub(super) mod index_scan;
 pub(super) mod load;

@@ -131,7 +131,7 @@ impl Control {
                 (Tables::Single(_), Operation::Load(key)) => database.run(LoadFromPrimary(key)).await,
                 (Tables::Citus(citus), Operation::Load(key)) => citus.load(&key).await,
                 (Tables::Single(single), Operation::Commit(commit)) => {
-                    single.commit(commit, SqlTransactions::Separate).await.map(|_| None)
+                    single.commit(commit.into(), SqlTransactions::Separate).await.map(|_| None)
                 }
                 (Tables::Citus(citus), Operation::Commit(commit)) => {
                     citus.commit(commit, SqlTransactions::Separate).await.map(|_| None)

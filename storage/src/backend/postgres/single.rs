@@ -12,6 +12,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio_postgres::types::Type;
 
 use self::contended::compare_and_set;
+use super::batch::changes::{Changes as _, CommitGroup};
 use super::batch::commit::Commits;
 use super::batch::index_scan::IndexScans;
 use super::batch::load::{self, Load, Loads, record};
@@ -104,7 +105,7 @@ impl Single {
         new: Option<Record>,
     ) -> StorageFuture<'a, ()> {
         if self.has_rows {
-            return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new)).await.map(drop) });
+            return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new).into()).await.map(drop) });
         }
         Box::pin(self.replace_without_batching(grain, old, new))
     }
@@ -156,11 +157,15 @@ impl Single {
         }
     }
 
-    pub(super) fn commit(&self, commit: Commit, sql_transactions: SqlTransactions) -> StorageFuture<'_, Vec<Appended>> {
+    pub(super) fn commit(
+        &self,
+        commit: CommitGroup,
+        sql_transactions: SqlTransactions,
+    ) -> StorageFuture<'_, Vec<Appended>> {
         if !self.has_rows {
             return Box::pin(ready(Err(StorageError::NoTurns)));
         }
-        if commit.sql.is_empty() {
+        if commit.sql().is_empty() {
             return Box::pin(self.commits.run(commit));
         }
         match sql_transactions {
@@ -175,7 +180,7 @@ impl Single {
             Some(StateChange { grain, old, new: NewState::Record(record) }) if commit.rows.is_empty() => {
                 compare_and_set(grain, *old, record, session).await
             }
-            _ => self.commits.batching.run(std::slice::from_ref(commit), session).await.map(drop),
+            _ => self.commits.batching.run(&[commit.clone().into()], session).await.map(drop),
         }
     }
 

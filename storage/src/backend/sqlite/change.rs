@@ -60,6 +60,16 @@ pub(super) fn commit(connection: &Connection, commit: &Commit, positions: Positi
     Ok(Some(applied))
 }
 
+/// Applies several commits. If one is rejected, the writer rolls back those before it.
+pub(super) fn commit_all(connection: &Connection, commits: &[Commit]) -> Result<Option<Applied>> {
+    for each in commits {
+        if commit(connection, each, Positions::Omit)?.is_none() {
+            return Ok(None);
+        }
+    }
+    Ok(Some(Applied::default()))
+}
+
 fn replace(connection: &Connection, StateChange { grain, old, new }: &StateChange) -> Result<bool> {
     const INSERT: &str = "INSERT INTO gristmill_state VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
     const UPDATE: &str = "UPDATE gristmill_state SET version = ?4, schema = ?5, data = ?6

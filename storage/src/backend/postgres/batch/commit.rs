@@ -9,6 +9,7 @@ use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
+use super::changes::{Changes, CommitGroup};
 use super::sql_commit::CommitStatements;
 use super::text_array::TextArray;
 use super::{Batching, share};
@@ -18,7 +19,7 @@ use crate::backend::postgres::sequence::{Sequence, unless_behind};
 use crate::backend::postgres::snapshots::SnapshotMonitor;
 use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
 use crate::backend::postgres::user_sql::{Dialect, POSTGRES};
-use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
+use crate::commit::{NewState, Record, RowChange, StateChange};
 
 /// Larger batches would save little, and leave this process idle while the database works on them.
 const MAX_COMMITS: usize = 64;
@@ -62,16 +63,16 @@ pub(in crate::backend::postgres) struct Commits {
 }
 
 impl Batching for Commits {
-    type Request = Commit;
+    type Request = CommitGroup;
     type Response = Vec<Appended>;
 
     const ACCESS: Access = Access::Write;
 
-    fn weight(&self, commit: &Commit) -> usize {
+    fn weight(&self, commit: &CommitGroup) -> usize {
         weight(commit)
     }
 
-    async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
+    async fn run(&self, commits: &[CommitGroup], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
         let rows = self.statement(commits)?.run(session).await?.rows;
         Ok(self.positions(commits, &rows))
     }
@@ -80,11 +81,15 @@ impl Batching for Commits {
 impl CommitStatements for Commits {
     const DIALECT: &'static Dialect = &POSTGRES;
 
-    async fn statements(&self, commits: &[Commit], _: Session<'_>) -> Result<(Statement, Vec<Statement>), Failure> {
+    async fn statements(
+        &self,
+        commits: &[CommitGroup],
+        _: Session<'_>,
+    ) -> Result<(Statement, Vec<Statement>), Failure> {
         Ok((self.statement(commits)?, Vec::new()))
     }
 
-    fn positions(&self, commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
+    fn positions(&self, commits: &[CommitGroup], rows: &[Row]) -> Vec<Vec<Appended>> {
         let positions = positions(commits, rows);
         self.sequence.record(positions.iter().flatten().map(|position| position.number).max().unwrap_or(0));
         positions
@@ -92,7 +97,7 @@ impl CommitStatements for Commits {
 }
 
 impl Commits {
-    fn statement(&self, commits: &[Commit]) -> Result<Statement, Failure> {
+    fn statement(&self, commits: &[CommitGroup]) -> Result<Statement, Failure> {
         let size = commits.iter().map(size).sum();
         if let [commit] = commits
             && self.objects.has_functions()
@@ -102,7 +107,7 @@ impl Commits {
         }
 
         check_overlap(commits)?;
-        let mut values = states(commits.iter().filter_map(|commit| commit.state.as_ref()));
+        let mut values = states(commits.iter().flat_map(Changes::states), commits.len());
         let columns = RowColumns::of(commits);
         let prefixes = &columns.prefixes;
         let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
@@ -116,15 +121,15 @@ impl Commits {
     }
 
     /// Returns the values for `COMMIT_SMALL`, if the commit has that form.
-    fn small(&self, Commit { state, rows, .. }: &Commit) -> Option<Values> {
-        let StateChange { grain, old, new } = state.as_ref()?;
+    fn small(&self, commit: &CommitGroup) -> Option<Values> {
+        let StateChange { grain, old, new } = commit.only_state()?;
         let old = (*old)?;
         let (version, record) = parts(new);
 
         let mut removed = None;
         let mut added = None;
         let mut appended = None;
-        for (key, change) in rows {
+        for (key, change) in commit.rows() {
             let is_first = match change {
                 RowChange::Remove => removed.replace(key).is_none(),
                 RowChange::Add(value) => added.replace((key, value)).is_none(),
@@ -177,9 +182,9 @@ struct RowColumns {
 }
 
 impl RowColumns {
-    fn of(commits: &[Commit]) -> Self {
+    fn of(commits: &[CommitGroup]) -> Self {
         let mut columns = Self::default();
-        for (key, change) in commits.iter().flat_map(|commit| &commit.rows) {
+        for (key, change) in commits.iter().flat_map(Changes::rows) {
             let key = Bytea(key.clone());
             match change {
                 RowChange::Remove => columns.removed.push(key),
@@ -213,25 +218,23 @@ impl RowColumns {
 }
 
 /// Distributes the result of the function among the commits.
-fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
+fn positions(commits: &[CommitGroup], rows: &[Row]) -> Vec<Vec<Appended>> {
     let numbers: Option<Vec<i64>> = rows.first().and_then(|row| row.get(0));
     let position = |number: i64| Appended { number: number.unsigned_abs(), is_first: number > 0 };
     let mut positions = numbers.into_iter().flatten().map(position);
-    let appends = |commit: &Commit| commit.rows.iter().filter(|(_, it)| matches!(it, RowChange::Append(_))).count();
+    let appends =
+        |commit: &CommitGroup| commit.rows().iter().filter(|(_, it)| matches!(it, RowChange::Append(_))).count();
     commits.iter().map(|commit| positions.by_ref().take(appends(commit)).collect()).collect()
 }
 
-pub(in crate::backend::postgres) fn weight(commit: &Commit) -> usize {
+pub(in crate::backend::postgres) fn weight(commit: &impl Changes) -> usize {
     share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
 }
 
-pub(in crate::backend::postgres) fn size(commit: &Commit) -> usize {
-    let rows = commit.rows.iter().map(|(key, change)| ROW_BYTES + key.len() + change.value_len());
-    let record = match commit.state.as_ref().map(|state| &state.new) {
-        Some(NewState::Record(record)) => record.data.len(),
-        _ => 0,
-    };
-    record + rows.sum::<usize>()
+pub(in crate::backend::postgres) fn size(commit: &impl Changes) -> usize {
+    let rows = commit.rows().iter().map(|(key, change)| ROW_BYTES + key.len() + change.value_len());
+    let records = commit.states().filter_map(|state| parts(&state.new).1).map(|record| record.data.len());
+    records.sum::<usize>() + rows.sum::<usize>()
 }
 
 /// An inbox that gets several calls at once is busy, so that a probe would be wasted.
@@ -244,15 +247,14 @@ fn occur_once(prefixes: &[Bytea]) -> Vec<bool> {
 }
 
 /// Fails if two commits change the same record or row, so that they have to be sent separately.
-pub(in crate::backend::postgres) fn check_overlap(commits: &[Commit]) -> Result<(), Failure> {
+pub(in crate::backend::postgres) fn check_overlap(commits: &[impl Changes]) -> Result<(), Failure> {
     if commits.len() < 2 {
         return Ok(());
     }
     let mut grains = HashSet::with_capacity(commits.len());
     let mut keys = HashSet::with_capacity(2 * commits.len());
-    let mut rows = commits.iter().flat_map(|commit| &commit.rows);
-    let repeats_grain =
-        commits.iter().filter_map(|commit| commit.state.as_ref()).any(|state| !grains.insert(&state.grain));
+    let mut rows = commits.iter().flat_map(Changes::rows);
+    let repeats_grain = commits.iter().flat_map(Changes::states).any(|state| !grains.insert(&state.grain));
     if repeats_grain || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key)) {
         let fault = Fault::Retryable("two commits of a batch change the same row".into());
         return Err(Failure { fault, closes_connection: false });
@@ -270,8 +272,10 @@ const fn parts(new: &NewState) -> (Option<i64>, Option<&Record>) {
 }
 
 /// Returns arrays of the kinds, names, old and new versions, schemas and data.
-pub(in crate::backend::postgres) fn states<'a>(changes: impl Iterator<Item = &'a StateChange>) -> Values {
-    let capacity = changes.size_hint().1.unwrap_or(0);
+pub(in crate::backend::postgres) fn states<'a>(
+    changes: impl Iterator<Item = &'a StateChange>,
+    capacity: usize,
+) -> Values {
     let mut kinds = TextArray::with_capacity(capacity);
     let mut identities = TextArray::with_capacity(capacity);
     let mut old = Vec::with_capacity(capacity);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 
+use super::changes::Changes;
 use super::queue::BATCH_WEIGHT;
 use super::{Batching, share};
 use crate::backend::postgres::compartment::{Compartment, Fingerprint};
@@ -18,7 +19,6 @@ use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::sharing::Sharing;
 use crate::backend::postgres::statement::{Access, Session, Statement};
 use crate::backend::postgres::user_sql::{self, Dialect, session};
-use crate::commit::Commit;
 use crate::error::StorageError;
 use crate::sql::Sql;
 use crate::sync::lock;
@@ -45,19 +45,19 @@ const MAX_STATEMENTS: usize = 4_096;
 
 /// Batches commits, and can leave its statements to a transaction that has others too.
 pub(in crate::backend::postgres) trait CommitStatements:
-    Batching<Request = Commit>
+    Batching<Request: Changes>
 {
     const DIALECT: &'static Dialect;
 
     /// Returns the first and the further statements for everything but the application's SQL.
     fn statements(
         &self,
-        commits: &[Commit],
+        commits: &[Self::Request],
         session: Session<'_>,
     ) -> impl Future<Output = Result<(Statement, Vec<Statement>), Failure>> + Send;
 
     /// Returns the result of each commit, given the rows of the first statement.
-    fn positions(&self, commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>>;
+    fn positions(&self, commits: &[Self::Request], rows: &[Row]) -> Vec<Vec<Appended>>;
 }
 
 pub(in crate::backend::postgres) struct SqlCommits<C> {
@@ -101,37 +101,37 @@ impl<C> SqlCommits<C> {
 }
 
 impl<C: CommitStatements> Batching for SqlCommits<C> {
-    type Request = Commit;
+    type Request = C::Request;
     type Response = Vec<Appended>;
 
     const ACCESS: Access = Access::Write;
 
-    fn weight(&self, commit: &Commit) -> usize {
-        if commit.sql.iter().any(|sql| session::outlasts_transaction(sql) || self.sharing.runs_alone(sql)) {
+    fn weight(&self, commit: &Self::Request) -> usize {
+        if commit.sql().iter().any(|sql| session::outlasts_transaction(sql) || self.sharing.runs_alone(sql)) {
             return BATCH_WEIGHT;
         }
         let costs = lock(&self.costs);
         let cost = |sql: &Sql| costs.get(&Fingerprint::of(sql)).map_or(0, |cost| cost.average).max(MIN_COST);
-        let cost = commit.sql.iter().map(cost).sum();
-        let bytes = commit.sql.iter().map(Sql::size).sum();
+        let cost = commit.sql().iter().map(cost).sum();
+        let bytes = commit.sql().iter().map(Sql::size).sum();
         self.commits.weight(commit).max(share(cost, MAX_COST)).max(share(bytes, MAX_BYTES))
     }
 
-    fn compartment(&self, commit: &Commit) -> Compartment {
-        Compartment { sql: Some(Fingerprint::of_all(&commit.sql)), ..self.commits.compartment(commit) }
+    fn compartment(&self, commit: &Self::Request) -> Compartment {
+        Compartment { sql: Some(Fingerprint::of_all(commit.sql())), ..self.commits.compartment(commit) }
     }
 
-    fn has_fast_sql(&self, commit: &Commit) -> bool {
-        commit.sql.iter().map(Fingerprint::of).all(|sql| lock(&self.costs).get(&sql).is_some_and(|cost| cost.is_fast))
+    fn has_fast_sql(&self, commit: &Self::Request) -> bool {
+        commit.sql().iter().map(Fingerprint::of).all(|sql| lock(&self.costs).get(&sql).is_some_and(|cost| cost.is_fast))
     }
 
-    fn changes_session(commits: &[Commit]) -> bool {
+    fn changes_session(commits: &[Self::Request]) -> bool {
         // Such a commit is never part of a larger batch.
-        matches!(commits, [commit] if commit.sql.iter().any(session::outlasts_transaction))
+        matches!(commits, [commit] if commit.sql().iter().any(session::outlasts_transaction))
     }
 
-    async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
-        let statements: Vec<_> = commits.iter().flat_map(|commit| &commit.sql).collect();
+    async fn run(&self, commits: &[Self::Request], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
+        let statements: Vec<_> = commits.iter().flat_map(Changes::sql).collect();
         let schema_check = if commits.len() > 1 { Some(self.sharing.admit(&statements, session).await?) } else { None };
         let (first, rest) = self.commits.statements(commits, session).await?;
         let transaction = user_sql::Transaction {

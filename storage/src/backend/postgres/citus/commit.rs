@@ -301,12 +301,12 @@ impl<'a> Changes<'a> {
 
         for (text, changes) in [(UPDATE_STATES, self.updated), (DELETE_STATES, self.deleted)] {
             if !changes.is_empty() {
-                records.push(statement(text, states(changes.into_iter())));
+                records.push(statement(text, states(changes.iter().copied(), changes.len())));
             }
         }
         records.extend(inserts("gristmill_state", self.inserted, part, ""));
         if !self.absent.is_empty() {
-            records.push(statement(DELETE_PLACEHOLDERS, states(self.absent.into_iter())));
+            records.push(statement(DELETE_PLACEHOLDERS, states(self.absent.iter().copied(), self.absent.len())));
         }
 
         rows.extend(inserts("gristmill_rows", self.awaited, part, AWAIT_INSERT));

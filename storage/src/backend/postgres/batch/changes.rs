@@ -1,0 +1,73 @@
+//! The requests of a batch of commits. Bisection never splits one, so each is applied atomically.
+
+use bytes::Bytes;
+
+use crate::commit::{Commit, RowChange, StateChange};
+use crate::sql::Sql;
+
+/// What one request changes.
+pub(in crate::backend::postgres) trait Changes {
+    fn states(&self) -> impl Iterator<Item = &StateChange>;
+    fn rows(&self) -> &[(Bytes, RowChange)];
+    fn sql(&self) -> &[Sql];
+}
+
+/// One commit, or all those of an atomic call.
+pub(in crate::backend::postgres) struct CommitGroup {
+    /// Separate from the others, so that a single commit needs no allocation.
+    first_state: Option<StateChange>,
+    other_states: Vec<StateChange>,
+    rows: Vec<(Bytes, RowChange)>,
+    sql: Vec<Sql>,
+}
+
+impl CommitGroup {
+    pub(in crate::backend::postgres) fn of_all(commits: &[Commit]) -> Self {
+        let mut states = commits.iter().filter_map(|commit| commit.state.clone());
+        Self {
+            first_state: states.next(),
+            other_states: states.collect(),
+            rows: commits.iter().flat_map(|commit| &commit.rows).cloned().collect(),
+            sql: commits.iter().flat_map(|commit| &commit.sql).cloned().collect(),
+        }
+    }
+
+    /// `None` unless it changes exactly one record.
+    pub(super) fn only_state(&self) -> Option<&StateChange> {
+        self.first_state.as_ref().filter(|_| self.other_states.is_empty())
+    }
+}
+
+impl From<Commit> for CommitGroup {
+    fn from(Commit { state, rows, sql }: Commit) -> Self {
+        Self { first_state: state, other_states: Vec::new(), rows, sql }
+    }
+}
+
+impl Changes for CommitGroup {
+    fn states(&self) -> impl Iterator<Item = &StateChange> {
+        self.first_state.iter().chain(&self.other_states)
+    }
+
+    fn rows(&self) -> &[(Bytes, RowChange)] {
+        &self.rows
+    }
+
+    fn sql(&self) -> &[Sql] {
+        &self.sql
+    }
+}
+
+impl Changes for Commit {
+    fn states(&self) -> impl Iterator<Item = &StateChange> {
+        self.state.iter()
+    }
+
+    fn rows(&self) -> &[(Bytes, RowChange)] {
+        &self.rows
+    }
+
+    fn sql(&self) -> &[Sql] {
+        &self.sql
+    }
+}
