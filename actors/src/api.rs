@@ -1,7 +1,7 @@
 //! The public modules. They group items by what users look for, independently of the layers that define them.
 
-/// Details of calls: requests, streams, metadata, binary data, message names, grain identities, and the reasons for
-/// which a call was not delivered.
+/// Details of calls: requests, atomic calls, streams, metadata, binary data, message names, grain identities, and the
+/// reasons for which a call was not delivered.
 ///
 /// A call is made through a [`GrainRef`](crate::GrainRef) or a generated client, and fails with a
 /// [`RequestError`](crate::RequestError).
@@ -15,7 +15,9 @@ pub mod calls {
     pub use crate::call::{DecodeError, NamedMessage};
     pub use crate::grain::service::ProtoService;
     #[cfg(feature = "serde")]
-    pub use crate::grain::struct_grain::{AsCluster, ReadRequest, ReplyStream, Request, StreamRequest};
+    pub use crate::grain::struct_grain::{
+        AsCluster, AtomicParts, AtomicRequest, MappedRequest, ReadRequest, ReplyStream, Request, StreamRequest,
+    };
     pub use crate::request::message_stream::MessageStream;
     pub use crate::request::stream::EncodedStream;
     #[doc(inline)]

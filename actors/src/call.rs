@@ -1,6 +1,8 @@
 //! Layer 2: the types of a single call: its message, its reply or error, and the [`ActivationHandle`] that receives it.
 
 mod activation;
+#[cfg(feature = "serde")]
+pub(crate) mod atomic;
 pub(crate) mod awaited;
 #[cfg(feature = "serde")]
 pub(crate) mod blob;
@@ -38,7 +40,7 @@ pub(crate) use self::activation::{
 pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::keyed::KeyedCall;
 use self::metadata::{MetadataKey, MetadataValue};
-pub(crate) use self::reserved::{DELETE, KEYED, TICKET, WAKE};
+pub(crate) use self::reserved::{ATOMIC, DELETE, KEYED, TICKET, WAKE};
 pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, RefusedKey, Running, is_same_activation};
 use self::trace::w3c;
 

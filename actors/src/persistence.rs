@@ -21,5 +21,7 @@ pub(crate) use self::driver::deletion::DeletingTurn;
 pub(crate) use self::driver::deletion::DeletionHooks;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::flusher::{FlushHost, Flusher};
+#[cfg(feature = "serde")]
+pub(crate) use self::driver::participant::KeyCheck;
 pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, OpenTurn, TurnEnd};
 pub(crate) use self::parked_flush::store_parked_flush;

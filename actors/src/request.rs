@@ -2,8 +2,11 @@
 //!
 //! A [`GrainRef`] starts a [`delivery`], which makes an [`attempt`] and may [`retry`] it. A message that has to wait
 //! joins a [`send_queue`], and also waits for a [`flush`] if its grain has moved. Both preserve message order. A call
-//! with an idempotency key may be sent [`by_identity`] instead of waiting for a lookup.
+//! with an idempotency key may be sent [`by_identity`] instead of waiting for a lookup. An `atomic` call
+//! repeats whole deliveries.
 
+#[cfg(feature = "serde")]
+pub(crate) mod atomic;
 mod attempt;
 mod by_identity;
 mod delivery;

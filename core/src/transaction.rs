@@ -10,6 +10,7 @@
 //! - Each commit is conditional on the version of the grain's record that it replaces (optimistic concurrency). An
 //!   activation that has seen another version makes no further commits.
 //! - A grain with snapshots outlives a failed commit: see [`recovery`].
+//! - The turns of several grains can share one commit: see [`atomic`].
 //! - A read gets the [`Snapshot`] of the last turn that has succeeded, once that turn is stored. It waits for two
 //!   commits at most, and passes turns that need more, or that are still running.
 //!
@@ -32,6 +33,7 @@
 //!
 //! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs them all in its simulator.
 
+pub mod atomic;
 mod batch;
 mod changes;
 mod delivery;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::call::by_identity::Answer;
 use crate::call::metadata::Values;
-use crate::call::reserved::{RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH};
+use crate::call::reserved::{ATOMIC, KEYED, RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH};
 use crate::call::{GrainError, Origin, Reply};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
@@ -198,6 +198,12 @@ impl Envelope {
     #[inline]
     pub(crate) fn is_reserved(&self) -> bool {
         self.message.as_bytes().first() == Some(&RESERVED_PREFIX)
+    }
+
+    /// Whether it wraps the call of a method, which [`KeyedCall::decode`](super::KeyedCall::decode) finds.
+    #[inline]
+    pub(crate) fn wraps_method(&self) -> bool {
+        self.message == KEYED || self.message == ATOMIC
     }
 
     /// Whether the message need not be redelivered, because the next activation finds its work anyway.

@@ -115,7 +115,7 @@ impl<E: Refusal> CallError<E> {
     }
 }
 
-fn refusal_json(error: &RequestError) -> Option<&str> {
+pub(crate) fn refusal_json(error: &RequestError) -> Option<&str> {
     let RequestError::Rejected(rejection) = error else { return None };
     rejection.details.get(REFUSAL).map(String::as_str)
 }

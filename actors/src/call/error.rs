@@ -127,6 +127,20 @@ impl GrainError {
         Self::new(ErrorCode::Other(other_codes::PERMISSION_DENIED.into()), message)
     }
 
+    /// The error of a method that an atomic call cannot include. `problem` names the remedy.
+    pub(crate) fn not_atomic(method: &dyn fmt::Display, problem: &dyn fmt::Display) -> Self {
+        Self::new(
+            ErrorCode::FailedPrecondition,
+            format!("{method} cannot be a part of an atomic call, because {problem}"),
+        )
+    }
+
+    /// Like [`not_atomic`](Self::not_atomic), for a method that has tried to call another one.
+    pub(crate) fn part_calls(method: &dyn fmt::Display, called: &dyn fmt::Display) -> Self {
+        let problem = format_args!("it calls {called}: add that call as a part, or send it with `turn.send`");
+        Self::not_atomic(method, &problem)
+    }
+
     /// Marks the error of a call that was stopped before its method.
     pub(crate) fn into_denial(self) -> Self {
         self.with(DENIED, "")

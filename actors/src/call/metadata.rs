@@ -5,7 +5,7 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::CallingJob;
@@ -13,6 +13,7 @@ use gristmill_messages::{Payload, logging};
 use prost::Message;
 
 use self::text::{Notation, Text};
+use super::awaited::GrainMethod;
 use super::request_error::RequestError;
 
 /// The total size of the names and values of a call.
@@ -128,6 +129,8 @@ struct Contents {
     is_implicit: bool,
     /// This is not inherited.
     calling_job: Option<CallingJob>,
+    /// Set for a part of an atomic call, with the first call that it has tried. This is neither sent nor inherited.
+    atomic_part: Option<OnceLock<GrainMethod>>,
     /// The names of the values that scope the idempotency key. This is neither sent nor inherited.
     scope: BTreeSet<&'static str>,
     /// The values that would not arrive unchanged, with the reason.
@@ -136,7 +139,7 @@ struct Contents {
 
 /// A call with metadata. A member that does not know this message rejects it, instead of running the call without.
 #[derive(Clone, PartialEq, Message)]
-struct WithMetadata {
+pub(crate) struct WithMetadata {
     #[prost(btree_map = "string, string", tag = "1")]
     entries: BTreeMap<String, String>,
     #[prost(string, tag = "2")]
@@ -197,6 +200,17 @@ impl Values {
     #[cfg(feature = "serde")]
     pub(crate) fn set_implicit(&mut self) {
         Arc::make_mut(self.0.get_or_insert_default()).is_implicit = true;
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn set_atomic_part(&mut self) {
+        Arc::make_mut(self.0.get_or_insert_default()).atomic_part = Some(OnceLock::new());
+    }
+
+    /// `Some` for a part of an atomic call, which must not call other grains. It holds the first call that was tried.
+    #[inline]
+    pub(crate) fn atomic_part(&self) -> Option<&OnceLock<GrainMethod>> {
+        self.0.as_ref()?.atomic_part.as_ref()
     }
 
     /// The caller, if that is a job of the called grain.
@@ -271,7 +285,8 @@ impl Values {
     /// Adds the values of the causing call for which there is no own one.
     pub(crate) fn inheriting(&self, cause: &Self) -> Self {
         let Some(own) = &self.0 else {
-            return if cause.is_self_sent() { Self::stored(cause.entries()) } else { cause.clone() };
+            let has_marks = cause.is_self_sent() || cause.atomic_part().is_some();
+            return if has_marks { Self::stored(cause.entries()) } else { cause.clone() };
         };
         let mut entries = cause.entries();
         entries.retain(|entry, _| Notation::subject(entry).is_none_or(|name| !own.entries.contains_key(name)));
@@ -287,17 +302,25 @@ impl Values {
     /// Encodes a call with this metadata.
     #[cold]
     pub(crate) fn wrap(&self, method: &str, message: &Payload) -> Payload {
-        let entries = self.entries();
-        let is_own = self.is_own();
+        Payload::encode(&self.with_call(method, message.into()))
+    }
+
+    pub(crate) fn with_call(&self, method: &str, message: Bytes) -> WithMetadata {
         let calling_job = self.calling_job().cloned();
-        Payload::encode(&WithMetadata { entries, method: method.into(), message: message.into(), is_own, calling_job })
+        WithMetadata { entries: self.entries(), method: method.into(), message, is_own: self.is_own(), calling_job }
     }
 
     /// Decodes a [wrapped](Self::wrap) call.
     pub(crate) fn unwrap(wrapped: &Payload) -> Option<UnwrappedCall> {
-        let WithMetadata { entries, method, message, is_own, calling_job } = wrapped.decode().ok()?;
-        let metadata = Self(Some(Arc::new(Contents { entries, is_own, calling_job, ..Contents::default() })));
-        Some(UnwrappedCall { metadata, method, message })
+        wrapped.decode().ok().map(WithMetadata::unwrapped)
+    }
+}
+
+impl WithMetadata {
+    pub(crate) fn unwrapped(self) -> UnwrappedCall {
+        let Self { entries, method, message, is_own, calling_job } = self;
+        let metadata = Values(Some(Arc::new(Contents { entries, is_own, calling_job, ..Contents::default() })));
+        UnwrappedCall { metadata, method, message }
     }
 }
 

@@ -7,6 +7,8 @@
 pub(crate) const KEYED: &str = "+once";
 /// A call with [metadata](crate::calls::MetadataKey). It may contain a [`KEYED`], and is unwrapped when it arrives.
 pub(crate) const WITH: &str = "+with";
+/// A part of an atomic call. Its first fields are those of a [`KeyedCall`](super::KeyedCall).
+pub(crate) const ATOMIC: &str = "+atomic";
 /// Pulls a batch of a stream, or renews the stream.
 pub(crate) const PULL: &str = "+pull";
 /// Ends a stream.

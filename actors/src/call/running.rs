@@ -349,6 +349,12 @@ impl Running {
         })
     }
 
+    /// Whether the running code is a turn or a hook, which blocks its grain.
+    #[cfg(feature = "serde")]
+    pub(crate) fn is_turn() -> bool {
+        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|it| !it.is_read && it.job.is_none()))
+    }
+
     /// Commits that must finish before the running grain sends anything.
     #[inline]
     pub(crate) fn earlier() -> Option<watch::Receiver<EarlierCommits>> {

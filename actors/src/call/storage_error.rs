@@ -42,6 +42,7 @@ impl From<StorageError> for GrainError {
             StorageError::StaleWriter | StorageError::NotSaved(_) => ErrorCode::Aborted,
             StorageError::Unavailable(_) => ErrorCode::Unavailable,
             StorageError::Failed(_) => ErrorCode::Unknown,
+            StorageError::NoAtomicCalls => ErrorCode::FailedPrecondition,
             _ => ErrorCode::Internal,
         };
         Self::new(code, error.to_string())

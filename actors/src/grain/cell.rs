@@ -11,6 +11,8 @@
 //! Lock order: `work`, then `inner`, then the driver.
 
 mod arrival;
+#[cfg(feature = "serde")]
+mod atomic;
 mod backlog;
 mod deadlock;
 mod deletion;

@@ -280,7 +280,8 @@ impl HostedHandle {
     /// Enqueues a message unless the mailbox has reached the limit.
     fn enqueue(&self, mut envelope: Envelope, limit: usize) -> Result<(), Refused> {
         if envelope.is_reserved() {
-            let problem = "a hosted actor does not accept durable calls or idempotency keys (+once): use a grain";
+            let problem =
+                "a hosted actor does not accept durable calls, atomic calls or idempotency keys (+once): use a grain";
             envelope.reply.take().answer(Err(GrainError::new(ErrorCode::Unimplemented, problem)));
             return Ok(());
         }

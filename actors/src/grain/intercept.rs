@@ -12,9 +12,7 @@ use tokio::time::Instant;
 
 use crate::call::metadata::{MetadataKey, MetadataValue, Values};
 use crate::call::outcome::Outcome;
-use crate::call::{
-    ActivationHandle, ActivationStatus, DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Refused,
-};
+use crate::call::{ActivationHandle, ActivationStatus, DELETE, Envelope, ErrorCode, GrainError, KeyedCall, Refused};
 use crate::grain::message_types::MessageTypes;
 use crate::node::context::ClusterContext;
 use crate::runtime::tasks::panic_message;
@@ -64,7 +62,7 @@ impl Intercepted {
     /// Returns the message if it may pass, and otherwise answers it.
     fn admit(&self, mut envelope: Envelope) -> Option<Envelope> {
         // The grain rejects a malformed call.
-        let keyed = (envelope.message == KEYED).then(|| KeyedCall::decode(&envelope.data).unwrap_or_default());
+        let keyed = envelope.wraps_method().then(|| KeyedCall::decode(&envelope.data).unwrap_or_default());
         let is_internal = envelope.is_reserved() && keyed.is_none() && envelope.message != DELETE;
         let name = keyed.as_ref().map_or(&*envelope.message, |call| call.method);
         let by_type = self.message_types.find(name);

@@ -121,6 +121,12 @@ impl Store {
         fn load_with_rows(grain: &ClusterIdentity, scans: &[RowScan]) -> (Option<Record>, Vec<Rows>);
     }
 
+    #[cfg(feature = "serde")]
+    forward! {
+        run, Self::writes =>
+        fn commit_all(commits: &[Commit]) -> ();
+    }
+
     forward! {
         run, Self::writes =>
         fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();

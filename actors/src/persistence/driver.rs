@@ -5,6 +5,8 @@ pub(super) mod deletion;
 pub(super) mod flusher;
 mod footprint;
 mod io;
+#[cfg(feature = "serde")]
+pub(super) mod participant;
 mod permit;
 mod published;
 mod read;
@@ -25,7 +27,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::request::{Failure, NotDeliveredReason};
-use gristmill_core::transaction::{self, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict};
+use gristmill_core::transaction::{
+    self, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict, Write,
+};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
 use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
@@ -167,7 +171,13 @@ enum WaiterKind {
     },
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
     Read(Arc<ReadVerdict>),
+    /// A part of an atomic call. The sender is taken when the part is forwarded.
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have parts"))]
+    Part(Option<oneshot::Sender<PreparedPart>>),
 }
+
+/// The write with which a part is forwarded, or the error with which it has ended before that.
+type PreparedPart = Result<Option<Box<Write<Sql>>>, GrainError>;
 
 /// The snapshot for a read, or `None` if it has to ask again.
 type ReadVerdict = SetOnce<Option<Snapshot>>;
@@ -461,6 +471,7 @@ impl Driver {
             match effect {
                 Effect::Prepare => self.continue_with(Io::Prepare, &mut next),
                 Effect::Commit(write) => self.continue_with(Io::Commit(write), &mut next),
+                Effect::Forward(write) => self.pass_to_part(write),
                 Effect::Scan(Scan::Answers, ranges, limit) => next.lookup = Lookup { ranges, limit },
                 Effect::Scan(purpose, ranges, limit) => self.continue_with(Io::Scan(purpose, ranges, limit), &mut next),
                 Effect::Load(purpose) => self.continue_with(Io::Load(purpose), &mut next),
@@ -494,6 +505,19 @@ impl Driver {
     fn continue_with(self: &Arc<Self>, io: Io, next: &mut Continuation) {
         if let Some(earlier) = next.io.replace(io) {
             self.spawn(earlier);
+        }
+    }
+
+    /// The task of the cell forwards a part, since it has the rest of the call.
+    #[cold]
+    fn pass_to_part(&self, write: Option<Box<Write<Sql>>>) {
+        let waiting = self.lock().machine.callers().find_map(|caller| match &mut caller.kind {
+            WaiterKind::Part(waiting) => waiting.take(),
+            _ => None,
+        });
+        if let Some(waiting) = waiting {
+            // If that task has ended, it fences the part.
+            drop(waiting.send(Ok(write)));
         }
     }
 
@@ -583,6 +607,12 @@ impl CommitWaiter {
                 let snapshot = if let Verdict::Read(snapshot) = verdict { Some(snapshot) } else { None };
                 // Each waiter is answered once, so setting cannot fail.
                 let _ = shared.set(snapshot);
+            }
+            WaiterKind::Part(None) => {}
+            WaiterKind::Part(Some(waiting)) => {
+                // Its write has not left, so the error of an earlier commit is definite for it.
+                let problem = result_of_call(Reply::empty(), verdict).err().map(|error| error.message);
+                drop(waiting.send(Err(GrainError::new(ErrorCode::Aborted, problem.unwrap_or_default()))));
             }
         }
     }

@@ -23,7 +23,7 @@ use super::{GrainRef, RequestError};
 use crate::call::awaited;
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
 use crate::call::reserved::JOB;
-use crate::call::{Answered, CallMode, EarlierCommits, RefusedKey, Reply, Running};
+use crate::call::{Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Running};
 use crate::node::{Dispatched, Entered, Node};
 use crate::runtime::timer::deadline_after;
 
@@ -186,12 +186,10 @@ impl<'a> Attempts<'a> {
     #[cold]
     fn note_refusal(&self, number: u32, error: &RequestError) {
         let (Some(key), RequestError::Rejected(error)) = (&self.grain.key, error) else { return };
-        let scoped = scoped_key(&self.grain.metadata.idempotency_scope(), key);
-        let stored = IdempotencyKey::new(&self.grain.identity, self.message.name(), &scoped, &[]);
-        let Some(stored) = stored.filter(|_| error.is_final()) else { return };
-        let row = stored.answer_row().start;
-        let refused = RefusedKey { key: String::from(&**key), row, message: error.message.clone() };
-        Running::with_keyed_calls(|calls| calls.refuse(number, refused));
+        if error.is_final() {
+            let scoped = scoped_key(&self.grain.metadata.idempotency_scope(), key);
+            self.grain.note_refusal(number, self.message.name(), (key, &scoped), error);
+        }
     }
 
     /// Inherits the context of the calling grain, if there is one.
@@ -214,19 +212,39 @@ impl<'a> Attempts<'a> {
         if !Running::adds_metadata() && grain.metadata.is_none() {
             return Ok(());
         }
-        grain.metadata.check(self.message.name())?;
-        self.metadata = grain.metadata.inheriting(&Running::metadata());
+        if let Some(tried) = Running::metadata().atomic_part() {
+            let called = tried.get_or_init(|| self.target());
+            return Err(RequestError::Rejected(GrainError::part_calls(&"this method", called)));
+        }
+        self.metadata = grain.inherit_metadata(&grain.metadata, self.message.name())?;
+        Ok(())
+    }
+}
+
+impl GrainRef {
+    /// Adds what the running grain passes on to the metadata of a call of `method`.
+    pub(super) fn inherit_metadata(&self, own: &Values, method: &str) -> Result<Values, RequestError> {
+        own.check(method)?;
+        let mut metadata = own.inheriting(&Running::metadata());
         // The messages of a runner name their job themselves.
-        if self.message.name() != JOB
-            && let Some(job) = Running::job_of(grain.cluster.id(), &grain.identity)
+        if method != JOB
+            && let Some(job) = Running::job_of(self.cluster.id(), &self.identity)
         {
-            self.metadata.set_calling_job(job);
+            metadata.set_calling_job(job);
         }
 
-        let bytes = self.metadata.size();
+        let bytes = metadata.size();
         if bytes > MAX_METADATA_BYTES {
             return Err(RequestError::MetadataTooLarge { bytes, limit: MAX_METADATA_BYTES });
         }
-        Ok(())
+        Ok(metadata)
+    }
+
+    /// Tells the calling grain that this one has stored a final error as the answer to the call with this number.
+    #[cold]
+    pub(super) fn note_refusal(&self, number: u32, method: &str, (key, scoped): (&str, &str), error: &GrainError) {
+        let Some(stored) = IdempotencyKey::new(&self.identity, method, scoped, &[]) else { return };
+        let refused = RefusedKey { key: key.into(), row: stored.answer_row().start, message: error.message.clone() };
+        Running::with_keyed_calls(|calls| calls.refuse(number, refused));
     }
 }

@@ -142,6 +142,10 @@ metrics! {
     requests: Counter as u64,
     /// Retries of calls and one-way messages.
     retries: Counter as u64,
+    /// Attempts of atomic calls that this node has repeated.
+    atomic_retries: Counter as u64,
+    /// Parts of atomic calls that this member has fenced because they got no definite answer.
+    atomic_fences: Counter as u64,
     /// Failed grain lookups, counted per attempt.
     unresolved: Counter as u64,
     /// One-way messages that this node forwarded to the next activation because the previous one had ended.

@@ -16,7 +16,7 @@ use super::batch::turn::Transaction;
 use super::outcome::{CallEvent, Outcome, Verdict};
 use super::stored::commit::{Appended, NewData, RowChange, Rows, Write};
 use super::stored::format::{Due, StoredCall};
-use super::{recovery, write_behind};
+use super::{atomic, recovery, write_behind};
 
 /// The external state that a machine may read while it handles an input.
 #[derive(Clone, Copy)]
@@ -56,6 +56,9 @@ pub enum Input<C, S, E> {
     Prepare,
     /// The answer to [`Effect::Commit`], with the positions of the appended rows if the backend reports them.
     Committed(Result<Vec<Appended>, CommitError<E>>),
+    /// The answer to [`Effect::Forward`]. If this caller is [confirmed](Verdict::Confirmed), it may pass that answer
+    /// back. The caller of [`Input::TurnEnded`] is confirmed only if the part is stored.
+    Answered(C, atomic::Answer<E>),
     /// The answer to [`Effect::Scan`].
     Scanned(Scan, Result<Rows, E>),
     /// The version of the grain's record, if it has one.
@@ -123,6 +126,9 @@ pub enum Effect<C, S, E> {
     Prepare,
     /// Stores all changes atomically.
     Commit(Write<S>),
+    /// Passes an [atomic call](atomic) to its next grain, or commits it after its last part. The part has no write if
+    /// the call stores nothing.
+    Forward(Option<Box<Write<S>>>),
     /// Reads the first rows of each range, up to a limit for each, in ascending order.
     Scan(Scan, Vec<Range<Bytes>>, usize),
     /// Reads the version of the grain's record.

@@ -3,6 +3,7 @@
 mod committing;
 mod flushing;
 mod hooks;
+mod parts;
 mod reads;
 mod recovering;
 mod turns;
@@ -152,11 +153,15 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             Input::Ticket => self.take_ticket(now, out),
             Input::LookUp(keys) => self.look_up(keys, out),
             Input::KeyedCall(key, caller) => self.begin_keyed(key, caller, out),
+            Input::TurnEnded(caller, outcome, Some(transaction)) if transaction.part.is_some() => {
+                self.end_part(caller, outcome, transaction, now, out);
+            }
             Input::TurnEnded(caller, outcome, transaction) => self.end_turn(caller, outcome, transaction, now, out),
             Input::Read(caller) => self.read(caller, now, out),
             Input::Save(caller, state, entries) => self.save(caller, state, entries, out),
             Input::Prepare => self.prepare(now, out),
             Input::Committed(result) => self.committed(result, environment, out),
+            Input::Answered(caller, answer) => self.answered(caller, answer, environment, out),
             Input::Scanned(scan, result) => self.scanned(scan, result, environment, out),
             Input::Loaded(load, result) => self.loaded(load, result, environment, out),
             Input::WriteBehind(input) => self.handle_write_behind(input, now, out),
@@ -241,7 +246,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         // The next commit needs a flush, which cannot be queued behind a turn.
         let awaits_flush = || self.write_behind.as_ref().is_some_and(|it| it.has_changes()) && self.pipeline.has_turn();
         let must_wait = || self.pipeline.batches().any(Batch::is_exclusive) || awaits_flush();
-        self.pipeline.is_full() || self.is_in_doubt() || self.serves_from_memory() && must_wait()
+        self.pipeline.is_full() || self.is_in_doubt() || self.has_part() || self.serves_from_memory() && must_wait()
     }
 
     /// Whether the grain has loaded the version of its record, which it must do before it reads rows or tables.

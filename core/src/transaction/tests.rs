@@ -1,4 +1,5 @@
 mod flushes;
+mod parts;
 mod reads;
 mod shortcuts;
 

@@ -35,7 +35,7 @@ impl Cell {
         })
     }
 
-    fn requeue_first(&self, message: &Envelope) {
+    pub(super) fn requeue_first(&self, message: &Envelope) {
         let unhandled = message.copy_for(self.take_caller().reply);
         let mut work = lock(&self.work);
         let mut inner = self.lock();

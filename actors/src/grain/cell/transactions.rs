@@ -57,6 +57,10 @@ impl Cell {
                 self.refuse(local::unsupported(&self.context.identity.kind, local::USE_IDEMPOTENCY_KEYS))
             }
             KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
+            #[cfg(feature = "serde")]
+            crate::call::ATOMIC => {
+                Box::pin(self.begin_part(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
+            }
             PUBLISHED | PERMITTED | JOB if self.yield_to_callers(message) => InternalStep::Done,
             PUBLISHED | PERMITTED => {
                 Box::pin(self.handle_limited(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
@@ -82,13 +86,18 @@ impl Cell {
         }
     }
 
-    /// Ends a turn that has SQL statements, a recurring call or a deletion, and waits for its commit to finish.
+    /// Ends a turn that has SQL statements, a recurring call or a deletion, or is a part of an atomic call. Waits for
+    /// its commit to finish.
     pub(super) async fn end_exclusive_turn(
         &self,
         driver: &Arc<Driver>,
         message: &Envelope,
         answer: Result<Reply, GrainError>,
     ) {
+        #[cfg(feature = "serde")]
+        if let Some(visit) = driver.participant().take_visit() {
+            return Box::pin(self.end_part(driver, message, *visit, answer)).await;
+        }
         let is_deleting = answer.is_ok() && driver.is_deleting();
         let prepare = async |reply: &Reply| {
             if is_deleting {
@@ -244,18 +253,34 @@ impl Cell {
                     self.expire_at(&mut self.lock(), local);
                     return Ok(InternalStep::Done);
                 }
-                KeyedStep::NeedsLookup => Box::pin(self.look_up(driver, message, key.clone())).await?,
-            }
-
-            if !Box::pin(self.may_resume(message)).await {
-                return Ok(InternalStep::Done);
-            }
-            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
-            if is_late || lock(&self.work).as_ref().is_some_and(|work| work.caller.is_cancelled()) {
-                self.take_caller().reply.not_delivered(NotDeliveredReason::Expired);
-                return Ok(InternalStep::Done);
+                KeyedStep::NeedsLookup if Box::pin(self.await_lookup(driver, message, key.clone())).await? => {}
+                KeyedStep::NeedsLookup => return Ok(InternalStep::Done),
             }
         }
+    }
+
+    /// Looks up the key of a dequeued call. Returns whether that [is still wanted](Self::is_still_wanted).
+    pub(super) async fn await_lookup(
+        &self,
+        driver: &Arc<Driver>,
+        message: &Envelope,
+        key: IdempotencyKey,
+    ) -> Result<bool, GrainError> {
+        self.look_up(driver, message, key).await?;
+        Ok(self.is_still_wanted(message).await)
+    }
+
+    /// Whether a dequeued call may run after it has waited. If not, it is answered or queued again.
+    pub(super) async fn is_still_wanted(&self, message: &Envelope) -> bool {
+        if !self.may_resume(message).await {
+            return false;
+        }
+        let is_late = message.origin.deadline.is_some_and(|deadline| deadline.end <= Instant::now());
+        if is_late || lock(&self.work).as_ref().is_some_and(|work| work.caller.is_cancelled()) {
+            self.take_caller().reply.not_delivered(NotDeliveredReason::Expired);
+            return false;
+        }
+        true
     }
 
     /// A call has the same key whether it names its method, or identifies it by the type of its message.
@@ -288,10 +313,11 @@ impl Cell {
             let work = lock(&self.work);
             let inner = self.lock();
             let waiting = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).take(LOOKUP_BATCH - 1);
-            waiting.filter(|call| call.message == KEYED).map(|call| call.data.clone()).collect()
+            waiting.filter(|call| call.wraps_method()).map(|call| call.data.clone()).collect()
         };
         let key_of = |data: &Payload| {
-            let call = KeyedCall::decode(data)?;
+            // An atomic call may have no key.
+            let call = KeyedCall::decode(data).filter(|call| !call.key.is_empty())?;
             IdempotencyKey::new(&self.context.identity, self.method_of(&call), call.key, &[])
         };
         calls.iter().filter_map(key_of).collect()

@@ -37,6 +37,13 @@ impl Actions {
         self.closures.get_mut().push(Box::new(action));
     }
 
+    /// Separates what delays the reply from what follows the commit.
+    #[cfg(feature = "serde")]
+    pub(super) fn take_publications(&mut self) -> Option<Box<Self>> {
+        let publications = std::mem::take(&mut self.publications);
+        (!publications.is_empty()).then(|| Box::new(Self { publications, ..Self::default() }))
+    }
+
     /// Call it under the driver's lock, so that those of a later turn cannot overtake these.
     pub(super) fn run(&self, status: CommitStatus) {
         for action in self.closures.take() {

@@ -190,7 +190,7 @@ impl Driver {
     }
 
     /// Classifies the error of a commit with these statements.
-    fn commit_error(&self, error: StorageError, sql: &[Sql]) -> CommitError<StorageError> {
+    pub(super) fn commit_error(&self, error: StorageError, sql: &[Sql]) -> CommitError<StorageError> {
         match error {
             StorageError::StaleWriter => CommitError::Conflict(error),
             StorageError::Constraint { .. } | StorageError::Statement(_) if !sql.is_empty() => {
@@ -201,6 +201,7 @@ impl Driver {
             StorageError::Unavailable(_)
             | StorageError::NotSaved(_)
             | StorageError::NoTurns
+            | StorageError::NoAtomicCalls
             | StorageError::NoStorage => CommitError::NotStored(error),
             _ => CommitError::Unknown(error),
         }
@@ -217,7 +218,7 @@ impl Driver {
 
     /// Fails unless this member still holds its lease, or soon regains it. Otherwise the commit may have been applied
     /// after the grain's next owner loaded the state, which would answer without a write that was acknowledged here.
-    async fn confirm_membership(&self) -> Result<(), StorageError> {
+    pub(super) async fn confirm_membership(&self) -> Result<(), StorageError> {
         let node = self.cluster.instance();
         let began = Instant::now();
         let mut now = began;

@@ -124,13 +124,18 @@ impl Recovery<'_> {
         self.0.lock().machine.exact_snapshot().cloned()
     }
 
+    /// Whether a part of an atomic call waits for its outcome.
+    pub(crate) fn has_part(self) -> bool {
+        self.0.lock().machine.has_part()
+    }
+
     /// Whether a forced stop must not end the activation before [`finish_after_stop`](Self::finish_after_stop).
     pub(crate) fn has_last_commit(self) -> bool {
         let may_move = self.0.is_movable && !self.0.is_discarded.load(Ordering::SeqCst);
-        may_move || self.0.flusher().is_some() || self.0.lock().machine.is_saving_last_turn()
+        may_move || self.0.flusher().is_some() || self.has_part() || self.0.lock().machine.is_saving_last_turn()
     }
 
-    /// Stores the flush or the last turn of an activation that was stopped by force, unless it has been given up. It
+    /// Stores the flush, the last turn or the fence of a part after a forced stop, unless it has been given up. It
     /// waits for as long as the backend takes no writes, in which a successor could store nothing either. After
     /// that, it parks the flush, also if this member stays the owner.
     ///

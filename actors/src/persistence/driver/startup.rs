@@ -13,7 +13,7 @@ use gristmill_core::transaction::{Due, Entry};
 
 use super::Driver;
 use crate::call::reserved::{DEFERRED, JOB, START};
-use crate::call::{Envelope, KEYED, TICKET, WAKE};
+use crate::call::{ATOMIC, Envelope, KEYED, TICKET, WAKE};
 use crate::runtime::clock::wall_clock;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Driver {
             return Some(false);
         }
         Some(match &*message.message {
-            KEYED | START => true,
+            KEYED | ATOMIC | START => true,
             JOB => self.lock().machine.has_record(),
             TICKET => self.has_call_to_run().await,
             WAKE => self.has_due_call(message.data.decode().unwrap_or_default()).await?,

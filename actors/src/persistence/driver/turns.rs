@@ -18,6 +18,8 @@ use tokio::time::Instant;
 use super::actions::{Actions, CommitStatus};
 use super::permit::TurnPermit;
 use super::{CommitWaiter, Driver, Input, Lookup, WaiterKind};
+#[cfg(feature = "serde")]
+use crate::call::atomic::Visit;
 use crate::call::metadata::Values;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
@@ -52,6 +54,9 @@ pub(crate) struct OpenTurn {
     pub(super) probes_backend: bool,
     pub(super) permit: Option<Box<TurnPermit>>,
     pub(super) actions: Option<Box<Actions>>,
+    /// Set for a part of an atomic call.
+    #[cfg(feature = "serde")]
+    pub(super) visit: Option<Box<Visit>>,
 }
 
 /// The caller of a turn.
@@ -187,7 +192,12 @@ impl Driver {
     /// Builds the idempotency key of a call.
     pub(crate) fn key_of(&self, call: &KeyedCall<'_>) -> Result<IdempotencyKey, GrainError> {
         let canonical = self.struct_grain.as_ref().map(|struct_grain| (struct_grain.canonical)(call.message));
-        let message = canonical.as_deref().unwrap_or(call.message);
+        self.key_with_message(call, canonical.as_deref().unwrap_or(call.message))
+    }
+
+    /// Like [`key_of`](Self::key_of), for a call that is compared by another message.
+    #[inline]
+    pub(super) fn key_with_message(&self, call: &KeyedCall<'_>, message: &[u8]) -> Result<IdempotencyKey, GrainError> {
         let Some(key) = IdempotencyKey::new(&self.grain, call.method, call.key, message) else {
             let problem =
                 format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
@@ -400,7 +410,7 @@ impl Driver {
 
     /// Deactivates the grain, unless the storage backend makes this turn fail.
     #[cold]
-    fn stop_after(&self, turn: &mut OpenTurn, has_returned: bool) {
+    pub(super) fn stop_after(&self, turn: &mut OpenTurn, has_returned: bool) {
         let cluster = self.cluster.clone();
         let activation = self.activation;
         if has_returned && turn.problem.is_none() {

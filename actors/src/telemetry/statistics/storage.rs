@@ -257,13 +257,15 @@ impl Condition {
 impl Operation<'_> {
     /// A conflict, or an error in the user's SQL, shows that the backend works.
     pub(crate) fn end(mut self, error: Option<&StorageError>) {
-        use StorageError::{Failed, NoList, NoReminders, NoSql, NoStorage, NoTurns, NotSaved, Unavailable};
+        use StorageError::{
+            Failed, NoAtomicCalls, NoList, NoReminders, NoSql, NoStorage, NoTurns, NotSaved, Unavailable,
+        };
         self.outcome = match error {
             Some(Unavailable(text) | NotSaved(text) | Failed(text)) => {
                 lock(&self.operations.condition).last_error = Some((Instant::now(), super::truncated(text)));
                 Some(Outcome::Failed)
             }
-            Some(NoStorage | NoTurns | NoReminders | NoList | NoSql) => None,
+            Some(NoStorage | NoTurns | NoAtomicCalls | NoReminders | NoList | NoSql) => None,
             _ => Some(Outcome::Ok),
         };
     }

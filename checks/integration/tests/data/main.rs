@@ -20,6 +20,7 @@ macro_rules! on_each_database {
     )*};
 }
 
+mod atomic;
 mod backlog;
 mod by_identity;
 mod cost;

@@ -20,6 +20,11 @@ fn wrong_streams_and_jobs_are_explained() {
 }
 
 #[test]
+fn wrong_parts_of_atomic_calls_are_explained() {
+    check("rustc", "atomic");
+}
+
+#[test]
 fn trait_bounds_explain_wrong_types() {
     check("rustc", "types");
 }

@@ -4,6 +4,7 @@
 mod account;
 mod aliases;
 mod ambiguous_texts;
+mod atomic;
 mod calls;
 mod changes;
 mod compiler;

@@ -14,6 +14,7 @@ use super::deletion::Deletion;
 use super::hook::HookTurn;
 use super::idempotency::IdempotencyKey;
 use super::row_cache::{CacheSlot, RowCache};
+use crate::transaction::atomic::Part;
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::recovery::Receipt;
@@ -65,6 +66,8 @@ pub(crate) struct Batch<W, S> {
     pub(crate) deletion: Option<Box<Deletion>>,
     /// Such a turn shares its batch with no other.
     pub(crate) hook: Option<HookTurn>,
+    /// The same holds for a part of an atomic call.
+    pub(crate) part: Option<Part>,
     /// The batch has changes on which the replies of later turns depend.
     pub(crate) has_turn: bool,
     /// The snapshot from which its first turn started.
@@ -81,8 +84,8 @@ pub(crate) struct Batch<W, S> {
 pub(crate) enum BatchKind {
     /// Any number of turns, and changes that belong to no turn.
     Shared,
-    /// One turn and its cause, which can be undone without failing other turns. It has SQL or a deletion, or its grain
-    /// serves from memory.
+    /// One turn and its cause, which can be undone without failing other turns. It has SQL or a deletion, it is a
+    /// part of an atomic call, or its grain serves from memory.
     Exclusive(Option<Box<Cause>>),
     /// A save outside of a transaction. The activation survives its failure, unless it is stale.
     Save,
@@ -255,6 +258,7 @@ impl<W, S> Batch<W, S> {
             needs_record: false,
             deletion: None,
             hook: None,
+            part: None,
             has_turn: false,
             base: None,
             result: None,

@@ -11,6 +11,7 @@ use gristmill_messages::ClusterIdentity;
 use super::hook::{Hook, HookTurn};
 use super::pipeline::MAX_BYTES;
 use super::row_cache::RowCache;
+use crate::transaction::atomic::{InvalidPart, Mode, Part};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
@@ -41,6 +42,7 @@ pub struct Transaction<S> {
     /// The index entries of the stored state, if the turn deletes its grain.
     pub(crate) deletes: Option<Vec<Bytes>>,
     pub(crate) hook: Option<HookTurn>,
+    pub(crate) part: Option<Part>,
     /// For [`StoredCall::refusals`]. Unlike the rest, it counts if the turn fails.
     pub refusals: Vec<Bytes>,
     /// The memory of the grain may have changed.
@@ -93,6 +95,7 @@ impl<S> Default for Transaction<S> {
             events: Vec::new(),
             deletes: None,
             hook: None,
+            part: None,
             refusals: Vec::new(),
             is_dirty: false,
             changes: 0,
@@ -176,6 +179,26 @@ impl<S> Transaction<S> {
         self.hook = changes_schedule.then_some(HookTurn { hook, ended: now });
     }
 
+    /// Makes the turn a part of an atomic call.
+    pub const fn set_part(&mut self, part: Part) {
+        self.part = Some(part);
+    }
+
+    /// Checks what the method of a part has done.
+    ///
+    /// # Errors
+    /// An atomic call cannot do that.
+    pub fn check_part(&self) -> Result<(), InvalidPart> {
+        let stores_nothing = self.part.is_some_and(|part| part.mode != Mode::Commit);
+        if self.is_deletion() {
+            Err(InvalidPart::Deletes)
+        } else if stores_nothing && self.snapshot.is_some() {
+            Err(InvalidPart::ChangesInRead)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Sends another call if the one at this position is rejected.
     pub fn set_fallback(&mut self, position: usize, or: StoredCall) {
         if let Some(Outgoing::Send(call) | Outgoing::Schedule(_, call)) = self.calls.get_mut(position) {
@@ -210,7 +233,7 @@ impl<S> Transaction<S> {
     /// Whether the next turn has to wait for its commit, and the version of the record has to be known before it ends.
     #[must_use]
     pub fn is_exclusive(&self) -> bool {
-        !self.statements.is_empty() || self.is_deletion() || !self.timetables.is_empty()
+        !self.statements.is_empty() || self.is_deletion() || !self.timetables.is_empty() || self.part.is_some()
     }
 
     /// Whether the turn has nothing to commit.

@@ -30,6 +30,10 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             out.effect(scan);
             return;
         }
+        if let Some(part) = batch.part {
+            self.forward(part, out);
+            return;
+        }
 
         let data = if is_retried { batch.state.clone() } else { batch.state.take() };
         let statements = if is_retried { batch.statements.clone() } else { take(&mut batch.statements) };

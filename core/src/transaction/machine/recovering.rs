@@ -8,7 +8,7 @@ use core::mem::take;
 use bytes::Bytes;
 
 use super::{Machine, Out, Status, Waiter};
-use crate::transaction::batch::pipeline::{Batch, BatchKind};
+use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase};
 use crate::transaction::changes::Stored;
 use crate::transaction::interface::{self, CommitError, Environment, Load, Scan};
 use crate::transaction::outcome::Verdict;
@@ -216,6 +216,8 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             Some(Applied::Other) => self.give_up_doubt(out),
             Some(_) if has_expired => self.give_up_doubt(out),
             Some(Applied::Fence) => self.fenced(out),
+            // Another grain may show the commit of a part as soon as it is applied.
+            Some(Applied::Neither) if self.is_forwarding() => self.back_off(out),
             Some(Applied::Neither) => {
                 self.recovery.found_absent();
                 self.answer_reads(out);
@@ -235,17 +237,19 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// The next activation of a grain that writes behind would lose its changes to a late commit.
-    const fn resolves_doubts(&self) -> bool {
+    /// The next activation of a grain that writes behind would lose its changes to a late commit. That of a
+    /// grain with a part would show half of an atomic call.
+    fn resolves_doubts(&self) -> bool {
         matches!(self.recovery.stage, Stage::Serving | Stage::Saving)
             || self.write_behind.is_some()
             || self.recovery.needs_exact_state()
+            || self.is_forwarding() && self.recovery.stage != Stage::Ended
     }
 
     /// A fence would create the record of a grain that has none. Such a grain has acknowledged no change, so only
-    /// write-behind justifies that.
+    /// write-behind and atomic calls justify that.
     fn can_fence(&self) -> bool {
-        let may_have_record = self.version.has_record() || self.write_behind.is_some();
+        let may_have_record = self.version.has_record() || self.write_behind.is_some() || self.is_forwarding();
         self.receipt().is_some() || may_have_record && self.version.pending().is_some()
     }
 
@@ -266,6 +270,13 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
     }
 
+    /// The driver reports a part that has left, since its cause is usually another grain and not the backend.
+    fn report(&self, event: Event<E>, out: &mut Out<C, S, E>) {
+        if !self.is_forwarding() || self.pipeline.phase < BatchPhase::Committing {
+            out.event(interface::Event::Recovery(event));
+        }
+    }
+
     fn back_off(&mut self, out: &mut Out<C, S, E>) {
         let delay = self.recovery.backoff(self.version.random());
         out.effect(interface::Effect::Recovery(Effect::Backoff(delay)));
@@ -273,7 +284,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// Undoes the first batch, which is not stored, and all turns behind it.
     fn undo(&mut self, error: &E, out: &mut Out<C, S, E>) {
-        out.event(interface::Event::Recovery(Event::Undone(error.clone())));
+        self.report(Event::Undone(error.clone()), out);
         self.version.revert();
         self.recovery.clear();
         let keeps_flushes = self.write_behind.is_some();
@@ -302,7 +313,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     /// Reads among the waiters get the state that remains.
-    fn fail_waiters(&mut self, waiters: Vec<Waiter<C, E>>, verdict: &Verdict<E>, out: &mut Out<C, S, E>) {
+    pub(super) fn fail_waiters(&mut self, waiters: Vec<Waiter<C, E>>, verdict: &Verdict<E>, out: &mut Out<C, S, E>) {
         for (caller, own) in waiters {
             match (own, self.pipeline.first().filter(|_| self.recovery.doubt().is_some())) {
                 (read @ Verdict::Read(_), Some(in_doubt)) => in_doubt.waiters.push((caller, read)),
@@ -313,7 +324,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     fn begin_doubt(&mut self, error: E, out: &mut Out<C, S, E>) {
-        out.event(interface::Event::Recovery(Event::InDoubt(error.clone())));
+        self.report(Event::InDoubt(error.clone()), out);
         let Some(first) = self.pipeline.first().map(|batch| batch.number) else { return };
         if self.is_saving_last_turn() {
             self.recovery.begin_doubt(error, None);

@@ -301,6 +301,7 @@ impl World {
             }
             Effect::Deactivate => cell.is_draining = true,
             Effect::Recovery(effect) => self.recover(number, effect),
+            Effect::Forward(_) => unreachable!("atomic calls have a simulation of their own"),
             Effect::WriteBehind(_) => unreachable!("only the simulation of real nodes writes behind"),
         }
     }

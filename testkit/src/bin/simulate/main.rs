@@ -21,6 +21,8 @@ simulate --schedule FILE --nodes N --seed N [--grains] [--downing off]
     Replays a schedule, and prints what each node learned.
 simulate --scenario transactions [--seed N] [--trials N]
     Runs transactions and durable calls under random faults. With one trial, prints each input and effect.
+simulate --scenario atomic [--seed N] [--trials N]
+    The same for atomic calls over several grains.
 simulate --scenario witness [--seed N] [--trials N]
     Runs members that use the witness under random faults, in each family of plans. Shrinks and prints a failing plan.
 simulate --scenario figures|NAME [--quick]
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
         (None, "overlaps") => Ok(campaign(&options, Trial::overlaps)),
         (None, "takeovers") => Ok(campaign(&options, Trial::takeovers)),
         (None, "transactions") => Ok(transactions(&options)),
+        (None, "atomic") => Ok(atomic(&options)),
         (None, "witness") => Ok(witness(&options)),
         (None, name) => measurements::measure(name, options.quick),
     });
@@ -187,6 +190,29 @@ fn transactions(options: &Options) -> bool {
     println!(
         "{turns} turns, {calls} durable calls, {crashes} crashes, {late} commits applied after they were abandoned"
     );
+    failures == 0
+}
+
+/// Like [`transactions`], for atomic calls.
+fn atomic(options: &Options) -> bool {
+    let mut failures = 0;
+    let mut calls = 0;
+    let mut fences = 0;
+    for seed in options.seed..options.seed + options.trials {
+        let report = gristmill_testkit::simulation::transactions::atomic::run(seed, None, options.trials == 1);
+        for line in &report.log {
+            println!("{line}");
+        }
+        if let Some(violation) = &report.violation {
+            failures += 1;
+            println!("failed: --scenario atomic --trials 1 --seed {seed}: {violation}");
+        }
+        calls += report.calls;
+        fences += report.fences;
+    }
+
+    println!("atomic: {failures} of {} histories from seed {} violated a rule", options.trials, options.seed);
+    println!("{calls} atomic calls stored, {fences} fences");
     failures == 0
 }
 

@@ -133,6 +133,14 @@ impl<T, E> Request<T, E> {
         self.untyped.callee()
     }
 
+    pub(super) const fn untyped(&self) -> &UntypedRequest {
+        &self.untyped
+    }
+
+    pub(super) fn into_untyped(self) -> UntypedRequest {
+        self.untyped
+    }
+
     pub(crate) fn into_own(self, me: &ClusterIdentity, subject: &str) -> Result<OwnCall, GrainError> {
         self.untyped.into_own(me, subject)
     }
@@ -169,6 +177,10 @@ impl<T, E> ReadRequest<T, E> {
     /// Sets a value of the read's [metadata](MetadataKey), in place of an inherited one.
     pub fn with<V: MetadataValue>(self, key: MetadataKey<V>, value: V) -> Self {
         Self(self.0.with(key, value))
+    }
+
+    pub(super) const fn untyped(&self) -> &UntypedRequest {
+        &self.0.untyped
     }
 
     pub(super) fn into_untyped(self) -> UntypedRequest {

@@ -15,6 +15,7 @@ use crate::call::request_error::RequestError;
 use crate::call::{GrainError, Reply, Running};
 use crate::grain::durable::outgoing::{Captured, stored_call};
 use crate::grain::own_call::OwnCall;
+use crate::request::atomic::Part;
 use crate::request::stream::EncodedStream;
 use crate::request::{GrainRef, Outgoing};
 use crate::runtime::boxed::SyncFuture;
@@ -143,6 +144,12 @@ impl UntypedRequest {
         }
         let metadata = self.grain.metadata().inheriting(&Running::metadata());
         Ok(OwnCall::new(method, arguments::without_typed_caller(arguments), metadata))
+    }
+
+    pub(super) fn to_part(&self) -> Result<Part, RequestError> {
+        self.check_arguments()?;
+        let JsonCall { method, arguments, is_read } = self.message.clone();
+        Ok(Part { grain: Arc::clone(&self.grain), method, arguments, is_read })
     }
 
     /// Checks a call that is not sent by awaiting it.

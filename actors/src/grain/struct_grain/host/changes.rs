@@ -14,6 +14,7 @@ use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
+use crate::grain::struct_grain::shared::context::abandoned;
 use crate::grain::struct_grain::shared::definition::{Method, Shape};
 use crate::grain::struct_grain::shared::erased::{Answer, AnyView, Definition, Invocation};
 use crate::grain::struct_grain::shared::state::Current;
@@ -114,13 +115,7 @@ impl Changes {
         match (method.shape, &self.jobs) {
             (Shape::Change, _) => {}
             (Shape::Job, Some(jobs)) => return jobs.start(method.name).map(Dispatch::Done),
-            // A trait grain's client can send a read as a durable call, one-way, or with an idempotency key.
-            (Shape::Read, _) => {
-                return Ok(Dispatch::Read(Box::pin(async move {
-                    let snapshot = driver.await_snapshot().await.ok_or(StorageError::StaleWriter)?;
-                    self.activation.read(view, &snapshot, method, call.envelope()).await
-                })));
-            }
+            (Shape::Read, _) => return Ok(Dispatch::Read(Box::pin(self.read_in_turn(view, method, call.envelope())))),
             (Shape::Stream | Shape::Job, _) => {
                 let problem =
                     format!("`{}` returns a stream: call it directly, without an idempotency key", method.name);
@@ -138,6 +133,24 @@ impl Changes {
             jobs.act_for(&caller.id, current)?;
         }
         Ok(Dispatch::Change(OpenChange { changes: self, method, message: call.envelope(), view, current }))
+    }
+
+    /// Runs a read that is a part of an atomic call. A trait grain's client can also send one as a durable call,
+    /// one-way, or with an idempotency key.
+    async fn read_in_turn(&self, view: &dyn AnyView, method: &Method, message: &Envelope) -> Answer {
+        let Activation { driver, context, .. } = &*self.activation;
+        let snapshot = driver.await_snapshot().await.ok_or(StorageError::StaleWriter)?;
+        let read = self.activation.read(view, &snapshot, method, message);
+        let Some(deadline) = message.origin.deadline.filter(|_| message.origin.metadata.atomic_part().is_some()) else {
+            return read.await;
+        };
+        // A read may wait for a change of the state, which this turn prevents.
+        let is_gone = || context.cluster.activation_handle(context.activation).is_none_or(|it| it.is_caller_gone());
+        tokio::select! {
+            biased;
+            answer = read => answer,
+            () = abandoned(deadline.end, is_gone) => Err(GrainError::new(ErrorCode::Aborted, "the read has timed out")),
+        }
     }
 
     #[inline(never)]

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::changes::Changes;
 use crate::call::reserved::JOB;
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KEYED, KeyedCall, Refused};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KeyedCall, Refused};
 use crate::grain::GrainContext;
 use crate::grain::cell::{AnyGrain, Cell};
 use crate::grain::settings::KindSettings;
@@ -125,7 +125,7 @@ impl StructHandle {
     fn check_keyed_caller(&self, envelope: &Envelope) -> Result<(), GrainError> {
         let definition = self.activation.definition;
         if definition.has_self_only
-            && envelope.message == KEYED
+            && envelope.wraps_method()
             && let Some(call) = KeyedCall::decode(&envelope.data)
             && let Some(method) = definition.methods.iter().find(|it| it.is_self_only && it.name == call.method)
         {
@@ -210,13 +210,15 @@ impl ActivationHandle for StructHandle {
 
     fn abandon(&self) {
         self.activation.abandon_move();
-        if self.activation.driver.saves_at_end() || self.activation.driver.is_movable() {
-            self.activation.driver.end_reads(Driver::stopping());
+        let driver = &self.activation.driver;
+        if driver.saves_at_end() || driver.is_movable() || driver.recovery().has_part() {
+            driver.end_reads(Driver::stopping());
         }
     }
 
     fn preempt(&self) -> bool {
-        let needs_time = self.activation.definition.has_write_behind || self.activation.moves_memory();
+        let has_part = self.activation.driver.recovery().has_part();
+        let needs_time = self.activation.definition.has_write_behind || self.activation.moves_memory() || has_part;
         let is_preempted = needs_time && !self.activation.driver.is_closed();
         if is_preempted {
             self.cell.stop();

@@ -5,8 +5,10 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::BoxFuture;
 use gristmill_core::transaction::job::{CallingJob, Step, StepKind};
 use gristmill_messages::ClusterIdentity;
+use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use super::attempt::{Attempt, encode, invalid};
@@ -16,12 +18,15 @@ use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::call::{GrainError, other_codes};
 use crate::grain::durable::turn::Turn;
+use crate::grain::struct_grain::client::atomic::{refusal_of, results_of};
+use crate::grain::struct_grain::client::parts::{AtomicParts, Collected, Refused, Results};
 use crate::grain::struct_grain::client::request::{AsCluster, Request};
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::definition::{GrainState, Job, View};
 use crate::grain::struct_grain::shared::run::{Run, Updated};
 use crate::node::context::ClusterContext;
 use crate::request::GrainClient as _;
+use crate::request::atomic::{Options, Plan};
 use crate::runtime::erased::downcast;
 
 /// The argument of a [step](Job::step)'s work.
@@ -108,8 +113,7 @@ impl<G: GrainState> Job<G> {
             match request.with_options(|grain| grain.without_idempotency_scope().once(step.key)).await {
                 Ok(value) => Ok(Ok(value)),
                 Err(CallError::Refused(refusal)) => Ok(Err(refusal.encode()?)),
-                Err(error) if error.is_final() && !is_rate_limit(&error) => Err(StepError(invalid(error))),
-                Err(error) => Err(error.into()),
+                Err(CallError::Failed(error)) => Err(failure_of_call(error)),
             }
         };
         let refusal: String = match self.step(name, work).await {
@@ -120,6 +124,33 @@ impl<G: GrainState> Job<G> {
             return Err(refusal);
         }
         let problem = format!("the recorded refusal is not a `{}`", type_name::<E>());
+        self.attempt().fail(None, name, GrainError::internal(problem)).await
+    }
+
+    /// Makes an [atomic call](ClusterContext::atomically) exactly once, and records its results or its refusal. It may
+    /// include the job's own grain.
+    ///
+    /// Failures are handled as in [`call`](Self::call): most are retried, and a final one, such as a repeated grain,
+    /// ends the job.
+    ///
+    /// # Errors
+    /// A part has refused.
+    pub async fn atomically<P: AtomicParts>(&self, name: &str, parts: P) -> Result<P::Output, P::Refusal> {
+        let plan = Collected::of(&parts).into_parts().and_then(|parts| Plan::new(self.cluster(), parts));
+        if let Some(part) = plan.as_ref().ok().and_then(Plan::answering_part) {
+            self.run.lock().journal.expect_call(&self.run.id, name, part.grain.identity(), part.method);
+        }
+        let recorded = self.step(name, |step| atomic_step(&plan, step)).await;
+
+        let order = plan.map(|plan| plan.order).unwrap_or_default();
+        let decoded = match recorded {
+            Ok(results) => Results::new(results, &order).and_then(|mut it| parts.__output(&mut it).ok()).map(Ok),
+            Err((position, json)) => parts.__refusal(&mut Refused::new(position, &order, &json)).map(Err),
+        };
+        if let Some(decoded) = decoded {
+            return decoded;
+        }
+        let problem = "the recorded results or the refusal do not fit the parts of this atomic call";
         self.attempt().fail(None, name, GrainError::internal(problem)).await
     }
 
@@ -254,7 +285,29 @@ fn timed_out(limit: Duration) -> StepError {
     format!("it took longer than the `step_timeout` of {limit:?}").into()
 }
 
-fn is_rate_limit<E>(error: &CallError<E>) -> bool {
-    let CallError::Failed(RequestError::Rejected(error)) = error else { return false };
-    error.code.as_str() == other_codes::RESOURCE_EXHAUSTED
+/// What a job records for an atomic call: the results in the order of the visits, or the position and the JSON of its
+/// refusal. The first is also the reply that the call's key stores, so that a deletion can complete the step.
+type AtomicRecord = Result<Vec<Box<RawValue>>, (usize, String)>;
+
+#[inline(never)]
+fn atomic_step(plan: &Result<Plan, RequestError>, step: StepContext) -> BoxFuture<'_, Result<AtomicRecord, StepError>> {
+    Box::pin(async move {
+        let plan = plan.as_ref().map_err(|error| failure_of_call(error.clone()))?;
+        let options = Options { key: Some(step.key.into()), ignores_scopes: true, ..Options::default() };
+        match results_of(plan, &options).await {
+            Ok(results) => Ok(Ok(results)),
+            Err(error) => match refusal_of(&error) {
+                Some((position, json)) => Ok(Err((position, json.into()))),
+                None => Err(failure_of_call(error)),
+            },
+        }
+    })
+}
+
+/// A final error ends the job, unless it is a rate limit.
+fn failure_of_call(error: RequestError) -> StepError {
+    let is_rate_limit =
+        matches!(&error, RequestError::Rejected(error) if error.code.as_str() == other_codes::RESOURCE_EXHAUSTED);
+    let error: CallError = error.into();
+    if error.is_final() && !is_rate_limit { StepError(invalid(error)) } else { error.into() }
 }

@@ -1,0 +1,152 @@
+//! The message of an [atomic call](gristmill_core::transaction::atomic), and its errors.
+//!
+//! Each grain receives the method of its own part, the later parts, and the writes and results of the earlier ones.
+//! The reply is the JSON array of all results, in the order of the visits. An error is definite unless it
+//! [may have committed](may_have_committed), and the caller retries `Aborted`.
+
+pub(crate) mod write;
+
+use bytes::Bytes;
+use gristmill_core::transaction::atomic::Mode;
+use gristmill_messages::ClusterIdentity;
+use prost::Message;
+
+use self::write::PartWrite;
+use super::error::{ErrorCode, GrainError};
+use super::metadata::{Values, WithMetadata};
+use super::storage_error::CONSTRAINT;
+
+/// The key of the detail that has the position of the part whose method has refused. Stored replies contain it, so it
+/// must not change.
+const REFUSED_PART: &str = "gristmill:part";
+
+/// The first four fields have the tags of a [`KeyedCall`](super::KeyedCall), so that both are inspected alike.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct AtomicCall {
+    #[prost(string, tag = "1")]
+    pub(crate) key: String,
+    #[prost(string, tag = "2")]
+    pub(crate) method: String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) message: Bytes,
+    #[prost(uint32, tag = "6")]
+    pub(crate) job_depth: u32,
+    /// Empty if the call has no idempotency key.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub(crate) digest: Bytes,
+    #[prost(bool, tag = "8")]
+    pub(crate) stores_key: bool,
+    #[prost(enumeration = "Mode", tag = "9")]
+    pub(crate) mode: i32,
+    #[prost(uint32, tag = "10")]
+    pub(crate) attempt: u32,
+    #[prost(message, repeated, tag = "11")]
+    pub(crate) later_parts: Vec<LaterPart>,
+    #[prost(message, repeated, tag = "12")]
+    pub(crate) writes: Vec<PartWrite>,
+    #[prost(bytes = "bytes", repeated, tag = "13")]
+    pub(crate) results: Vec<Bytes>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LaterPart {
+    #[prost(message, required, tag = "1")]
+    pub(crate) grain: ClusterIdentity,
+    #[prost(message, required, tag = "2")]
+    pub(crate) call: WithMetadata,
+    #[prost(bool, tag = "3")]
+    pub(crate) stores_key: bool,
+}
+
+/// An attempt while it is at a grain.
+pub(crate) struct Visit {
+    pub(crate) call: AtomicCall,
+    /// What the first grain has found under the idempotency key of a duplicate.
+    pub(crate) stored_answer: Option<Result<Bytes, GrainError>>,
+}
+
+/// The grain that an [`AtomicCall`] is for.
+pub(crate) struct Receiver {
+    pub(crate) grain: ClusterIdentity,
+    pub(crate) metadata: Values,
+}
+
+impl AtomicCall {
+    /// The number of parts that have run before this one.
+    pub(crate) const fn position(&self) -> usize {
+        self.results.len()
+    }
+
+    pub(crate) const fn has_key(&self) -> bool {
+        !self.digest.is_empty()
+    }
+
+    /// Makes it the message for the next part. Returns `None` after the last one.
+    pub(crate) fn advance(&mut self) -> Option<Receiver> {
+        if self.later_parts.is_empty() {
+            return None;
+        }
+        let LaterPart { grain, call, stores_key } = self.later_parts.remove(0);
+        let call = call.unwrapped();
+        self.method = call.method;
+        self.message = call.message;
+        self.stores_key = stores_key;
+        let metadata = if call.metadata.needs_wrapping() { call.metadata } else { Values::default() };
+        Some(Receiver { grain, metadata })
+    }
+}
+
+/// Marks the final error of the method at this position.
+pub(crate) fn refused_by(error: GrainError, position: usize) -> GrainError {
+    error.with(REFUSED_PART, position.to_string())
+}
+
+/// The position of the part whose method has returned this final error.
+pub(crate) fn refused_part(error: &GrainError) -> Option<usize> {
+    error.details.get(REFUSED_PART)?.parse().ok()
+}
+
+/// Whether the error is stored under the idempotency key. A denial is not, nor is a part that cannot take part.
+pub(crate) fn is_refusal(error: &GrainError) -> bool {
+    error.is_final() && (refused_part(error).is_some() || error.details.contains_key(CONSTRAINT))
+}
+
+pub(crate) const fn may_have_committed(error: &GrainError) -> bool {
+    matches!(error.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge)
+}
+
+/// The error for writes or results that do not fit into a frame.
+pub(crate) fn too_large(bytes: usize, limit: usize) -> GrainError {
+    let problem = format!(
+        "the writes or results of an atomic call have {bytes} bytes, but the frame limit is {limit}: move large data \
+         into a collection, or use durable calls"
+    );
+    GrainError::new(ErrorCode::FailedPrecondition, problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::call::{ATOMIC, KeyedCall};
+
+    #[test]
+    fn names_never_change() {
+        assert_eq!([ATOMIC, REFUSED_PART], ["+atomic", "gristmill:part"]);
+    }
+
+    #[test]
+    fn atomic_call_decodes_as_a_keyed_call() {
+        let call = AtomicCall {
+            key: "k".into(),
+            method: "pay".into(),
+            message: "{}".into(),
+            job_depth: 3,
+            digest: "digest".into(),
+            results: vec!["1".into()],
+            ..AtomicCall::default()
+        };
+        let encoded = call.encode_to_vec();
+        let keyed = KeyedCall::decode(&encoded).unwrap();
+        assert_eq!((keyed.key, keyed.method, keyed.message, keyed.job_depth), ("k", "pay", &b"{}"[..], 3));
+    }
+}

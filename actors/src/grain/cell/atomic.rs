@@ -1,0 +1,134 @@
+//! The steps of a cell before and after the method of a part of an atomic call.
+
+use std::sync::Arc;
+
+use gristmill_core::transaction::atomic::Mode;
+use smol_str::{SmolStr, format_smolstr};
+
+use super::Cell;
+use super::transactions::InternalStep;
+use crate::call::atomic::{AtomicCall, Visit};
+use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
+use crate::persistence::{Driver, KeyCheck};
+use crate::runtime::sync::lock;
+use crate::telemetry::activity::Source;
+
+impl Cell {
+    /// Begins the turn of a part, once the grain's earlier changes are stored.
+    pub(super) async fn begin_part(
+        &self,
+        driver: &Arc<Driver>,
+        message: &Envelope,
+    ) -> Result<InternalStep, GrainError> {
+        let participant = driver.participant();
+        let call = decode(message)?;
+        participant.check_kind(&call)?;
+        if !self.await_earlier_changes(driver, message).await? {
+            return Ok(InternalStep::Done);
+        }
+
+        let key = participant.key(&call)?;
+        let mut visit = Visit { call, stored_answer: None };
+        while let Some(key) = key.as_ref().filter(|_| visit.call.stores_key && visit.call.mode() == Mode::Commit) {
+            let checked = self.run("check a key", None, &mut None, || participant.check_key(key, &visit.call)).await;
+            match checked.map_err(GrainError::internal)?? {
+                KeyCheck::New => break,
+                KeyCheck::Duplicate(answer) => {
+                    visit.stored_answer = Some(answer.map(|reply| reply.data()));
+                    visit.call.set_mode(Mode::Duplicate);
+                }
+                KeyCheck::NeedsLookup if self.await_lookup(driver, message, key.clone()).await? => {}
+                KeyCheck::NeedsLookup => return Ok(InternalStep::Done),
+            }
+        }
+
+        let part = unwrapped(&visit.call, message);
+        let is_duplicate = visit.call.mode() == Mode::Duplicate;
+        participant.begin(visit, key.as_ref());
+        if is_duplicate {
+            self.end_exclusive_turn(driver, &part, Reply::empty()).await;
+            return Ok(InternalStep::Done);
+        }
+        Ok(InternalStep::Call(Box::new(part), Source::Direct))
+    }
+
+    /// Returns `false` if the message is queued again, or has been answered.
+    async fn await_earlier_changes(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<bool, GrainError> {
+        let participant = driver.participant();
+        if driver.flusher().is_some() {
+            let flushed = self.run("flush", None, &mut self.running(), || participant.flush()).await;
+            flushed.map_err(GrainError::internal)??;
+            if !self.is_still_wanted(message).await {
+                return Ok(false);
+            }
+        }
+        if participant.may_begin() {
+            return Ok(true);
+        }
+        // The wait may outlast an outage. In the queue, the message expires without having run.
+        self.requeue_first(message);
+        self.await_commits(driver).await;
+        Ok(false)
+    }
+
+    /// Ends the turn of a part, and waits for its outcome.
+    pub(super) async fn end_part(
+        &self,
+        driver: &Arc<Driver>,
+        message: &Envelope,
+        visit: Visit,
+        answer: Result<Reply, GrainError>,
+    ) {
+        let participant = driver.participant();
+        let take_caller = || {
+            let caller = self.take_caller();
+            self.expire_at(&mut self.lock(), caller.deadline.filter(|_| caller.reply.is_local()));
+            caller
+        };
+        let ended = || async {
+            match participant.prepare(&visit.call, message, answer).await {
+                Ok(result) => {
+                    self.report_wait(&visit.call);
+                    participant.complete(visit, message, result, take_caller).await;
+                }
+                Err(error) => drop(self.end_turn(Err(error))),
+            }
+        };
+
+        let mut running = self.running();
+        if let Some(running) = &mut running {
+            // The wait limit ends a deadlock, so the call to the next grain needs no call chain.
+            running.is_read = true;
+        }
+        if let Err(interruption) = self.run("end a part", None, &mut running, ended).await {
+            self.end_turn(Err(GrainError::new(ErrorCode::Unknown, format!("the atomic call {interruption}"))));
+        }
+    }
+
+    /// Shows operators which grain the running turn waits for.
+    fn report_wait(&self, call: &AtomicCall) {
+        if let Some(next) = call.later_parts.first()
+            && let Some(work) = &mut *lock(&self.work)
+        {
+            work.method = format_smolstr!("{} (waiting for {})", call.method, next.grain);
+            work.registration = None;
+        }
+    }
+}
+
+fn decode(message: &Envelope) -> Result<AtomicCall, GrainError> {
+    let call = message.data.decode().ok().filter(|call: &AtomicCall| Mode::is_valid(call.mode));
+    call.ok_or_else(|| GrainError::new(ErrorCode::InvalidArgument, "the atomic call is malformed"))
+}
+
+/// The call of the part's method.
+fn unwrapped(call: &AtomicCall, message: &Envelope) -> Envelope {
+    let mut origin = message.origin.clone();
+    origin.metadata.set_atomic_part();
+    Envelope {
+        message: SmolStr::new(&call.method),
+        data: call.message.clone().into(),
+        origin,
+        reply: ReplyTo::default(),
+    }
+}

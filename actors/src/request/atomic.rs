@@ -1,0 +1,255 @@
+//! The caller's side of an [atomic call](gristmill_core::transaction::atomic), and its hops from grain to grain.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request};
+use gristmill_core::transaction::atomic::{self, Mode};
+use gristmill_core::transaction::{RefusalLog, scoped_key};
+use gristmill_messages::Payload;
+use smol_str::SmolStr;
+use tokio::time::{Instant, sleep};
+
+use super::GrainRef;
+use super::message::{Encoded, Expect};
+use crate::call::atomic::{AtomicCall, LaterPart, Receiver, is_refusal, may_have_committed};
+use crate::call::metadata::Values;
+use crate::call::request_error::RequestError;
+use crate::call::{ATOMIC, CallMode, ErrorCode, GrainError, Reply, Running, json};
+use crate::node::context::ClusterContext;
+use crate::runtime::environment::random;
+use crate::runtime::timer::deadline_after;
+
+/// The method in errors, spans and metrics.
+const METHOD: &str = "atomically";
+
+/// The call of one grain.
+#[derive(Debug)]
+pub(crate) struct Part {
+    pub(crate) grain: Arc<GrainRef>,
+    pub(crate) method: &'static str,
+    pub(crate) arguments: Payload,
+    pub(crate) is_read: bool,
+}
+
+/// Parts that can form an atomic call, in the order of their visits.
+pub(crate) struct Plan {
+    cluster: ClusterContext,
+    parts: Vec<Part>,
+    /// The index of each part among the caller's arguments.
+    pub(crate) order: Vec<usize>,
+}
+
+/// What the caller has set for the whole call.
+#[derive(Default)]
+pub(crate) struct Options {
+    pub(crate) key: Option<SmolStr>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) metadata: Values,
+    /// The key is that of a job's step, which must be the same after a deploy that adds a scope.
+    pub(crate) ignores_scopes: bool,
+}
+
+/// Sends the message of one attempt to one grain. It is resent only if it has not arrived.
+pub(crate) struct Hop(GrainRef);
+
+impl Plan {
+    pub(crate) fn new(cluster: &ClusterContext, parts: Vec<Part>) -> Result<Self, RequestError> {
+        for part in &parts {
+            part.check(cluster)?;
+        }
+        let grains: Vec<_> = parts.iter().map(|part| part.grain.identity()).collect();
+        let order = atomic::order(&grains).map_err(|error| invalid(error.to_string()))?;
+
+        let mut unsorted: Vec<_> = parts.into_iter().map(Some).collect();
+        let parts = order.iter().filter_map(|index| unsorted.get_mut(*index)?.take()).collect();
+        Ok(Self { cluster: cluster.clone(), parts, order })
+    }
+
+    /// The part whose grain stores the answer to an idempotency key. `None` if the call stores nothing.
+    pub(crate) fn answering_part(&self) -> Option<&Part> {
+        self.parts.first().filter(|_| self.parts.iter().any(|part| !part.is_read))
+    }
+
+    /// Makes attempts until the deadline. Returns the JSON array of the results, in the order of the visits.
+    pub(crate) async fn run(&self, options: &Options) -> Result<Bytes, RequestError> {
+        let Some(first) = self.parts.first() else { return Ok(Bytes::from_static(b"[]")) };
+        if Running::is_turn() {
+            let problem = "a change cannot call `atomically`, because its own state would not be included: send a job \
+                           that calls `job.atomically`, or use durable calls";
+            return Err(RequestError::Rejected(GrainError::new(ErrorCode::FailedPrecondition, problem)));
+        }
+
+        let mut observed = first.grain.observe(self.cluster.node(), METHOD, Expect::Reply, Instant::now());
+        let trace = observed.span.as_ref().map_or(&*first.grain.trace, |span| &span.context);
+        match self.call(options, SmolStr::new(trace)).await {
+            Ok(reply) => {
+                observed.succeeded();
+                Ok(reply.data())
+            }
+            Err(error) => Err(observed.failed(&first.grain, METHOD, error)),
+        }
+    }
+
+    async fn call(&self, options: &Options, trace: SmolStr) -> Result<Reply, RequestError> {
+        let mut call = self.message(options)?;
+        let Some(first) = call.advance() else { return Err(invalid("it has no parts".into())) };
+        let mut hop = Hop::new(&self.cluster, first, trace);
+        let is_idempotent = call.has_key() || self.parts.iter().all(|part| part.is_read || part.grain.idempotent);
+        let number = call.has_key().then(|| Running::with_keyed_calls(RefusalLog::begin)).flatten();
+
+        let answer = hop.retry(&mut call, self.timeout(options), is_idempotent).await;
+        if let (Some(number), Some(key), Err(RequestError::Rejected(error))) = (number, &options.key, &answer)
+            && is_refusal(error)
+        {
+            hop.0.note_refusal(number, &call.method, (key, &call.key), error);
+        }
+        answer
+    }
+
+    /// Builds the message, in which all parts are still later ones.
+    fn message(&self, options: &Options) -> Result<AtomicCall, RequestError> {
+        options.metadata.check(METHOD)?;
+        let mode = if self.answering_part().is_some() { Mode::Commit } else { Mode::Read };
+        let mut call = AtomicCall { mode: mode.into(), job_depth: Running::job_depth(), ..AtomicCall::default() };
+        if let Some(key) = options.key.as_ref().filter(|_| mode == Mode::Commit) {
+            call.key = scoped_key(&self.scope(options), key);
+            call.digest = self.digest();
+        }
+
+        for (position, (part, index)) in self.parts.iter().zip(&self.order).enumerate() {
+            let stores_key = call.has_key() && (position == 0 || *index == 0);
+            call.later_parts.push(part.to_wire(&options.metadata, stores_key)?);
+        }
+        Ok(call)
+    }
+
+    /// The scope of the idempotency key, which belongs to the caller's first argument.
+    fn scope<'a>(&'a self, options: &'a Options) -> Vec<(&'a str, &'a str)> {
+        if options.ignores_scopes {
+            return Vec::new();
+        }
+        let mut scope = BTreeMap::from_iter(options.metadata.idempotency_scope());
+        for (part, _) in self.parts.iter().zip(&self.order).filter(|(_, index)| **index == 0) {
+            scope.extend(part.grain.metadata.idempotency_scope());
+        }
+        scope.into_iter().collect()
+    }
+
+    fn digest(&self) -> Bytes {
+        let arguments: Vec<_> = self.parts.iter().map(|part| json::canonical(&part.arguments)).collect();
+        let parts = self.parts.iter().zip(&arguments);
+        let parts = parts.map(|(part, arguments)| (part.grain.identity(), part.method, arguments.as_slice()));
+        Bytes::copy_from_slice(&atomic::digest(parts))
+    }
+
+    fn timeout(&self, options: &Options) -> Duration {
+        let shortest = || self.parts.iter().filter_map(|part| part.grain.timeout).min();
+        let inherited = || Some(Running::deadline()?.saturating_duration_since(Instant::now()));
+        options.timeout.or_else(shortest).or_else(inherited).unwrap_or(self.cluster.node().config.request_timeout)
+    }
+}
+
+impl Part {
+    fn check(&self, cluster: &ClusterContext) -> Result<(), RequestError> {
+        let Self { grain, method, .. } = self;
+        grain.identity.validate()?;
+        if grain.has_key() {
+            return Err(invalid(format!("`{method}` has an idempotency key: set it on the atomic call instead")));
+        }
+        if grain.cluster.node().config.name != cluster.node().config.name {
+            return Err(invalid(format!("`{method}` is for another cluster: an atomic call covers only one")));
+        }
+        Ok(())
+    }
+
+    fn to_wire(&self, shared: &Values, stores_key: bool) -> Result<LaterPart, RequestError> {
+        let Self { grain, method, arguments, .. } = self;
+        // A read may be the caller, on behalf of a turn that blocks this grain.
+        let destination = || grain.cluster.node().destination(&grain.identity);
+        let context = Running::context_for(grain.cluster.id(), &grain.identity, CallMode::Turn, "", destination);
+        context.map_err(|path| RequestError::CallCycle { path })?;
+
+        grain.metadata.check(method)?;
+        let metadata = grain.inherit_metadata(&grain.metadata.inheriting(shared), method)?;
+        Ok(LaterPart {
+            grain: grain.identity().clone(),
+            call: metadata.with_call(method, arguments.into()),
+            stores_key,
+        })
+    }
+}
+
+impl Hop {
+    pub(crate) fn new(cluster: &ClusterContext, Receiver { grain, metadata }: Receiver, trace: SmolStr) -> Self {
+        Self(GrainRef { metadata, trace, ..GrainRef::for_one_call(cluster.clone(), grain) })
+    }
+
+    /// A local grain gets no larger message than a remote one, so that the outcome does not depend on placement.
+    pub(crate) async fn send(&mut self, call: &AtomicCall, deadline: Instant) -> Result<Reply, RequestError> {
+        let message = Payload::encode(call);
+        let limit = self.0.cluster.node().peers.local().config().frame_limit;
+        if message.len() > limit {
+            return Err(RequestError::TooLarge { bytes: message.len(), limit });
+        }
+        self.0.timeout = Some(deadline.saturating_duration_since(Instant::now()));
+        self.0.call(&Encoded(SmolStr::new_static(ATOMIC), message)).await
+    }
+
+    /// Sends attempts to the first grain until one has a final answer, or no time is left.
+    async fn retry(
+        &mut self,
+        call: &mut AtomicCall,
+        timeout: Duration,
+        is_idempotent: bool,
+    ) -> Result<Reply, RequestError> {
+        let cluster = self.0.cluster.clone();
+        let clock = cluster.node().clock;
+        let deadline = deadline_after(Instant::now(), timeout);
+        let mut request = Request::new(clock.at(deadline), cluster.node().config.timing.retry, is_idempotent);
+        loop {
+            call.attempt = request.attempts();
+            let error = match self.send(call, deadline).await {
+                Ok(reply) => return Ok(reply),
+                Err(RequestError::DeadlineExceeded { .. }) => RequestError::DeadlineExceeded { after: timeout },
+                Err(error) => error,
+            };
+            let earlier = request.maybe_ran();
+            let effect = failure_of(&error).map(|failure| request.handle(clock.now(), failure, random(), || true));
+            let Some(Effect::Retry { after, .. }) = effect else { return Err(final_error(error, earlier)) };
+            cluster.node().telemetry.metrics.atomic_retries.add_one();
+            sleep(after).await;
+        }
+    }
+}
+
+fn invalid(problem: String) -> RequestError {
+    RequestError::InvalidArguments { method: METHOD.into(), problem }
+}
+
+/// Returns `None` if another attempt would not help.
+fn failure_of(error: &RequestError) -> Option<Failure> {
+    match error {
+        RequestError::Rejected(error) if error.code == ErrorCode::Aborted => {
+            Some(Failure::NotDelivered(NotDeliveredReason::TryAgain, String::new()))
+        }
+        RequestError::Rejected(error) if may_have_committed(error) => {
+            Some(Failure::UnknownOutcome(error.message.clone()))
+        }
+        RequestError::UnknownOutcome { detail } => Some(Failure::UnknownOutcome(detail.clone())),
+        _ => None,
+    }
+}
+
+/// An attempt that has stored nothing says nothing about an `earlier` one, unless it has the answer to the key.
+fn final_error(error: RequestError, earlier: Option<Failure>) -> RequestError {
+    let is_stored = matches!(&error, RequestError::Rejected(error) if is_refusal(error));
+    match earlier {
+        Some(Failure::UnknownOutcome(detail)) if !is_stored && !error.may_have_committed() => {
+            RequestError::UnknownOutcome { detail: format!("{detail}; the last attempt has failed: {error}") }
+        }
+        _ => error,
+    }
+}

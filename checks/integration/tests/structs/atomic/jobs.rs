@@ -1,0 +1,88 @@
+//! Atomic calls as steps of a job.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use gristmill::durable::Job;
+use gristmill::{CallError, Kind, Turn};
+use serde::{Deserialize, Serialize};
+
+use super::{CardClient, Shop, TooFew};
+use crate::{SECOND, becomes, builder, rows};
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Invoice {
+    is_paid: bool,
+    log: Vec<String>,
+}
+
+#[gristmill::grain]
+impl Invoice {
+    fn issue(&mut self, turn: &Turn<Self>, payers: Vec<String>, points: u64) {
+        turn.send(turn.me().collect(payers, points)).or(turn.me().note("failed".into()));
+    }
+
+    async fn collect(job: &Job<Self>, payers: Vec<String>, points: u64) -> Result<(), CallError> {
+        let payments: Vec<_> = payers.iter().map(|payer| CardClient::new(job, payer).spend(points)).collect();
+        let paid: Result<_, TooFew> = job.atomically("collect", (job.me().mark_paid(), payments)).await;
+        // The next attempt replays the step.
+        job.sleep("rest", 60 * SECOND).await;
+        job.update("note", move |invoice, _| invoice.note(format!("{paid:?}"))).await;
+        Ok(())
+    }
+
+    #[call(self_only)]
+    fn mark_paid(&mut self) {
+        self.is_paid = true;
+    }
+
+    fn note(&mut self, line: String) {
+        self.log.push(line);
+    }
+
+    fn status(&self) -> (bool, Vec<String>) {
+        (self.is_paid, self.log.clone())
+    }
+}
+
+async fn start() -> (Shop, InvoiceClient) {
+    let shop = Shop::start_with(builder().members(2).kind(Kind::of::<Invoice>()), |cards| cards).await;
+    let invoice = InvoiceClient::new(&shop.context, "one");
+    (shop, invoice)
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_includes_its_own_grain_and_is_replayed() {
+    let (shop, invoice) = start().await;
+    let [a, b] = shop.pair().await;
+    b.add(5).await.unwrap();
+    invoice.issue(vec!["b".into(), "a".into()], 3).await.unwrap();
+    becomes(|| invoice.status(), Ok((true, vec![]))).await;
+
+    invoice.as_ref().deactivate().await.unwrap();
+    becomes(|| invoice.status(), Ok((true, vec!["Ok(((), [2, 7]))".into()]))).await;
+    shop.assert_points([&a, &b], [7, 2]).await;
+    assert_eq!(shop.probe.runs.load(SeqCst), 4);
+    assert_eq!(rows(&shop.cluster, b'J').await.len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_is_recorded_with_its_type() {
+    let (shop, invoice) = start().await;
+    let [a, b] = shop.pair().await;
+    invoice.issue(vec!["b".into(), "a".into()], 3).await.unwrap();
+    tokio::time::sleep(10 * SECOND).await;
+
+    b.add(5).await.unwrap();
+    invoice.as_ref().deactivate().await.unwrap();
+    becomes(|| invoice.status(), Ok((false, vec!["Err(TooFew(3))".into()]))).await;
+    shop.assert_points([&a, &b], [10, 5]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_parts_end_the_job() {
+    let (shop, invoice) = start().await;
+    let [a, _] = shop.pair().await;
+    invoice.issue(vec!["a".into(), "a".into()], 3).await.unwrap();
+    becomes(|| invoice.status(), Ok((false, vec!["failed".into()]))).await;
+    shop.assert_points([&a], [10]).await;
+}

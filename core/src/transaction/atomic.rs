@@ -1,0 +1,166 @@
+//! Atomic calls: several grains change together, or not at all.
+//!
+//! The call travels along its grains. Each runs its method, its *part*, and passes its [`Write`] to the next grain
+//! instead of to the backend. The last one commits them all, and the answer travels back. There is no coordinator, lock
+//! table or prepared record: for a [`Machine`](super::Machine), a part is an exclusive turn with a slow backend.
+//!
+//! ```text
+//!  caller ──► alice ──write of alice──► bob ──both writes──► backend
+//!         ◄──       ◄──────answer──────     ◄──────────────
+//! ```
+//!
+//! # Guarantees
+//! Atomic calls, including their reads and refusals, are strictly serializable with each other and with committed
+//! turns. No read misses an acknowledged call. After a crash, a plain read may miss one that is not acknowledged yet,
+//! as it may miss any late commit.
+//!
+//! # Rules
+//! 1. Grains are visited in one [`order`], so atomic calls cannot deadlock each other.
+//! 2. A part [begins](super::Machine::may_begin_part) when its grain's earlier commits and flushes are stored. No other
+//!    turn begins until it ends.
+//! 3. Once a write has left, reads wait for its outcome.
+//! 4. If any part is a change, every part replaces its version, even a read. A grain without a record gets an empty
+//!    one, because PostgreSQL does not lock a missing row, which would allow write skew.
+//! 5. The last grain stores all writes in one transaction.
+//! 6. A grain passes success back only while its activation lasts and its member holds the lease. Otherwise its next
+//!    activation may have loaded the old state, so the outcome counts as unknown. The driver checks this.
+//! 7. After a definite answer without a commit, each grain undoes its part, and checks on the way back that its
+//!    activation is not stale. Otherwise a result or a refusal could rest on an outdated state.
+//! 8. A grain waits for the next one only for a [limit](wait_limit), and never resends a message that may have
+//!    arrived. The caller retries an aborted attempt, and one with an unknown outcome only if that is safe.
+//! 9. After that limit or an unknown outcome, a grain whose write has left [fences](super::recovery) it. If the fence
+//!    is stored, the attempt is aborted. If the write is stored, success still needs the answer of the later grains.
+//! 10. The first grain adds the answer to the idempotency key to its write, and the last one [fills it in](complete).
+//!     The first grain stores a refusal by itself.
+//! 11. A duplicate runs no method, but visits all grains under rule 7, since one may have missed the commit.
+//!
+//! The grain of the caller's first argument also stores the key, without results. A key that is reused with other
+//! grains is thus found even if they are visited in another order.
+
+#[cfg(test)]
+mod tests;
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+
+use super::outcome::Rejection;
+use super::stored::commit::{RowChange, Write};
+use super::stored::format::{StoredAnswer, encoded, hash_128};
+use super::stored::keys::Table;
+
+/// The number of grains in one call. Each of them waits for all later ones.
+pub const MAX_PARTS: usize = 16;
+
+/// How long a grain waits for the next one in the first attempt, in milliseconds.
+const FIRST_WAIT_LIMIT: u64 = 250;
+
+/// What an attempt does at each grain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
+#[repr(i32)]
+pub enum Mode {
+    /// At least one part is a change, so all are committed.
+    Commit = 0,
+    /// All parts are reads.
+    Read = 1,
+    /// The idempotency key has an answer, so no method runs.
+    Duplicate = 2,
+}
+
+/// Marks a [`Transaction`](super::Transaction) as a part of an atomic call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Part {
+    /// That of the attempt.
+    pub mode: Mode,
+    /// A refusal of the call is stored under the idempotency key of this turn.
+    pub stores_refusal: bool,
+}
+
+/// The answer to [`Effect::Forward`](super::Effect::Forward), from the next grain or from the backend.
+#[derive(Debug, Clone)]
+pub enum Answer<E> {
+    /// All parts have succeeded, and their writes are stored.
+    Succeeded,
+    /// A later part has refused, or the commit has violated a constraint. Nothing was stored.
+    Refused(Rejection),
+    /// Nothing was stored, for any other reason.
+    Failed,
+    /// The writes may be stored, now or later. This is also the answer when the [`wait_limit`] has passed.
+    Unknown(E),
+}
+
+/// Why these grains cannot form an atomic call.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidParts {
+    /// There are more than [`MAX_PARTS`].
+    #[error("it has {0} parts, but the limit is {MAX_PARTS}: let one part send durable calls to the other grains")]
+    TooMany(usize),
+    /// This grain has several parts.
+    #[error("it has several parts for {0}: give that grain one method that does all of them")]
+    Repeated(ClusterIdentity),
+}
+
+/// Why a turn cannot be a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidPart {
+    /// A fence could not keep a deletion from being stored after the grain is created again.
+    #[error("it deletes its grain: send the deleting call with `turn.send`")]
+    Deletes,
+    /// The caller's program knows the method as a read.
+    #[error("it was sent as a read, but is a change on this member: deploy the same version of the grain everywhere")]
+    ChangesInRead,
+}
+
+/// Returns the indexes of the grains in the order of their visits: by the bytes of the kind, and then of the name.
+///
+/// # Errors
+/// A grain occurs twice, or there are too many.
+pub fn order(grains: &[&ClusterIdentity]) -> Result<Vec<usize>, InvalidParts> {
+    if grains.len() > MAX_PARTS {
+        return Err(InvalidParts::TooMany(grains.len()));
+    }
+    let mut sorted: Vec<_> = grains.iter().copied().enumerate().collect();
+    sorted.sort_unstable_by_key(|(_, grain)| (&grain.kind, &grain.identity));
+    for pair in sorted.windows(2) {
+        if let [(_, one), (_, next)] = pair
+            && one == next
+        {
+            return Err(InvalidParts::Repeated(ClusterIdentity::clone(one)));
+        }
+    }
+    Ok(sorted.into_iter().map(|(index, _)| index).collect())
+}
+
+/// How many milliseconds a grain waits for the next one. It doubles with each attempt, counted from 1, so that a slow
+/// call ends. A quarter of the `remaining` time is kept for the fence, so that the caller learns the outcome.
+#[must_use]
+pub fn wait_limit(attempt: u32, remaining: u64) -> u64 {
+    let doubled = FIRST_WAIT_LIMIT << attempt.saturating_sub(1).min(32);
+    doubled.min(remaining - remaining / 4)
+}
+
+/// The message by which calls with one idempotency key are compared. It takes the grain, the method and the canonical
+/// arguments of each part, in the order of the visits.
+#[must_use]
+pub fn digest<'a>(parts: impl Iterator<Item = (&'a ClusterIdentity, &'a str, &'a [u8])>) -> [u8; 16] {
+    let fields = parts.flat_map(|(grain, method, arguments)| {
+        [grain.kind.as_bytes(), grain.identity.as_bytes(), method.as_bytes(), arguments]
+    });
+    hash_128(&Vec::from_iter(fields))
+}
+
+/// Returns the reply, which is the JSON array of the results, and puts it into the answer that the first write stores.
+pub fn complete<S>(writes: &mut [Write<S>], results: &[Bytes]) -> Bytes {
+    let reply = Bytes::from([b"[", &*results.join(&b','), b"]"].concat());
+    for (key, change) in writes.first_mut().into_iter().flat_map(|first| &mut first.rows) {
+        if let RowChange::Add(value) = change
+            && Table::Answers.has(key)
+            && let Ok(answer) = StoredAnswer::decode(value.clone())
+        {
+            *value = encoded(&StoredAnswer { data: reply.clone(), ..answer });
+        }
+    }
+    reply
+}

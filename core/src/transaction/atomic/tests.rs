@@ -1,0 +1,54 @@
+use alloc::string::ToString as _;
+use alloc::vec;
+
+use super::*;
+
+fn grain(kind: &str, name: &str) -> ClusterIdentity {
+    ClusterIdentity::new(kind, name)
+}
+
+#[test]
+fn grains_are_ordered_by_the_bytes_of_kind_and_name() {
+    let grains = [grain("seat", "9"), grain("seat", "10"), grain("seat-row", "1"), grain("account", "zoe")];
+    assert_eq!(order(&grains.each_ref()), Ok(vec![3, 1, 0, 2]));
+}
+
+#[test]
+fn repeated_and_excess_grains_are_rejected() {
+    let grains = [grain("a", "x"), grain("b", "x"), grain("a", "x")];
+    assert_eq!(order(&grains.each_ref()), Err(InvalidParts::Repeated(grain("a", "x"))));
+
+    let many: Vec<_> = (0..=MAX_PARTS).map(|number| grain("a", &number.to_string())).collect();
+    let mut many: Vec<_> = many.iter().collect();
+    assert_eq!(order(&many), Err(InvalidParts::TooMany(17)));
+    many.pop();
+    assert!(order(&many).is_ok());
+}
+
+#[test]
+fn wait_limit_doubles_within_the_deadline() {
+    assert_eq!([1, 2, 3, 9, u32::MAX].map(|attempt| wait_limit(attempt, 4_000)), [250, 500, 1_000, 3_000, 3_000]);
+    assert_eq!([0, 100].map(|remaining| wait_limit(1, remaining)), [0, 75]);
+}
+
+#[test]
+fn digest_never_changes() {
+    let alice = grain("account", "alice");
+    let bob = grain("account", "bob");
+    let parts = [(&alice, "withdraw", &br#"{"cents":5}"#[..]), (&bob, "deposit", br#"{"cents":5}"#)];
+    assert_eq!(u128::from_be_bytes(digest(parts.into_iter())), 0x99d4_25fc_d946_dc93_7dcc_ce81_fd55_8a7d);
+}
+
+#[test]
+fn only_the_first_answer_gets_the_results() {
+    let write = |name| {
+        let answer = encoded(&StoredAnswer { hash: 7, ..StoredAnswer::default() });
+        Write::<()>::of_rows(vec![(Table::Answers.key(&grain("account", name), &[b"k"]), RowChange::Add(answer))])
+    };
+    let mut writes = [write("alice"), write("bob")];
+    assert_eq!(complete(&mut writes, &["1".into(), "null".into()]), "[1,null]");
+
+    let filled = encoded(&StoredAnswer { hash: 7, data: "[1,null]".into(), ..StoredAnswer::default() });
+    assert_eq!(writes[0].rows[0].1, RowChange::Add(filled));
+    assert_eq!(writes[1], write("bob"));
+}
