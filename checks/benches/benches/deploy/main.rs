@@ -20,11 +20,13 @@
 //! program, too, so code that needs more than 0.1.0 belongs in [`version`].
 //!
 //! If all builds have struct grains, the clients also start jobs, which publish to a durable topic: see [`structs`].
+//! A further client then makes [`atomic`] calls.
 //! From 0.1.3 on, the run also checks write-behind, live topics, singletons, recurring calls, and a kind that the
 //! upgrade makes movable: see [`live`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
+mod atomic;
 mod client;
 mod files;
 mod live;
@@ -173,7 +175,10 @@ fn calls_during<T>(
         OtherProcess::start_build(program, &members.argument(&["client", &client.to_string(), &clients, &callers]))
     });
     let started: Vec<_> = started.collect();
+    let seeds = || members.processes.iter().map(|member| member.said.clone()).collect();
+    let atomic_calls = directory.join(STRUCTS).exists().then(|| atomic::Load::start(seeds()));
     let changed = change(&mut members);
+    let mut audit_errors = atomic_calls.map_or(0, |load| load.audit(case));
     let mut report = Report::default();
     for (client, process) in started.into_iter().enumerate() {
         process.end();
@@ -181,7 +186,6 @@ fn calls_during<T>(
         report.add(Report::decode(&*written).unwrap());
     }
     let missed = alarm::missed(&directory);
-    let mut audit_errors = 0;
     if directory.join(LIVE).exists() {
         audit_errors += audit_live(case, &directory, &report, programs.len());
     }

@@ -158,17 +158,17 @@ impl Shop {
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]
-struct Warehouse {
+pub(crate) struct Warehouse {
     shipped: Seen,
 }
 
 #[gristmill::grain(name_type = u64)]
 impl Warehouse {
-    fn ship(&mut self, number: u64) {
+    pub(crate) fn ship(&mut self, number: u64) {
         self.shipped.record(number);
     }
 
-    fn shipped(&self) -> Seen {
+    pub(crate) fn shipped(&self) -> Seen {
         self.shipped.clone()
     }
 }
@@ -197,7 +197,7 @@ impl Reader {
 
 /// Numbers from 1, each of which should arrive once.
 #[derive(Default, Clone, Serialize, Deserialize)]
-struct Seen {
+pub(crate) struct Seen {
     /// All numbers up to this one have arrived.
     complete: u64,
     ahead: BTreeSet<u64>,
@@ -217,7 +217,7 @@ impl Seen {
     }
 
     /// Counts the lost and duplicated numbers.
-    fn errors(&self, expected: u64) -> u64 {
+    pub(crate) fn errors(&self, expected: u64) -> u64 {
         expected.abs_diff(self.complete + self.ahead.len() as u64) + self.duplicated
     }
 }

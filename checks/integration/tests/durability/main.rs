@@ -1,6 +1,6 @@
 //! End-to-end durability test: member processes on PostgreSQL, under process and network faults. By default there are
 //! two with the witness, as the guide recommends. They run struct grains, jobs, a durable topic, trait grains,
-//! write-behind changes and hooks.
+//! write-behind changes and hooks. `bank` tests atomic calls with the same members and faults.
 //!
 //! ```text
 //!  workload ──calls──► members ──► proxy ──► PostgreSQL
@@ -23,6 +23,7 @@
 
 mod activations;
 mod backup;
+mod bank;
 mod database;
 mod diary;
 mod grains;
@@ -31,6 +32,7 @@ mod members;
 mod messages;
 mod nemesis;
 mod oracle;
+mod partition;
 mod proxy;
 mod report;
 mod service;
@@ -46,17 +48,17 @@ use std::time::Duration;
 
 use rand::SeedableRng as _;
 use rand::rngs::Xoshiro256PlusPlus;
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::backup::Backup;
 use crate::database::Database;
 use crate::history::{History, Names};
+use crate::members::Layout;
 use crate::nemesis::Nemesis;
 use crate::proxy::Proxy;
 use crate::settings::Settings;
 use crate::snapshot::Snapshot;
-use crate::tally::Tally;
+use crate::tally::{Subject, Tally};
 
 /// The longest round.
 const MAX_ROUND: Duration = Duration::from_secs(60);
@@ -79,17 +81,14 @@ async fn a_short_run_violates_no_guarantee() {
 }
 
 async fn run(settings: Settings) {
-    // The runs of one process use the same directory.
-    static RUNNING: Mutex<()> = Mutex::const_new(());
-    let _running = RUNNING.lock().await;
-
-    members::run_if_member().await;
+    let layout = Layout { members: settings.members, has_witness: settings.has_witness, add_storage: Layout::plain };
+    let _running = members::begin_run(layout).await;
     let Some(database) = Database::open(&settings).await else { return };
     println!("durability: {settings}");
 
     let tally = Tally::new(&database, &settings);
     let proxy = Proxy::start(database.target.address(), tally.clone()).await;
-    let cluster = members::start(&database.target.url_at(proxy.address())).await;
+    let cluster = members::start(layout, &database.target.url_at(proxy.address())).await;
     assert_eq!(database.has_roster().await, settings.has_witness);
     let client = cluster.context().clone();
     let mut nemesis = Nemesis::new(cluster, settings.members, tally.clone());
@@ -111,7 +110,7 @@ async fn run(settings: Settings) {
             workload::run(&client, &names, settings.rate, load, is_over),
             workload::run_diaries(&client, &names, settings.rate, writes, is_over),
             nemesis.run(&proxy, processes, is_over),
-            proxy.inject(network, is_over),
+            proxy.inject(proxy::Plan { subjects: &Subject::MIXED, pause: 200..900 }, network, is_over),
             workers::crash(&database.target, &tally, crashes, is_over),
             Backup::run(&database, &tally, length, round % 2 == rounds % 2),
         );

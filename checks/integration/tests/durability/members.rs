@@ -8,11 +8,11 @@ use std::{env, fmt, process};
 
 use gristmill::{ClusterConfigBuilder, Kind, OnEviction, PostgresStorage, Timing};
 use gristmill_testkit::ProcessCluster;
+use tokio::sync::{Mutex, MutexGuard};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 
 use crate::history::Time;
-use crate::settings::Settings;
 use crate::trace::{self, Event};
 use crate::wallet::Wallet;
 use crate::{diary, grains};
@@ -24,18 +24,35 @@ const LOG_FILE: &str = "members.log";
 /// address of the member.
 const MEMBER_VARIABLE: &str = "GRISTMILL_TEST_MEMBER";
 
-/// Does not return in a member process.
-pub(crate) async fn run_if_member() {
-    if is_member() {
-        cluster().await;
+/// The members of a test.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    pub(crate) members: usize,
+    pub(crate) has_witness: bool,
+    /// Runs in each member, and may configure more than the backend.
+    pub(crate) add_storage: fn(ClusterConfigBuilder, PostgresStorage) -> ClusterConfigBuilder,
+}
+
+impl Layout {
+    pub(crate) fn plain(config: ClusterConfigBuilder, storage: PostgresStorage) -> ClusterConfigBuilder {
+        config.storage(storage)
     }
 }
 
-pub(crate) async fn start(url: &str) -> ProcessCluster {
+/// Waits for the other runs of this process, which use the same directory. Does not return in a member process.
+pub(crate) async fn begin_run(layout: Layout) -> MutexGuard<'static, ()> {
+    static RUNNING: Mutex<()> = Mutex::const_new(());
+    if is_member() {
+        cluster(layout).await;
+    }
+    RUNNING.lock().await
+}
+
+pub(crate) async fn start(layout: Layout, url: &str) -> ProcessCluster {
     fs::create_dir_all(directory()).unwrap();
     fs::write(directory().join(URL_FILE), url).unwrap();
     truncate_log();
-    cluster().await
+    cluster(layout).await
 }
 
 /// The directory of this run. It is kept if the test fails.
@@ -65,8 +82,7 @@ fn is_member() -> bool {
     env::var_os(MEMBER_VARIABLE).is_some()
 }
 
-async fn cluster() -> ProcessCluster {
-    let settings = Settings::from_environment();
+async fn cluster(layout: Layout) -> ProcessCluster {
     let configure = async |mut config: ClusterConfigBuilder, _: &Path| {
         log_to_file();
         let url = fs::read_to_string(directory().join(URL_FILE)).unwrap();
@@ -74,15 +90,15 @@ async fn cluster() -> ProcessCluster {
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}application_name={}", address());
         let storage = PostgresStorage::connect(&url).await.unwrap();
-        if settings.has_witness {
+        if layout.has_witness {
             // As in the guide: no seeds, and the default timing.
             config = config.witness().seeds([""]).timing(Timing::lan());
         }
         // A busy machine can cause evictions that the nemesis did not plan; the member must come back by itself.
-        let config = config.storage(storage).on_eviction(OnEviction::Rejoin).kind(Kind::of::<Wallet>());
+        let config = (layout.add_storage)(config, storage).on_eviction(OnEviction::Rejoin).kind(Kind::of::<Wallet>());
         grains::kinds().into_iter().chain(diary::kinds()).fold(config, |config, kind| config.kind(kind))
     };
-    ProcessCluster::start_with(settings.members, configure, async |cluster, _| trace::record(&cluster, Event::Status))
+    ProcessCluster::start_with(layout.members, configure, async |cluster, _| trace::record(&cluster, Event::Status))
         .await
 }
 

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::history::Time;
 use crate::proxy::Proxy;
 use crate::tally::{Fault, Tally};
-use crate::{members, service, trace};
+use crate::{members, partition, service, trace};
 
 /// How long the cluster may take to become complete again.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -107,27 +107,75 @@ impl Nemesis {
             {
                 self.tally.fault(losing, format!("member {id}"));
             }
-            self.tally.fault(fault, format!("member {id} at {}", self.addresses[member]));
-            if fault == Fault::Kill {
+            self.inject(fault, (member, id), duration, proxy).await;
+        }
+    }
+
+    /// Injects these faults in turn, until the round is over. Returns when all members are running again.
+    pub(crate) async fn cycle(
+        &mut self,
+        faults: &[Fault],
+        proxy: &Proxy,
+        mut random: impl Rng,
+        is_over: impl Fn() -> bool,
+    ) {
+        for fault in faults.iter().cycle() {
+            self.wait_until_complete().await;
+            sleep(SETTLING_TIME + Duration::from_millis(random.random_range(0..500))).await;
+            let ids = self.wait_until_complete().await;
+            if is_over() {
+                return;
+            }
+            let member = random.random_range(0..ids.len());
+            let duration = Duration::from_millis(random.random_range(300..1_500));
+            self.inject(*fault, (member, ids[member]), duration, proxy).await;
+        }
+    }
+
+    async fn inject(&mut self, fault: Fault, (member, id): (usize, MemberId), duration: Duration, proxy: &Proxy) {
+        self.tally.fault(fault, format!("member {id} at {}", self.addresses[member]));
+        match fault {
+            Fault::Kill => {
                 self.killed.insert(id);
                 // The restart may come before or after the others have noticed.
                 drop(tokio::join!(timeout(duration, self.cluster.kill(member)), sleep(duration)));
                 self.restart(member).await;
-            } else if fault == Fault::Outage {
+            }
+            Fault::Outage => {
                 proxy.block(Some(&self.addresses[member]));
                 poll(MAX_OUTAGE, || (self.id(member) != Some(id)).then_some(())).await;
                 sleep(duration).await;
                 proxy.block(None);
-            } else {
-                self.cluster.stall(member);
-                let is_evicted = || (self.id(member) != Some(id)).then_some(());
-                if fault == Fault::LongStall && poll(EVICTION_TIMEOUT, is_evicted).await.is_some() {
-                    self.tally.fault(Fault::Eviction, format!("member {id}"));
-                }
-                sleep(duration).await;
-                self.cluster.resume(member);
             }
-            self.tally.note(format!("the process at {} runs again", self.addresses[member]));
+            Fault::Partition => {
+                let other = (member + 1) % self.addresses.len();
+                partition::isolate(&[&self.addresses[member], &self.addresses[other]]);
+                sleep(3 * duration).await;
+                partition::isolate(&[]);
+            }
+            Fault::RollingRestart => self.restart_all().await,
+            _ => self.stall((member, id), fault == Fault::LongStall, duration).await,
+        }
+        self.tally.note(format!("the process at {} runs again", self.addresses[member]));
+    }
+
+    async fn stall(&mut self, (member, id): (usize, MemberId), awaits_eviction: bool, duration: Duration) {
+        self.cluster.stall(member);
+        let is_evicted = || (self.id(member) != Some(id)).then_some(());
+        if awaits_eviction && poll(EVICTION_TIMEOUT, is_evicted).await.is_some() {
+            self.tally.fault(Fault::Eviction, format!("member {id}"));
+        }
+        sleep(duration).await;
+        self.cluster.resume(member);
+    }
+
+    async fn restart_all(&mut self) {
+        for member in 0..self.addresses.len() {
+            // The faults of the proxy can make a shutdown exceed its grace period.
+            let is_graceful = AssertUnwindSafe(self.cluster.shutdown(member)).catch_unwind().await.is_ok();
+            self.tally.add("graceful_shutdowns", is_graceful.into());
+            self.restart(member).await;
+            self.wait_until_complete().await;
         }
     }
 

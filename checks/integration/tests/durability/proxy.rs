@@ -5,6 +5,7 @@
 //! because no fault has occurred.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,6 +45,14 @@ pub(crate) struct Proxy {
     address: String,
     shared: Arc<Shared>,
     listener: JoinHandle<()>,
+}
+
+/// The faults of one workload.
+pub(crate) struct Plan {
+    /// Those whose commits are held.
+    pub(crate) subjects: &'static [Subject],
+    /// The milliseconds between two faults.
+    pub(crate) pause: Range<u64>,
 }
 
 struct Shared {
@@ -104,11 +113,16 @@ impl Proxy {
     }
 
     /// Injects faults until the round is over. Returns when every held commit has been delivered.
-    pub(crate) async fn inject(&self, mut random: impl Rng, is_over: impl Fn() -> bool) {
+    pub(crate) async fn inject(
+        &self,
+        Plan { subjects, pause }: Plan,
+        mut random: impl Rng,
+        is_over: impl Fn() -> bool,
+    ) {
         let mut deck = Vec::new();
         while !is_over() {
             if deck.is_empty() {
-                deck = shuffled_deck(&mut random);
+                deck = shuffled_deck(subjects, &mut random);
             }
             self.shared.awaits_shared.store(random.random_ratio(1, 3), Ordering::Relaxed);
             match deck.pop().unwrap() {
@@ -118,7 +132,7 @@ impl Proxy {
                     self.shared.tally.fault(Fault::CutAll, "");
                 }
             }
-            sleep(Duration::from_millis(random.random_range(200..900))).await;
+            sleep(Duration::from_millis(random.random_range(pause.clone()))).await;
             self.shared.awaits_shared.store(false, Ordering::Relaxed);
             while self.shared.armed.lock().unwrap().is_some() && !is_over() {
                 sleep(Duration::from_millis(10)).await;
@@ -136,7 +150,7 @@ impl Drop for Proxy {
 }
 
 /// Every kind of fault in random order. `None` closes all connections.
-fn shuffled_deck(random: &mut impl Rng) -> Vec<Option<CommitFault>> {
+fn shuffled_deck(subjects: &[Subject], random: &mut impl Rng) -> Vec<Option<CommitFault>> {
     let mut millis = |range| Duration::from_millis(random.random_range(range));
     let mut deck = vec![
         None,
@@ -146,7 +160,7 @@ fn shuffled_deck(random: &mut impl Rng) -> Vec<Option<CommitFault>> {
         Some(CommitFault::DelayAnswer(millis(20..500))),
         Some(CommitFault::DelayAnswer(millis(500..3_500))),
     ];
-    for subject in Subject::ALL {
+    for &subject in subjects {
         let passing = if random.random_ratio(2, 3) { 0..4 } else { 2..8 };
         deck.push(Some(CommitFault::Hold { subject, passing: random.random_range(passing) }));
     }
@@ -319,6 +333,7 @@ fn grain_of(subject: Subject, commit: &[u8]) -> Option<&str> {
             return Names::first_in(commit).filter(|it| Names::is_account(it) || Names::is_counter(it));
         }
         Subject::WriteBehind => return Names::first_in(commit).filter(|it| Names::is_diary(it)),
+        Subject::AtomicCall => return Names::first_in(commit),
         Subject::StructGrain => b"Cwallet\0",
         Subject::Job => b"Jwallet\0",
         Subject::Topic => b"Cgristmill/topic\0",

@@ -83,6 +83,10 @@ pub(crate) enum Fault {
     StallWhileUnsaved,
     /// One member alone loses the database.
     Outage,
+    /// Two members lose their connections to each other, and those that others have opened to them.
+    Partition,
+    /// Each member shuts down gracefully, and starts again.
+    RollingRestart,
     CutAll,
     CutCommit,
     DroppedAnswer,
@@ -107,6 +111,8 @@ pub(crate) enum Subject {
     Job,
     Topic,
     WriteBehind,
+    /// Any commit of the bank.
+    AtomicCall,
 }
 
 #[derive(Clone)]
@@ -124,7 +130,9 @@ struct Counts {
 }
 
 impl Subject {
-    pub(crate) const ALL: [Self; 5] = [Self::TraitGrain, Self::StructGrain, Self::Job, Self::Topic, Self::WriteBehind];
+    /// Those of the main workload.
+    pub(crate) const MIXED: [Self; 5] =
+        [Self::TraitGrain, Self::StructGrain, Self::Job, Self::Topic, Self::WriteBehind];
 }
 
 impl Tally {
@@ -145,6 +153,10 @@ impl Tally {
         let has_xmin = database.is_single_postgres() || database.target.is_distributed;
         required_work.extend(has_xmin.then_some("shared_transactions"));
         Self(Arc::new(Mutex::new(Counts { required_faults, required_work, ..Counts::default() })))
+    }
+
+    pub(crate) fn requiring(faults: &[Fault]) -> Self {
+        Self(Arc::new(Mutex::new(Counts { required_faults: faults.into(), ..Counts::default() })))
     }
 
     pub(crate) fn requires(&self, work: &str) -> bool {

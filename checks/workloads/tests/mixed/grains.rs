@@ -22,7 +22,7 @@ use gristmill::hosting::IncomingCall;
 use gristmill::{GrainError, Kind};
 
 use self::batcher::Batcher;
-pub(crate) use self::client::{CallOptions, TAG, call, notify, topic};
+pub(crate) use self::client::{CallOptions, TAG, call, notify, tagged_request, topic};
 pub(crate) use self::execution::{Execution, Refused};
 pub(crate) use self::ledger::{Ledger, LedgerClient, job};
 use self::lobby::Lobby;

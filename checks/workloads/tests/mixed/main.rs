@@ -21,6 +21,7 @@ mod workload;
 
 // The features.
 mod activations;
+mod atomic;
 mod calls;
 mod deletion;
 mod durable_calls;

@@ -47,6 +47,6 @@ async fn read_seats(caller: Caller) {
     }
 }
 
-fn any_seat(caller: &mut Caller) -> Option<Effect> {
+pub(crate) fn any_seat(caller: &mut Caller) -> Option<Effect> {
     (caller.setup.database == Database::Sqlite).then(|| Effect::TakeSeat(caller.random.range(0..SEATS) as u32))
 }

@@ -27,6 +27,7 @@ const FEATURES: &[Feature] = &[
     crate::followers::FEATURE,
     crate::turns::FEATURE,
     crate::calls::FEATURE,
+    crate::atomic::FEATURE,
     crate::reads::FEATURE,
     crate::queries::FEATURE,
     crate::streams::FEATURE,

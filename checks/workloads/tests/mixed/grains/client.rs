@@ -96,7 +96,11 @@ pub(super) fn request(context: &ClusterContext, target: Grain, change: &Change) 
     }
 }
 
-fn tagged_request(context: &ClusterContext, target: Grain, change: &Change) -> Request<ExecutionId, Refused> {
+pub(crate) fn tagged_request(
+    context: &ClusterContext,
+    target: Grain,
+    change: &Change,
+) -> Request<ExecutionId, Refused> {
     let request = request(context, target, change);
     match change.tag {
         Some(tag) => request.with(TAG, tag),

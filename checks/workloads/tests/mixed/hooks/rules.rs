@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use gristmill::{CallError, RequestError};
 use gristmill_core::transaction::keys::Table;
 
+use crate::atomic::AtomicCall;
 use crate::caller::{Mode, Returned, Sent};
 use crate::change::{Grain, Hook};
 use crate::feature::{Rule, Verdict, ensure, rules};
@@ -66,7 +67,11 @@ fn may_be_called(history: &History, period: &Range<Moment>, clock: SystemTime) -
         }
         table => table == Table::Inbox,
     });
-    direct.any(|sent| !is_over(sent)) || due.any(|call| call.removed.is_none_or(|removed| removed > period.start))
+    // A late attempt or a duplicate may visit the grain at any time.
+    let is_visited = history.observed::<AtomicCall>().any(|call| call.visits(Grain::Session) && call.at < period.end);
+    is_visited
+        || direct.any(|sent| !is_over(sent))
+        || due.any(|call| call.removed.is_none_or(|removed| removed > period.start))
 }
 
 /// If restarts overlap, a member may hand its grains over to one that stops next.
