@@ -12,7 +12,7 @@ use crate::system::{Measurement, Service, System, report_rounds};
 use gristmill_benches::baseline::{Baseline, Better, median};
 
 /// With their numbers of callers. No name of a workload or a system has a comma, at which `ONLY` is split.
-const WORKLOADS: [(&str, Workload, usize); 8] = [
+const WORKLOADS: [(&str, Workload, usize); 10] = [
     ("keyed increment from one caller", Workload::Increment, 1),
     ("keyed increment from 100 callers", Workload::Increment, 100),
     ("ten fields from one caller", Workload::Order, 1),
@@ -21,6 +21,8 @@ const WORKLOADS: [(&str, Workload, usize); 8] = [
     ("transfer from 100 callers", Workload::Transfer, 100),
     ("chain of ten durable calls from one caller", Workload::Chain, 1),
     ("increment with an SQL insert from 100 callers", Workload::Entry, 100),
+    ("uncontended atomic transfers", Workload::Atomic { is_hot: false }, 100),
+    ("atomic transfers among ten accounts", Workload::Atomic { is_hot: true }, 100),
 ];
 
 const SYSTEMS: [(&str, Service); 5] = [
@@ -87,6 +89,7 @@ fn case(workload: usize, system: usize) -> String {
 
 /// The baselines run each workload that `ONLY` selects for any system.
 fn is_selected(workload: usize, system: usize) -> bool {
-    let is_wanted = |system| wanted(&case(workload, system)) && (system != TRAITS || setting("TRAITS", 0) > 0);
+    let has_traits = setting("TRAITS", 0) > 0 && !matches!(WORKLOADS[workload].1, Workload::Atomic { .. });
+    let is_wanted = |system| wanted(&case(workload, system)) && (system != TRAITS || has_traits);
     if BASELINES.contains(&system) { (0..SYSTEMS.len()).any(is_wanted) } else { is_wanted(system) }
 }

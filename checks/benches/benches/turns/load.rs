@@ -34,6 +34,8 @@ pub(crate) enum Workload {
     Hot,
     /// Debits a random account, which credits another one exactly once.
     Transfer,
+    /// Debits a random account and credits another one, in one transaction. If it is hot, there are only ten.
+    Atomic { is_hot: bool },
     /// Starts a chain of durable calls, and waits until the last one runs. Supports only one caller.
     Chain,
     /// Increments a random account, and inserts a row into the application's table.
@@ -57,10 +59,13 @@ pub(crate) enum Pace {
 }
 
 /// The effects of all operations that were answered.
+#[derive(Default)]
 pub(crate) struct Expected {
     pub(crate) balances: Vec<i64>,
     pub(crate) entries: i64,
     pub(crate) replies: i64,
+    /// The atomic calls whose key two grains store, because the first argument is not visited first.
+    pub(crate) second_keys: i64,
     /// The most recent request, with its reply.
     last: Option<(Request, i64)>,
 }
@@ -100,7 +105,7 @@ pub(crate) async fn wait_for_start(intended: Instant) -> Instant {
 
 impl Load {
     pub(crate) fn new(ports: Vec<u16>, arrivals: UdpSocket) -> Self {
-        let expected = Expected { balances: vec![0; *ACCOUNTS as usize], entries: 0, replies: 0, last: None };
+        let expected = Expected { balances: vec![0; *ACCOUNTS as usize], ..Expected::default() };
         Self { expected: expected.into(), completed: RefCell::default(), first_calls: Cell::new(0), ports, arrivals }
     }
 
@@ -155,6 +160,10 @@ impl Load {
             Workload::Order => (any, "place", 1),
             Workload::Hot => (0, "add", 1),
             Workload::Transfer => transfer(),
+            Workload::Atomic { is_hot } => {
+                let accounts = if is_hot { 10 } else { accounts };
+                (any % accounts, "swap", (any + random_range(1..accounts)) % accounts)
+            }
             Workload::Chain => (any, "relay", HOPS),
             Workload::Entry => (any, "book", 1),
             Workload::Flood(calls) => (random_range(1..accounts), "flood", calls),
@@ -206,7 +215,7 @@ impl Expected {
         let argument = request.argument.number();
         let mut add = |account: i64, cents| self.balances[(account % *ACCOUNTS) as usize] += cents;
         match &*request.method {
-            "transfer" => [(account, -1), (argument, 1)].into_iter().for_each(|(to, cents)| add(to, cents)),
+            "transfer" | "swap" => [(account, -1), (argument, 1)].into_iter().for_each(|(to, cents)| add(to, cents)),
             "flood" => [(account, -argument), (0, argument)].into_iter().for_each(|(to, cents)| add(to, cents)),
             "relay" => (0..argument).for_each(|hop| add(account + hop, 1)),
             "record" => add(account, 1),
@@ -214,6 +223,7 @@ impl Expected {
         }
         self.entries += i64::from(request.method == "book");
         self.replies += 1;
+        self.second_keys += i64::from(request.method == "swap" && argument.to_string() < account.to_string());
         self.last = Some((request, reply));
     }
 }

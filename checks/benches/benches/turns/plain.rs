@@ -93,7 +93,7 @@ impl Service {
         let argument = argument.number();
         let select: Select<Statements> = match &*method {
             "add" | "place" => |all| &all.add,
-            "transfer" => |all| &all.transfer,
+            "transfer" | "swap" => |all| &all.transfer,
             "book" => |all| &all.book,
             "relay" => |all| &all.relay,
             _ => panic!("unknown method {method}"),

@@ -33,6 +33,7 @@ pub(crate) struct Measurement {
     pub(crate) per_second: f64,
     pub(crate) p50: f64,
     pub(crate) p99: f64,
+    pub(crate) slowest: f64,
     pub(crate) database_cpu: f64,
     pub(crate) service_cpu: f64,
     pub(crate) proxy_cpu: f64,
@@ -104,7 +105,10 @@ impl System {
         self.drain().await;
         let measurement = self.lap(&mut usage).await;
         self.check().await;
-        assert_eq!(self.stored_replies().await, self.load.expected.borrow().replies, "the number of stored replies");
+        let stored_replies = self.stored_replies().await;
+        let expected = self.load.expected.borrow();
+        let second_keys = if let Service::Gristmill(_) = self.service { expected.second_keys } else { 0 };
+        assert_eq!(stored_replies, expected.replies + second_keys, "the number of stored replies");
         measurement
     }
 
@@ -130,6 +134,7 @@ impl System {
             per_second: operations / seconds,
             p50: percentile(50),
             p99: percentile(99),
+            slowest: completed.latencies.last().map_or(f64::NAN, |time| time.as_secs_f64() * 1e3),
             database_cpu: (now.database_cpu - before.database_cpu) / operations,
             service_cpu: (now.service_cpu - before.service_cpu) / operations,
             proxy_cpu: (now.proxy_cpu - before.proxy_cpu) / operations,
@@ -211,6 +216,7 @@ pub(crate) fn report_rounds(case: &str, rounds: &[Measurement]) {
     metric("throughput", "op/s", |round| round.per_second);
     metric("p50", "ms", |round| round.p50);
     metric("p99", "ms", |round| round.p99);
+    metric("slowest", "ms", |round| round.slowest);
     metric("database CPU", "us/op", |round| round.database_cpu);
     metric("service CPU", "us/op", |round| round.service_cpu);
     metric("WAL", "B/op", |round| round.wal_bytes);

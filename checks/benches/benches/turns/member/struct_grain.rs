@@ -77,6 +77,10 @@ pub(super) async fn handle(context: &ClusterContext, request: Request) -> Result
         ("add", Argument::Number(cents)) => account.add(cents),
         ("place", Argument::Order(order)) => account.place(order),
         ("transfer", Argument::Number(to)) => account.transfer(to),
+        ("swap", Argument::Number(to)) => {
+            let parts = (account.add(-1), AccountClient::new(context, to).add(1));
+            return Ok(context.atomically(parts).once(key).deadline(DEADLINE).await?.0);
+        }
         ("relay", Argument::Number(hops)) => account.relay(hops),
         ("book", Argument::Number(cents)) => account.book(cents),
         ("record", Argument::Number(row)) => account.record(row),
