@@ -1,4 +1,3 @@
-use gristmill::Turn;
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -17,15 +16,15 @@ pub(crate) enum Declined {
 
 #[gristmill::grain]
 impl Account {
-    /// Returns the new balance.
+    /// Returns the new balance. A refusal undoes the change.
     pub(crate) fn deposit(&mut self, cents: u64) -> Result<u64, Declined> {
-        if self.is_closed { Err(Declined::Closed) } else { Ok(self.credit(cents)) }
+        self.cents += cents;
+        if self.is_closed { Err(Declined::Closed) } else { Ok(self.cents) }
     }
 
-    /// Returns the new balance. If the other account refuses the money, it is refunded.
-    pub(crate) fn pay(&mut self, turn: &Turn<Self>, to: String, cents: u64) -> Result<u64, Declined> {
+    /// Returns the new balance.
+    pub(crate) fn withdraw(&mut self, cents: u64) -> Result<u64, Declined> {
         self.cents = self.cents.checked_sub(cents).ok_or(Declined::TooLittle)?;
-        turn.send(AccountClient::new(turn, to).deposit(cents)).or(turn.me().credit(cents));
         Ok(self.cents)
     }
 
@@ -34,12 +33,6 @@ impl Account {
     }
 
     pub(crate) fn balance(&self) -> u64 {
-        self.cents
-    }
-
-    /// Cannot refuse, so a refund also reaches an account that was closed after its payment.
-    fn credit(&mut self, cents: u64) -> u64 {
-        self.cents += cents;
         self.cents
     }
 }
