@@ -16,7 +16,8 @@ pub mod calls {
     pub use crate::grain::service::ProtoService;
     #[cfg(feature = "serde")]
     pub use crate::grain::struct_grain::{
-        AsCluster, AtomicParts, AtomicRequest, MappedRequest, ReadRequest, ReplyStream, Request, StreamRequest,
+        AsCluster, AtomicParts, AtomicRequest, MappedParts, MappedRequest, ReadRequest, ReplyStream, Request,
+        StreamRequest,
     };
     pub use crate::request::message_stream::MessageStream;
     pub use crate::request::stream::EncodedStream;

@@ -190,8 +190,9 @@ async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(u64, u64)>, Fa
             AGAIN.fetch_add(1, Ordering::Relaxed);
             assert_eq!(transfer(&context, from, to, &key).await?, answer);
         }
-        if answer.is_ok() {
-            made.push((from, to));
+        match answer {
+            Ok(_) => made.push((from, to)),
+            Err(declined) => assert!(declined == Declined::TooLittle || to == ACCOUNTS),
         }
         DONE.fetch_add(1, Ordering::Relaxed);
     }

@@ -2,7 +2,7 @@
 //!
 //! Each grain receives the method of its own part, the later parts, and the writes and results of the earlier ones.
 //! The reply is the JSON array of all results, in the order of the visits. An error is definite unless it
-//! [may have committed](may_have_committed), and the caller retries `Aborted`.
+//! [may have committed](GrainError::may_have_committed), and the caller retries `Aborted`.
 
 pub(crate) mod write;
 
@@ -12,9 +12,13 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
 use self::write::PartWrite;
+use super::Reply;
 use super::error::{ErrorCode, GrainError};
 use super::metadata::{Values, WithMetadata};
 use super::storage_error::CONSTRAINT;
+
+/// The name of a reply that was stored under the idempotency key. It tells earlier grains to undo their parts.
+pub(crate) const STORED_REPLY: &str = "+stored";
 
 /// The key of the detail that has the position of the part whose method has refused. Stored replies contain it, so it
 /// must not change.
@@ -46,6 +50,8 @@ pub(crate) struct AtomicCall {
     pub(crate) writes: Vec<PartWrite>,
     #[prost(bytes = "bytes", repeated, tag = "13")]
     pub(crate) results: Vec<Bytes>,
+    #[prost(bool, tag = "14")]
+    pub(crate) owns_key: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -56,13 +62,15 @@ pub(crate) struct LaterPart {
     pub(crate) call: WithMetadata,
     #[prost(bool, tag = "3")]
     pub(crate) stores_key: bool,
+    #[prost(bool, tag = "4")]
+    pub(crate) owns_key: bool,
 }
 
 /// An attempt while it is at a grain.
 pub(crate) struct Visit {
     pub(crate) call: AtomicCall,
-    /// What the first grain has found under the idempotency key of a duplicate.
-    pub(crate) stored_answer: Option<Result<Bytes, GrainError>>,
+    /// What this grain has found under the idempotency key of a duplicate.
+    pub(crate) stored_answer: Option<Result<Reply, GrainError>>,
 }
 
 /// The grain that an [`AtomicCall`] is for.
@@ -86,11 +94,12 @@ impl AtomicCall {
         if self.later_parts.is_empty() {
             return None;
         }
-        let LaterPart { grain, call, stores_key } = self.later_parts.remove(0);
+        let LaterPart { grain, call, stores_key, owns_key } = self.later_parts.remove(0);
         let call = call.unwrapped();
         self.method = call.method;
         self.message = call.message;
         self.stores_key = stores_key;
+        self.owns_key = owns_key;
         let metadata = if call.metadata.needs_wrapping() { call.metadata } else { Values::default() };
         Some(Receiver { grain, metadata })
     }
@@ -111,10 +120,6 @@ pub(crate) fn is_refusal(error: &GrainError) -> bool {
     error.is_final() && (refused_part(error).is_some() || error.details.contains_key(CONSTRAINT))
 }
 
-pub(crate) const fn may_have_committed(error: &GrainError) -> bool {
-    matches!(error.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge)
-}
-
 /// The error for writes or results that do not fit into a frame.
 pub(crate) fn too_large(bytes: usize, limit: usize) -> GrainError {
     let problem = format!(
@@ -131,7 +136,28 @@ mod tests {
 
     #[test]
     fn names_never_change() {
-        assert_eq!([ATOMIC, REFUSED_PART], ["+atomic", "gristmill:part"]);
+        assert_eq!([ATOMIC, STORED_REPLY, REFUSED_PART], ["+atomic", "+stored", "gristmill:part"]);
+    }
+
+    #[test]
+    fn encoding_never_changes() {
+        let call = Values::default().with_call("m", "{}".into());
+        let later = LaterPart { grain: ClusterIdentity::new("a", "b"), call, stores_key: true, owns_key: true };
+        let call = AtomicCall {
+            digest: "d".into(),
+            stores_key: true,
+            mode: Mode::Duplicate.into(),
+            attempt: 3,
+            later_parts: vec![later],
+            results: vec!["1".into()],
+            owns_key: true,
+            ..AtomicCall::default()
+        };
+        let later = b"\x5a\x15\x0a\x06\x0a\x01b\x12\x01a\x12\x07\x12\x01m\x1a\x02{}\x18\x01\x20\x01";
+        assert_eq!(
+            call.encode_to_vec(),
+            [&b"\x3a\x01d\x40\x01\x48\x02\x50\x03"[..], later, b"\x6a\x011\x70\x01"].concat()
+        );
     }
 
     #[test]

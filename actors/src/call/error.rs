@@ -137,8 +137,12 @@ impl GrainError {
 
     /// Like [`not_atomic`](Self::not_atomic), for a method that has tried to call another one.
     pub(crate) fn part_calls(method: &dyn fmt::Display, called: &dyn fmt::Display) -> Self {
-        let problem = format_args!("it calls {called}: add that call as a part, or send it with `turn.send`");
+        let problem = format_args!("it calls {called}: make that a part, or use `turn.send` or `turn.publish`");
         Self::not_atomic(method, &problem)
+    }
+
+    pub(crate) const fn may_have_committed(&self) -> bool {
+        matches!(self.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge)
     }
 
     /// Marks the error of a call that was stopped before its method.

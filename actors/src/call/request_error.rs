@@ -4,7 +4,7 @@ use gristmill_core::KindName;
 use gristmill_core::request::{NotDeliveredReason, Unresolved};
 use gristmill_messages::{ClusterIdentity, InvalidIdentity};
 
-use crate::call::{ErrorCode, GrainError};
+use crate::call::GrainError;
 
 /// The error of a call to a grain. Each variant states whether the grain may have run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -149,7 +149,7 @@ impl RequestError {
 
     pub(crate) const fn may_have_committed(&self) -> bool {
         match self {
-            Self::Rejected(error) => matches!(error.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge),
+            Self::Rejected(error) => error.may_have_committed(),
             _ => self.may_have_run(),
         }
     }

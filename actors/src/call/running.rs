@@ -241,6 +241,14 @@ impl Running {
         RUNNING.with_borrow(|running| Some(running.as_ref()?.origin.deadline?.end))
     }
 
+    /// Fails if the running code is a part of an atomic call, which must not call anything. That part then fails too.
+    pub(crate) fn check_not_atomic(called: impl FnOnce() -> GrainMethod) -> Result<(), RequestError> {
+        let Some(called) = Self::metadata().atomic_part().map(|tried| tried.get_or_init(called).clone()) else {
+            return Ok(());
+        };
+        Err(RequestError::Rejected(GrainError::part_calls(&"this method", &called)))
+    }
+
     /// The metadata of the message that the running grain is handling.
     #[inline]
     pub(crate) fn metadata() -> Values {

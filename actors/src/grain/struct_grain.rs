@@ -22,7 +22,7 @@ mod testing;
 pub use self::client::atomic::AtomicRequest;
 pub use self::client::job_call::JobCall;
 pub use self::client::mapped::MappedRequest;
-pub use self::client::parts::AtomicParts;
+pub use self::client::parts::{AtomicParts, MappedParts};
 pub use self::client::request::{AsCluster, ReadRequest, Request};
 pub use self::client::stream::{ReplyStream, StreamRequest};
 pub use self::job::steps::{StepContext, StepError};

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::GrainRef;
 use super::message::{Encoded, Expect};
-use crate::call::atomic::{AtomicCall, LaterPart, Receiver, is_refusal, may_have_committed};
-use crate::call::metadata::Values;
+use crate::call::atomic::{AtomicCall, LaterPart, Receiver, is_refusal};
+use crate::call::metadata::{Values, WithMetadata};
 use crate::call::request_error::RequestError;
 use crate::call::{ATOMIC, CallMode, ErrorCode, GrainError, Reply, Running, json};
 use crate::node::context::ClusterContext;
@@ -48,8 +48,8 @@ pub(crate) struct Options {
     pub(crate) key: Option<SmolStr>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) metadata: Values,
-    /// The key is that of a job's step, which must be the same after a deploy that adds a scope.
-    pub(crate) ignores_scopes: bool,
+    /// Set for the step of a job, with its earlier failures. Its key has no scope, so that a deploy cannot change it.
+    pub(crate) step_failures: Option<u32>,
 }
 
 /// Sends the message of one attempt to one grain. It is resent only if it has not arrived.
@@ -100,11 +100,14 @@ impl Plan {
         let is_idempotent = call.has_key() || self.parts.iter().all(|part| part.is_read || part.grain.idempotent);
         let number = call.has_key().then(|| Running::with_keyed_calls(RefusalLog::begin)).flatten();
 
+        // A step that has failed may need the longer wait limits at once.
+        call.attempt = options.step_failures.unwrap_or(0).saturating_mul(2);
         let answer = hop.retry(&mut call, self.timeout(options), is_idempotent).await;
         if let (Some(number), Some(key), Err(RequestError::Rejected(error))) = (number, &options.key, &answer)
             && is_refusal(error)
         {
-            hop.0.note_refusal(number, &call.method, (key, &call.key), error);
+            let stored_key = if call.owns_key { call.key } else { atomic::derived_key(&call.key, &call.digest) };
+            hop.0.note_refusal(number, &call.method, key, &stored_key, error);
         }
         answer
     }
@@ -120,15 +123,18 @@ impl Plan {
         }
 
         for (position, (part, index)) in self.parts.iter().zip(&self.order).enumerate() {
-            let stores_key = call.has_key() && (position == 0 || *index == 0);
-            call.later_parts.push(part.to_wire(&options.metadata, stores_key)?);
+            // The deletion of a job's grain looks for the plain key of its step in the first grain.
+            let owns_key = *index == 0 || position == 0 && options.step_failures.is_some();
+            let stores_key = call.has_key() && (owns_key || position == 0 || !part.is_read);
+            let grain = part.grain.identity().clone();
+            call.later_parts.push(LaterPart { grain, call: part.to_wire(&options.metadata)?, stores_key, owns_key });
         }
         Ok(call)
     }
 
     /// The scope of the idempotency key, which belongs to the caller's first argument.
     fn scope<'a>(&'a self, options: &'a Options) -> Vec<(&'a str, &'a str)> {
-        if options.ignores_scopes {
+        if options.step_failures.is_some() {
             return Vec::new();
         }
         let mut scope = BTreeMap::from_iter(options.metadata.idempotency_scope());
@@ -165,7 +171,7 @@ impl Part {
         Ok(())
     }
 
-    fn to_wire(&self, shared: &Values, stores_key: bool) -> Result<LaterPart, RequestError> {
+    fn to_wire(&self, shared: &Values) -> Result<WithMetadata, RequestError> {
         let Self { grain, method, arguments, .. } = self;
         // A read may be the caller, on behalf of a turn that blocks this grain.
         let destination = || grain.cluster.node().destination(&grain.identity);
@@ -174,11 +180,7 @@ impl Part {
 
         grain.metadata.check(method)?;
         let metadata = grain.inherit_metadata(&grain.metadata.inheriting(shared), method)?;
-        Ok(LaterPart {
-            grain: grain.identity().clone(),
-            call: metadata.with_call(method, arguments.into()),
-            stores_key,
-        })
+        Ok(metadata.with_call(method, arguments.into()))
     }
 }
 
@@ -210,15 +212,18 @@ impl Hop {
         let deadline = deadline_after(Instant::now(), timeout);
         let mut request = Request::new(clock.at(deadline), cluster.node().config.timing.retry, is_idempotent);
         loop {
-            call.attempt = request.attempts();
+            call.attempt = call.attempt.saturating_add(1);
             let error = match self.send(call, deadline).await {
                 Ok(reply) => return Ok(reply),
                 Err(RequestError::DeadlineExceeded { .. }) => RequestError::DeadlineExceeded { after: timeout },
                 Err(error) => error,
             };
             let earlier = request.maybe_ran();
+            let attempts = request.attempts();
             let effect = failure_of(&error).map(|failure| request.handle(clock.now(), failure, random(), || true));
-            let Some(Effect::Retry { after, .. }) = effect else { return Err(final_error(error, earlier)) };
+            let Some(Effect::Retry { after, .. }) = effect else {
+                return Err(final_error(call, error, earlier, attempts));
+            };
             cluster.node().telemetry.metrics.atomic_retries.add_one();
             sleep(after).await;
         }
@@ -235,7 +240,7 @@ fn failure_of(error: &RequestError) -> Option<Failure> {
         RequestError::Rejected(error) if error.code == ErrorCode::Aborted => {
             Some(Failure::NotDelivered(NotDeliveredReason::TryAgain, String::new()))
         }
-        RequestError::Rejected(error) if may_have_committed(error) => {
+        RequestError::Rejected(error) if error.may_have_committed() => {
             Some(Failure::UnknownOutcome(error.message.clone()))
         }
         RequestError::UnknownOutcome { detail } => Some(Failure::UnknownOutcome(detail.clone())),
@@ -244,12 +249,17 @@ fn failure_of(error: &RequestError) -> Option<Failure> {
 }
 
 /// An attempt that has stored nothing says nothing about an `earlier` one, unless it has the answer to the key.
-fn final_error(error: RequestError, earlier: Option<Failure>) -> RequestError {
-    let is_stored = matches!(&error, RequestError::Rejected(error) if is_refusal(error));
-    match earlier {
-        Some(Failure::UnknownOutcome(detail)) if !is_stored && !error.may_have_committed() => {
+fn final_error(call: &AtomicCall, error: RequestError, earlier: Option<Failure>, attempts: u32) -> RequestError {
+    let is_refused = matches!(&error, RequestError::Rejected(error) if is_refusal(error));
+    let is_answer = is_refused && (call.has_key() || call.mode() == Mode::Read);
+    match (earlier, error) {
+        (Some(Failure::UnknownOutcome(detail)), error) if !is_answer && !error.may_have_committed() => {
             RequestError::UnknownOutcome { detail: format!("{detail}; the last attempt has failed: {error}") }
         }
-        _ => error,
+        (_, RequestError::Rejected(error)) if error.code == ErrorCode::Aborted => {
+            let message = format!("{}; the deadline allows no more than these {attempts} attempts", error.message);
+            RequestError::Rejected(GrainError { message, ..error })
+        }
+        (_, error) => error,
     }
 }

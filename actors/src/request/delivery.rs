@@ -188,7 +188,7 @@ impl<'a> Attempts<'a> {
         let (Some(key), RequestError::Rejected(error)) = (&self.grain.key, error) else { return };
         if error.is_final() {
             let scoped = scoped_key(&self.grain.metadata.idempotency_scope(), key);
-            self.grain.note_refusal(number, self.message.name(), (key, &scoped), error);
+            self.grain.note_refusal(number, self.message.name(), key, &scoped, error);
         }
     }
 
@@ -212,10 +212,7 @@ impl<'a> Attempts<'a> {
         if !Running::adds_metadata() && grain.metadata.is_none() {
             return Ok(());
         }
-        if let Some(tried) = Running::metadata().atomic_part() {
-            let called = tried.get_or_init(|| self.target());
-            return Err(RequestError::Rejected(GrainError::part_calls(&"this method", called)));
-        }
+        Running::check_not_atomic(|| self.target())?;
         self.metadata = grain.inherit_metadata(&grain.metadata, self.message.name())?;
         Ok(())
     }
@@ -242,8 +239,8 @@ impl GrainRef {
 
     /// Tells the calling grain that this one has stored a final error as the answer to the call with this number.
     #[cold]
-    pub(super) fn note_refusal(&self, number: u32, method: &str, (key, scoped): (&str, &str), error: &GrainError) {
-        let Some(stored) = IdempotencyKey::new(&self.identity, method, scoped, &[]) else { return };
+    pub(super) fn note_refusal(&self, number: u32, method: &str, key: &str, stored_key: &str, error: &GrainError) {
+        let Some(stored) = IdempotencyKey::new(&self.identity, method, stored_key, &[]) else { return };
         let refused = RefusedKey { key: key.into(), row: stored.answer_row().start, message: error.message.clone() };
         Running::with_keyed_calls(|calls| calls.refuse(number, refused));
     }

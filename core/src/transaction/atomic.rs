@@ -30,22 +30,26 @@
 //!    arrived. The caller retries an aborted attempt, and one with an unknown outcome only if that is safe.
 //! 9. After that limit or an unknown outcome, a grain whose write has left [fences](super::recovery) it. If the fence
 //!    is stored, the attempt is aborted. If the write is stored, success still needs the answer of the later grains.
-//! 10. The first grain adds the answer to the idempotency key to its write, and the last one [fills it in](complete).
-//!     The first grain stores a refusal by itself.
-//! 11. A duplicate runs no method, but visits all grains under rule 7, since one may have missed the commit.
-//!
-//! The grain of the caller's first argument also stores the key, without results. A key that is reused with other
-//! grains is thus found even if they are visited in another order.
+//! 10. The first grain and each that changes add the answer to the idempotency key to their writes, and the last one
+//!     [fills it in](complete). So a grain that is deleted takes only its own copy with it. The first grain stores a
+//!     refusal by itself.
+//! 11. A duplicate commits nothing, but visits all grains under rule 7, since one may have missed the commit.
+//! 12. The grain of the caller's first argument owns the key, and the others store a [derived one](Keys). A grain looks
+//!     up both forms, because a duplicate may have its arguments in another order.
 
 #[cfg(test)]
 mod tests;
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
+use super::batch::idempotency::IdempotencyKey;
+use super::batch::key_scope::scoped_key;
 use super::outcome::Rejection;
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded, hash_128};
@@ -78,6 +82,20 @@ pub struct Part {
     pub stores_refusal: bool,
 }
 
+/// The idempotency key of a call at one grain, in its two forms.
+///
+/// The *plain* form is that of a direct call, so reusing it with other parts fails. The *derived* form includes the
+/// [`digest`], so the keys of unrelated calls do not collide at a grain that they share.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Keys {
+    /// The form that this grain stores.
+    pub own: IdempotencyKey,
+    /// The form that it would store if the arguments had another order.
+    pub other: IdempotencyKey,
+    /// It is the same in each attempt, and differs for other calls.
+    pub turn_id: [u8; 16],
+}
+
 /// The answer to [`Effect::Forward`](super::Effect::Forward), from the next grain or from the backend.
 #[derive(Debug, Clone)]
 pub enum Answer<E> {
@@ -85,7 +103,7 @@ pub enum Answer<E> {
     Succeeded,
     /// A later part has refused, or the commit has violated a constraint. Nothing was stored.
     Refused(Rejection),
-    /// Nothing was stored, for any other reason.
+    /// Nothing was stored, for any other reason. For example, a later grain has found that the call is a duplicate.
     Failed,
     /// The writes may be stored, now or later. This is also the answer when the [`wait_limit`] has passed.
     Unknown(E),
@@ -113,6 +131,25 @@ pub enum InvalidPart {
     ChangesInRead,
 }
 
+impl Keys {
+    /// Returns `None` if the key is too long. The owner stores the plain form.
+    #[must_use]
+    pub fn new(grain: &ClusterIdentity, method: &str, key: &str, digest: &[u8], is_owner: bool) -> Option<Self> {
+        let plain = IdempotencyKey::new(grain, method, key, digest)?;
+        let derived = IdempotencyKey::new(grain, method, &derived_key(key, digest), digest)?;
+        let turn_id = derived.turn_id();
+        let (own, other) = if is_owner { (plain, derived) } else { (derived, plain) };
+        Some(Self { own, other, turn_id })
+    }
+}
+
+/// The text of the derived form of a [key](Keys).
+#[must_use]
+pub fn derived_key(key: &str, digest: &[u8]) -> String {
+    let digest = digest.first_chunk().copied().map_or(0, u128::from_be_bytes);
+    scoped_key(&[("gristmill:atomic", &format!("{digest:032x}"))], key)
+}
+
 /// Returns the indexes of the grains in the order of their visits: by the bytes of the kind, and then of the name.
 ///
 /// # Errors
@@ -133,12 +170,13 @@ pub fn order(grains: &[&ClusterIdentity]) -> Result<Vec<usize>, InvalidParts> {
     Ok(sorted.into_iter().map(|(index, _)| index).collect())
 }
 
-/// How many milliseconds a grain waits for the next one. It doubles with each attempt, counted from 1, so that a slow
-/// call ends. A quarter of the `remaining` time is kept for the fence, so that the caller learns the outcome.
+/// How many milliseconds a grain waits for the next one. It quadruples with each attempt, counted from 1, because
+/// a slow part must first finish its abandoned run. A quarter of the `remaining` time is kept for the fence, so that
+/// the caller learns the outcome.
 #[must_use]
 pub fn wait_limit(attempt: u32, remaining: u64) -> u64 {
-    let doubled = FIRST_WAIT_LIMIT << attempt.saturating_sub(1).min(32);
-    doubled.min(remaining - remaining / 4)
+    let grown = FIRST_WAIT_LIMIT << (2 * attempt.saturating_sub(1).min(16));
+    grown.min(remaining - remaining / 4)
 }
 
 /// The message by which calls with one idempotency key are compared. It takes the grain, the method and the canonical
@@ -151,10 +189,10 @@ pub fn digest<'a>(parts: impl Iterator<Item = (&'a ClusterIdentity, &'a str, &'a
     hash_128(&Vec::from_iter(fields))
 }
 
-/// Returns the reply, which is the JSON array of the results, and puts it into the answer that the first write stores.
+/// Returns the reply, which is the JSON array of the results, and puts it into the answers that the writes store.
 pub fn complete<S>(writes: &mut [Write<S>], results: &[Bytes]) -> Bytes {
     let reply = Bytes::from([b"[", &*results.join(&b','), b"]"].concat());
-    for (key, change) in writes.first_mut().into_iter().flat_map(|first| &mut first.rows) {
+    for (key, change) in writes.iter_mut().flat_map(|write| &mut write.rows) {
         if let RowChange::Add(value) = change
             && Table::Answers.has(key)
             && let Ok(answer) = StoredAnswer::decode(value.clone())

@@ -78,26 +78,41 @@ pub enum Defect {
     LostRefusal,
     /// The first grain answers a duplicate by itself.
     ShortDuplicate,
+    /// A grain looks up only the form of the key that it would store.
+    OneKey,
+}
+
+/// A defect, and what it shows.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Planted {
+    /// The argument of [`run`].
+    pub defect: Defect,
+    /// The number of the rule that it weakens.
+    pub rule: u8,
+    /// The invariant that it violates.
+    pub invariant: &'static str,
 }
 
 impl Defect {
-    /// Each defect, with the number of the rule that it weakens, and the invariant that it violates.
-    pub const PLANTED: &[(Self, u8, &str)] = &[
-        (Self::ArgumentOrder, 1, "A8"),
-        (Self::EarlyPart, 2, "A3"),
-        (Self::EarlyTurn, 2, "A2"),
-        (Self::LaggingRead, 3, "A7"),
-        (Self::UncheckedRead, 4, "A2"),
-        (Self::SeparateCommits, 5, "A1"),
-        (Self::NoLease, 6, "A6"),
-        (Self::NoCheck, 7, "A3"),
-        (Self::NoWaitLimit, 8, "A9"),
-        (Self::Resend, 8, "A4"),
-        (Self::NoFence, 9, "A4"),
-        (Self::AssumedSuccess, 9, "A6"),
-        (Self::LostKey, 10, "A5"),
-        (Self::LostRefusal, 10, "A5"),
-        (Self::ShortDuplicate, 11, "A6"),
+    /// All defects.
+    pub const PLANTED: &[Planted] = &[
+        Planted { defect: Self::ArgumentOrder, rule: 1, invariant: "A8" },
+        Planted { defect: Self::EarlyPart, rule: 2, invariant: "A3" },
+        Planted { defect: Self::EarlyTurn, rule: 2, invariant: "A2" },
+        Planted { defect: Self::LaggingRead, rule: 3, invariant: "A7" },
+        Planted { defect: Self::UncheckedRead, rule: 4, invariant: "A2" },
+        Planted { defect: Self::SeparateCommits, rule: 5, invariant: "A1" },
+        Planted { defect: Self::NoLease, rule: 6, invariant: "A6" },
+        Planted { defect: Self::NoCheck, rule: 7, invariant: "A3" },
+        Planted { defect: Self::NoWaitLimit, rule: 8, invariant: "A9" },
+        Planted { defect: Self::Resend, rule: 8, invariant: "A4" },
+        Planted { defect: Self::NoFence, rule: 9, invariant: "A4" },
+        Planted { defect: Self::AssumedSuccess, rule: 9, invariant: "A6" },
+        Planted { defect: Self::LostKey, rule: 10, invariant: "A5" },
+        Planted { defect: Self::LostRefusal, rule: 10, invariant: "A5" },
+        Planted { defect: Self::ShortDuplicate, rule: 11, invariant: "A6" },
+        Planted { defect: Self::OneKey, rule: 12, invariant: "A5" },
     ];
 }
 

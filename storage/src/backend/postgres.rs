@@ -608,7 +608,7 @@ impl GrainStorage for PostgresStorage {
             Tables::Single(single) => {
                 Box::pin(single.commit(CommitGroup::of_all(commits), self.sql_transactions).map_ok(drop))
             }
-            // Groups of commits are not qualified under the failure of a worker.
+            // Atomic calls are untested under the failure of a Citus worker.
             Tables::Citus(_) => Box::pin(ready(Err(StorageError::NoAtomicCalls))),
         }
     }

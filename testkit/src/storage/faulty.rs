@@ -36,7 +36,9 @@ use gristmill_core::transaction::{Appended, IndexScan};
 /// let cluster = TestCluster::builder().configure(move |config| config.storage(shared.clone())).start().await;
 ///
 /// storage.before(async |operation| match operation {
-///     StorageOperation::Commit(_) => Err(StorageError::Unavailable("injected".into())),
+///     StorageOperation::Commit(_) | StorageOperation::CommitAll(_) => {
+///         Err(StorageError::Unavailable("injected".into()))
+///     }
 ///     _ => Ok(()),
 /// });
 /// // Grains can now load their state, but not save it.

@@ -235,6 +235,16 @@ mod tests {
     }
 
     #[test]
+    fn encoding_never_changes() {
+        let record = NewState::Record(Record { version: 2, schema: 3, data: "s".into() });
+        let rows = vec![("k".into(), RowChange::Set("v".into()))];
+        let write = Write { rows, statements: vec![Sql::new("q").bind(-1)], ..write(Some(1), record) };
+        let state = b"\x0a\x06\x0a\x01b\x12\x01a\x11\x01\0\0\0\0\0\0\0\x19\x02\0\0\0\0\0\0\0\x20\x03\x2a\x01s";
+        let rest = b"\x32\x08\x0a\x01k\x10\x03\x1a\x01v\x3a\x07\x0a\x01q\x12\x02\x18\x01";
+        assert_eq!(encoded(&write), [&state[..], rest].concat());
+    }
+
+    #[test]
     fn unknown_change_or_value_is_not_stored() {
         let known = encoded(&write(Some(1), NewState::Version(2)));
         let row_operation_9 = b"\x32\x02\x10\x09";

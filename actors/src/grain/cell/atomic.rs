@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gristmill_core::transaction::atomic::Mode;
+use gristmill_core::transaction::atomic::{Keys, Mode};
 use smol_str::{SmolStr, format_smolstr};
 
 use super::Cell;
@@ -27,29 +27,50 @@ impl Cell {
             return Ok(InternalStep::Done);
         }
 
-        let key = participant.key(&call)?;
+        let keys = participant.keys(&call)?;
         let mut visit = Visit { call, stored_answer: None };
-        while let Some(key) = key.as_ref().filter(|_| visit.call.stores_key && visit.call.mode() == Mode::Commit) {
-            let checked = self.run("check a key", None, &mut None, || participant.check_key(key, &visit.call)).await;
-            match checked.map_err(GrainError::internal)?? {
-                KeyCheck::New => break,
-                KeyCheck::Duplicate(answer) => {
-                    visit.stored_answer = Some(answer.map(|reply| reply.data()));
-                    visit.call.set_mode(Mode::Duplicate);
-                }
-                KeyCheck::NeedsLookup if self.await_lookup(driver, message, key.clone()).await? => {}
-                KeyCheck::NeedsLookup => return Ok(InternalStep::Done),
-            }
+        if let Some(keys) = keys.as_ref().filter(|_| visit.call.stores_key && visit.call.mode() == Mode::Commit)
+            && !self.check_key(driver, message, keys, &mut visit).await?
+        {
+            return Ok(InternalStep::Done);
         }
 
         let part = unwrapped(&visit.call, message);
         let is_duplicate = visit.call.mode() == Mode::Duplicate;
-        participant.begin(visit, key.as_ref());
+        participant.begin(visit, keys.as_ref());
         if is_duplicate {
             self.end_exclusive_turn(driver, &part, Reply::empty()).await;
             return Ok(InternalStep::Done);
         }
         Ok(InternalStep::Call(Box::new(part), Source::Direct))
+    }
+
+    /// Makes the visit that of a duplicate if its key has an answer. Returns `false` like
+    /// [`await_earlier_changes`](Self::await_earlier_changes).
+    async fn check_key(
+        &self,
+        driver: &Arc<Driver>,
+        message: &Envelope,
+        keys: &Keys,
+        visit: &mut Visit,
+    ) -> Result<bool, GrainError> {
+        let participant = driver.participant();
+        let mut needs_lookup = participant.needs_lookup(keys);
+        loop {
+            if needs_lookup && !self.await_lookup(driver, message, &[keys.own.clone(), keys.other.clone()]).await? {
+                return Ok(false);
+            }
+            let checked = self.run("check a key", None, &mut None, || participant.check_key(keys)).await;
+            match checked.map_err(GrainError::internal)?? {
+                KeyCheck::New => return Ok(true),
+                KeyCheck::Duplicate(answer) => {
+                    visit.stored_answer = Some(answer);
+                    visit.call.set_mode(Mode::Duplicate);
+                    return Ok(true);
+                }
+                KeyCheck::NeedsLookup => needs_lookup = true,
+            }
+        }
     }
 
     /// Returns `false` if the message is queued again, or has been answered.

@@ -1,6 +1,7 @@
 //! The steps of a cell that only transactional turns need.
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::slice;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -253,20 +254,21 @@ impl Cell {
                     self.expire_at(&mut self.lock(), local);
                     return Ok(InternalStep::Done);
                 }
-                KeyedStep::NeedsLookup if Box::pin(self.await_lookup(driver, message, key.clone())).await? => {}
+                KeyedStep::NeedsLookup
+                    if Box::pin(self.await_lookup(driver, message, slice::from_ref(&key))).await? => {}
                 KeyedStep::NeedsLookup => return Ok(InternalStep::Done),
             }
         }
     }
 
-    /// Looks up the key of a dequeued call. Returns whether that [is still wanted](Self::is_still_wanted).
+    /// Looks up the keys of a dequeued call. Returns whether that [is still wanted](Self::is_still_wanted).
     pub(super) async fn await_lookup(
         &self,
         driver: &Arc<Driver>,
         message: &Envelope,
-        key: IdempotencyKey,
+        keys: &[IdempotencyKey],
     ) -> Result<bool, GrainError> {
-        self.look_up(driver, message, key).await?;
+        self.look_up(driver, message, keys).await?;
         Ok(self.is_still_wanted(message).await)
     }
 
@@ -288,10 +290,15 @@ impl Cell {
         self.settings.message_types.find(call.method).map_or(call.method, |types| types.method)
     }
 
-    /// Looks up a key in one batch with the keys of the calls queued behind it.
-    async fn look_up(&self, driver: &Arc<Driver>, message: &Envelope, key: IdempotencyKey) -> Result<(), GrainError> {
+    /// Looks up the keys of a call in one batch with those of the calls queued behind it.
+    async fn look_up(
+        &self,
+        driver: &Arc<Driver>,
+        message: &Envelope,
+        own: &[IdempotencyKey],
+    ) -> Result<(), GrainError> {
         let mut keys = self.keys_of_queued_calls();
-        keys.push(key);
+        keys.extend_from_slice(own);
         let looked_up = driver.look_up(keys);
 
         let in_time = || async {

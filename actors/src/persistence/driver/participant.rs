@@ -5,23 +5,23 @@ mod next;
 use std::mem::take;
 use std::sync::{Arc, Weak};
 
-use gristmill_core::transaction::atomic::{Answer, Mode, Part};
+use gristmill_core::transaction::Outcome;
+use gristmill_core::transaction::atomic::{Answer, Keys, Mode, Part};
 use gristmill_core::transaction::recovery::Durability;
-use gristmill_core::transaction::{IdempotencyKey, Outcome};
 use gristmill_messages::Payload;
 use gristmill_storage::StorageError;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
-use self::next::{Next, Unanswered, reply_of};
+use self::next::{InDoubt, Next};
 use super::actions::Actions;
 use super::io::Io;
-use super::turns::outcome_of_error;
+use super::turns::{key_too_long, outcome_of_error};
 use super::{Caller, CommitWaiter, Driver, Input, KeyedStep, PreparedPart, WaiterKind};
-use crate::call::atomic::{AtomicCall, Visit, is_refusal, refused_by};
+use crate::call::atomic::{AtomicCall, STORED_REPLY, Visit, is_refusal, refused_by};
 use crate::call::awaited::GrainMethod;
 use crate::call::storage_error::{after_activation, read_error};
-use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, KeyedCall, Reply, ReplyTo, outcome};
+use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered, outcome};
 use crate::telemetry::warn_throttled;
 
 /// The part of a driver that takes part in atomic calls.
@@ -70,14 +70,20 @@ impl Participant<'_> {
         self.0.lock().machine.may_begin_part()
     }
 
-    /// The idempotency key of the call in this grain, if the call has one.
-    pub(crate) fn key(self, call: &AtomicCall) -> Result<Option<IdempotencyKey>, GrainError> {
-        let keyed = KeyedCall { key: &call.key, method: &call.method, ..KeyedCall::default() };
-        call.has_key().then(|| self.0.key_with_message(&keyed, &call.digest)).transpose()
+    /// `None` if the call has no idempotency key.
+    pub(crate) fn keys(self, call: &AtomicCall) -> Result<Option<Keys>, GrainError> {
+        let keys = || Keys::new(&self.0.grain, &call.method, &call.key, &call.digest, call.owns_key);
+        call.has_key().then(|| keys().ok_or_else(|| key_too_long(&call.key))).transpose()
+    }
+
+    /// See [`Machine::needs_lookup_of_both`](super::Machine::needs_lookup_of_both).
+    pub(crate) fn needs_lookup(self, keys: &Keys) -> bool {
+        self.0.lock().machine.needs_lookup_of_both(keys)
     }
 
     /// Begins the turn of a part that stores the key, unless that has an answer.
-    pub(crate) async fn check_key(self, key: &IdempotencyKey, call: &AtomicCall) -> Result<KeyCheck, GrainError> {
+    pub(crate) async fn check_key(self, keys: &Keys) -> Result<KeyCheck, GrainError> {
+        let key = self.0.lock().machine.choose_key(keys);
         let (caller, answer) = oneshot::channel();
         match self.0.begin_keyed(key, &mut ReplyTo::local(caller), None) {
             KeyedStep::Runs => return Ok(KeyCheck::New),
@@ -86,20 +92,16 @@ impl Participant<'_> {
         }
         match verdict_of(answer).await {
             Err(error) if !is_refusal(&error) => Err(error),
-            stored if call.position() == 0 => Ok(KeyCheck::Duplicate(stored)),
-            _ => {
-                let problem = "a call with this key has already run, but its answer was deleted or has expired";
-                Err(GrainError::new(ErrorCode::InvalidArgument, problem))
-            }
+            stored => Ok(KeyCheck::Duplicate(stored.map(|reply| Reply { message: STORED_REPLY.into(), ..reply }))),
         }
     }
 
     /// Makes the turn of the part the running one.
-    pub(crate) fn begin(self, visit: Visit, key: Option<&IdempotencyKey>) {
+    pub(crate) fn begin(self, visit: Visit, keys: Option<&Keys>) {
         let call = &visit.call;
         let mut inner = self.0.lock();
         let turn = inner.turn.get_or_insert_default();
-        turn.id = key.map(|key| u128::from_be_bytes(key.turn_id()));
+        turn.id = keys.map(|keys| u128::from_be_bytes(keys.turn_id));
         turn.transaction.set_job_depth(call.job_depth);
         turn.transaction.set_part(Part { mode: call.mode(), stores_refusal: call.position() == 0 });
         turn.visit = Some(Box::new(visit));
@@ -178,24 +180,30 @@ impl Participant<'_> {
         call.results.push(result.data());
         let answer = match Next::new(self.0, call, write, &message.origin).wait().await {
             Ok(answer) => answer,
-            Err(unanswered) => {
+            Err(in_doubt) if mode == Mode::Commit => {
                 guard.0 = None;
-                self.resolve(unanswered, mode, message, publications, take_caller).await;
+                self.resolve(in_doubt, message, publications, take_caller).await;
                 return;
+            }
+            Err(InDoubt { cause, .. }) => {
+                self.report(&cause, message);
+                Err(nothing_saved(&cause))
             }
         };
 
-        let (input, answer) = match answer {
-            Ok(results) if mode == Mode::Read => (Answer::Succeeded, Ok(results)),
-            Ok(results) => {
-                let answer = stored_answer.map_or(Ok(results), |stored| stored.map(reply_of));
-                (Answer::Succeeded, self.confirm_activation().await.and(answer))
+        let input = definite_answer(&answer);
+        let answer = match (answer, stored_answer) {
+            (Ok(results), _) if mode == Mode::Read => Ok(results),
+            (Ok(results), stored) => self.confirm_activation().await.and(stored.unwrap_or(Ok(results))),
+            (Err(error), Some(Ok(_))) if !error.is_denial() => {
+                let problem = format!("the call is stored, but its duplicate has failed: {}", error.message);
+                Err(GrainError::new(ErrorCode::Unknown, problem))
             }
-            Err(error) => (definite_answer(&error), Err(error)),
+            (Err(error), _) => Err(error),
         };
         guard.0 = None;
         let Caller { reply, deadline, .. } = take_caller();
-        let actions = publications.filter(|_| answer.is_ok());
+        let actions = publications.filter(|_| matches!(input, Answer::Succeeded) && answer.is_ok());
         let caller = CommitWaiter { actions, ..CommitWaiter::new(deadline, WaiterKind::Call(reply, answer)) };
         self.0.submit(self.0.lock(), Input::Answered(caller, input));
     }
@@ -224,23 +232,21 @@ impl Participant<'_> {
         (prepared, publications)
     }
 
-    /// Ends a part that has no definite answer. If its write has left, the machine fences it.
+    /// Fences a part whose write has left, and which has no definite answer.
     async fn resolve(
         self,
-        Unanswered { cause, if_stored }: Unanswered,
-        mode: Mode,
+        InDoubt { cause, if_stored }: InDoubt,
         message: &Envelope,
         publications: Option<Box<Actions>>,
         take_caller: impl FnOnce() -> Caller,
     ) {
-        self.report(&cause, mode, message);
+        self.report(&cause, message);
+        self.0.telemetry().metrics.atomic_fences.add_one();
         let (caller, verdict) = oneshot::channel();
         self.answer_unknown(ReplyTo::local(caller), cause.clone());
         let confirmed = match verdict_of(verdict).await {
             Ok(_) => self.confirm_activation().await,
-            Err(error) if error.code == ErrorCode::Aborted => {
-                Err(GrainError::new(ErrorCode::Aborted, format!("nothing was saved, because {cause}")))
-            }
+            Err(error) if error.code == ErrorCode::Aborted => Err(nothing_saved(&cause)),
             Err(_) => Err(GrainError::new(ErrorCode::Unknown, cause)),
         };
 
@@ -273,11 +279,10 @@ impl Participant<'_> {
         Err(GrainError::new(ErrorCode::Unknown, problem))
     }
 
-    fn report(self, cause: &str, mode: Mode, message: &Envelope) {
+    fn report(self, cause: &str, message: &Envelope) {
         let node = self.0.cluster.instance();
         let identity = &self.0.grain;
         let method = &*message.message;
-        node.telemetry.metrics.atomic_fences.add((mode == Mode::Commit).into());
         node.telemetry.failure(identity, method, outcome::Outcome::Failed, &cause);
         warn_throttled!(node, %identity, method, cause, "an attempt of an atomic call got no answer");
     }
@@ -301,16 +306,24 @@ impl Drop for FenceGuard<'_> {
 async fn verdict_of(verdict: oneshot::Receiver<Answered>) -> Result<Reply, GrainError> {
     match verdict.await.map(|answered| answered.map_err(|unanswered| *unanswered)) {
         Ok(Ok(reply)) => Ok(reply),
-        Ok(Err(crate::call::Unanswered::Rejected(error))) => Err(error),
+        Ok(Err(Unanswered::Rejected(error))) => Err(error),
         _ => Err(GrainError::new(ErrorCode::Unknown, "the activation has ended")),
     }
 }
 
-fn definite_answer(error: &GrainError) -> Answer<StorageError> {
-    match outcome_of_error(error) {
-        Outcome::Rejected(rejection) if is_refusal(error) => Answer::Refused(rejection),
-        _ => Answer::Failed,
+fn definite_answer(answer: &Result<Reply, GrainError>) -> Answer<StorageError> {
+    match answer {
+        Ok(reply) if reply.message == STORED_REPLY => Answer::Failed,
+        Ok(_) => Answer::Succeeded,
+        Err(error) => match outcome_of_error(error) {
+            Outcome::Rejected(rejection) if is_refusal(error) => Answer::Refused(rejection),
+            _ => Answer::Failed,
+        },
     }
+}
+
+fn nothing_saved(cause: &str) -> GrainError {
+    GrainError::new(ErrorCode::Aborted, format!("nothing was saved, because {cause}"))
 }
 
 fn aborted(error: StorageError) -> GrainError {

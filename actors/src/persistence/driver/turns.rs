@@ -192,17 +192,9 @@ impl Driver {
     /// Builds the idempotency key of a call.
     pub(crate) fn key_of(&self, call: &KeyedCall<'_>) -> Result<IdempotencyKey, GrainError> {
         let canonical = self.struct_grain.as_ref().map(|struct_grain| (struct_grain.canonical)(call.message));
-        self.key_with_message(call, canonical.as_deref().unwrap_or(call.message))
-    }
-
-    /// Like [`key_of`](Self::key_of), for a call that is compared by another message.
-    #[inline]
-    pub(super) fn key_with_message(&self, call: &KeyedCall<'_>, message: &[u8]) -> Result<IdempotencyKey, GrainError> {
-        let Some(key) = IdempotencyKey::new(&self.grain, call.method, call.key, message) else {
-            let problem =
-                format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
-            return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
-        };
+        let message = canonical.as_deref().unwrap_or(call.message);
+        let key = IdempotencyKey::new(&self.grain, call.method, call.key, message);
+        let key = key.ok_or_else(|| key_too_long(call.key))?;
         Ok(key.with_original(call.original_hashes))
     }
 
@@ -454,6 +446,12 @@ impl Driver {
         inner.has_state = false;
         inner.machine.is_open()
     }
+}
+
+#[cold]
+pub(super) fn key_too_long(key: &str) -> GrainError {
+    let problem = format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", key.len());
+    GrainError::new(ErrorCode::InvalidArgument, problem)
 }
 
 pub(super) fn outcome_of_error(error: &GrainError) -> Outcome {

@@ -14,6 +14,8 @@ use crate::node::config;
 use crate::report::row;
 use crate::structs::WarehouseClient;
 
+pub(crate) const IS_SUPPORTED: bool = true;
+
 /// Enough that some pairs are on an old and a new member, in either order.
 const PAIRS: usize = 16;
 
@@ -41,13 +43,13 @@ impl Load {
     }
 
     /// Prints the results, and returns the number of errors.
-    pub(crate) fn audit(self, case: &str) -> u64 {
+    pub(crate) fn audit(self, case: &str, has_old_members: bool) -> u64 {
         self.is_stopped.store(true, Ordering::Relaxed);
         let Counts { committed, rejected, wrong_pairs } = self.thread.join().unwrap();
         row(case, "atomic calls that committed", committed, "");
         row(case, "atomic calls that an old member rejected", rejected, "");
         row(case, "pairs with a lost, repeated or partial atomic call", wrong_pairs, 0);
-        wrong_pairs + u64::from(committed == 0)
+        wrong_pairs + u64::from(committed == 0) + u64::from(has_old_members && rejected == 0)
     }
 }
 

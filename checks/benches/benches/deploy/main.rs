@@ -175,10 +175,11 @@ fn calls_during<T>(
         OtherProcess::start_build(program, &members.argument(&["client", &client.to_string(), &clients, &callers]))
     });
     let started: Vec<_> = started.collect();
+    let has_old_members = programs.iter().any(|program| !supports(program, "atomic"));
     let seeds = || members.processes.iter().map(|member| member.said.clone()).collect();
     let atomic_calls = directory.join(STRUCTS).exists().then(|| atomic::Load::start(seeds()));
     let changed = change(&mut members);
-    let mut audit_errors = atomic_calls.map_or(0, |load| load.audit(case));
+    let mut audit_errors = atomic_calls.map_or(0, |load| load.audit(case, has_old_members));
     let mut report = Report::default();
     for (client, process) in started.into_iter().enumerate() {
         process.end();
@@ -351,6 +352,7 @@ fn main() {
                 }
                 ["protocol"] => say(PROTOCOL),
                 [STRUCTS] => say(structs::IS_SUPPORTED),
+                ["atomic"] => say(atomic::IS_SUPPORTED),
                 [LIVE] => say(live::IS_SUPPORTED),
                 [directory, "client", client, clients, callers, ref seeds @ ..] => {
                     client::run(directory.as_ref(), number(client), number(clients), number(callers), seeds).await;

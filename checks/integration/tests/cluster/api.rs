@@ -3,10 +3,10 @@
 
 use gristmill::calls::{
     AsCluster as _, AtomicParts as _, AtomicRequest as _, Blob as _, DecodeError as _, EncodedStream as _,
-    InvalidId as _, InvalidIdentity as _, KindName as _, MappedRequest as _, MessageStream as _, MetadataKey as _,
-    MetadataValue as _, NamedMessage as _, Never as _, NotDeliveredReason as _, NotRunning as _, ProtoService as _,
-    ReadRequest as _, Refusal as _, ReplyStream as _, Request as _, StreamRequest as _, Undelivered as _,
-    Unresolved as _,
+    InvalidId as _, InvalidIdentity as _, KindName as _, MappedParts as _, MappedRequest as _, MessageStream as _,
+    MetadataKey as _, MetadataValue as _, NamedMessage as _, Never as _, NotDeliveredReason as _, NotRunning as _,
+    ProtoService as _, ReadRequest as _, Refusal as _, ReplyStream as _, Request as _, StreamRequest as _,
+    Undelivered as _, Unresolved as _,
 };
 use gristmill::discovery::{
     ClusterProvider as _, Discovery as _, MemoryProvider as _, ProviderError as _, ProviderFuture as _, SeedNodes as _,

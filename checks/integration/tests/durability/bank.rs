@@ -8,6 +8,9 @@ mod purse;
 mod totals;
 mod workload;
 
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use gristmill::storage::StorageError;
 use gristmill::{ClusterConfigBuilder, GrainStorage as _, Kind, PostgresStorage};
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
@@ -60,7 +63,7 @@ async fn bank_stays_consistent_under_faults() {
     let mut seeds = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
     let [load, processes, network] = [(); 3].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
     let end = Instant::now() + settings.duration;
-    let has_faults_ended = std::cell::Cell::new(false);
+    let has_faults_ended = Cell::new(false);
     let faults = async {
         let is_enough = || tally.missing_faults().is_empty() && bank.started() >= MIN_CALLS;
         let is_over = || Instant::now() >= if is_enough() { end } else { end + MAX_EXTENSION };
@@ -104,9 +107,16 @@ async fn both_checkers_find_a_planted_defect() {
     let violation = totals::check(&split).unwrap_err();
     assert!(violation.contains("total"), "{violation}");
 
-    let separate = run_briefly(&Bank::new(cluster.context(), 2).without_atomic_calls()).await;
-    let violation = cycles::check(&separate).unwrap_err();
-    assert!(violation.contains("cycle"), "{violation}");
+    // A cycle needs two calls to race.
+    let mut violation = None;
+    for round in 2..20 {
+        let separate = run_briefly(&Bank::new(cluster.context(), round).without_atomic_calls()).await;
+        violation = cycles::check(&separate).err();
+        if violation.is_some() {
+            break;
+        }
+    }
+    assert!(violation.as_ref().is_some_and(|it| it.contains("cycle")), "{violation:?}");
     drop(cluster);
     members::remove_directory();
     database.target.remove().await;
@@ -125,13 +135,16 @@ async fn run_briefly(bank: &Bank) -> History {
 
 /// The planted defect: in one round, the backend stores only the first write of some calls.
 fn with_split_commits(config: ClusterConfigBuilder, storage: PostgresStorage) -> ClusterConfigBuilder {
+    static COMMITS: AtomicU32 = AtomicU32::new(0);
     let defective = FaultyStorage::new(storage.clone());
     defective.before(move |operation| {
         let storage = storage.clone();
         async move {
             let StorageOperation::CommitAll(commits) = operation else { return Ok(()) };
             let first = commits[0].state.as_ref().unwrap();
-            if first.grain.identity.contains(&SPLIT_ROUND.to_string()) && rand::random_ratio(1, 4) {
+            if first.grain.identity.contains(&SPLIT_ROUND.to_string())
+                && COMMITS.fetch_add(1, Ordering::Relaxed).is_multiple_of(4)
+            {
                 storage.commit(&commits[0]).await?;
                 return Err(StorageError::Failed("the planted defect".into()));
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gristmill_testkit::simulation::transactions::atomic::{Defect, Report, run};
+use gristmill_testkit::simulation::transactions::atomic::{Defect, Planted, Report, run};
 
 #[test]
 fn random_histories_violate_no_rule() {
@@ -24,7 +24,7 @@ fn same_seed_gives_same_history() {
 #[test]
 #[ignore = "drill"]
 fn every_planted_defect_is_found() {
-    for (defect, _, invariant) in Defect::PLANTED {
+    for Planted { defect, invariant, .. } in Defect::PLANTED {
         let violates = |seed: &u64| run(*seed, Some(*defect), false).violation.is_some_and(|it| it.rule == *invariant);
         let seed = (0..5_000).find(violates);
         println!("{defect:?} violates {invariant} with seed {seed:?}");
@@ -36,9 +36,9 @@ fn every_planted_defect_is_found() {
 fn every_rule_and_invariant_has_a_defect() {
     let protocol = include_str!("../../../../core/src/transaction/atomic.rs");
     let rules = protocol.lines().filter_map(|line| line.strip_prefix("//! ")?.split_once(". ")?.0.parse().ok());
-    assert_eq!(rules.collect::<BTreeSet<u8>>(), Defect::PLANTED.iter().map(|(_, rule, _)| *rule).collect());
+    assert_eq!(rules.collect::<BTreeSet<u8>>(), Defect::PLANTED.iter().map(|it| it.rule).collect());
 
     let simulator = include_str!("../../../../simulator/src/transactions/atomic.rs");
     let invariants = simulator.lines().filter_map(|line| line.strip_prefix("//! | ")?.split(' ').next()).skip(2);
-    assert_eq!(invariants.collect::<BTreeSet<_>>(), Defect::PLANTED.iter().map(|(.., it)| *it).collect());
+    assert_eq!(invariants.collect::<BTreeSet<_>>(), Defect::PLANTED.iter().map(|it| it.invariant).collect());
 }

@@ -6,10 +6,11 @@ mod rejections;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
-use gristmill::calls::MetadataKey;
+use gristmill::calls::{AtomicParts as _, MetadataKey, Request};
 use gristmill::hosting::IncomingCall;
 use gristmill::pubsub::Topic;
 use gristmill::storage::Sql;
@@ -60,6 +61,11 @@ impl Card {
 
     async fn add_slowly(&mut self, probe: &Probe) -> u64 {
         probe.gate.pass().await;
+        self.add(probe, 1)
+    }
+
+    async fn add_after(&mut self, probe: &Probe, delay: Duration) -> u64 {
+        sleep(delay).await;
         self.add(probe, 1)
     }
 
@@ -190,10 +196,10 @@ async fn results_have_the_shape_of_the_parts() {
     let shop = Shop::start(1).await;
     let [a, b] = shop.pair().await;
     let payouts: Vec<_> = [("z", 1), ("y", 2)].map(|(name, points)| shop.card(name).add(points)).into();
-    let parts = (payouts, Some(b.points()), None::<gristmill::calls::Request<u64>>, (a.spend(3),));
+    let parts = (payouts, Some(b.points()), None::<Request<u64>>, (a.spend(3),));
     assert_eq!(shop.context.atomically(parts).await, Ok((vec![1, 2], Some(0), None, (7,))));
     assert_eq!(shop.context.atomically(a.spend(1)).await, Ok(6));
-    assert_eq!(shop.context.atomically(Vec::<gristmill::calls::Request<u64>>::new()).await, Ok(vec![]));
+    assert_eq!(shop.context.atomically(Vec::<Request<u64>>::new()).await, Ok(vec![]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -209,6 +215,9 @@ async fn refusals_of_other_types_are_converted() {
     assert_eq!(buy(13).await, Err(Declined::TooLittle { missing: 3 }.into()));
     alice.close().await.unwrap();
     assert_eq!(buy(10).await, Err(Declined::Closed.into()));
+    let both = (shop.card("c").has(0), a.has(12)).map_refusal(|TooFew(missing)| Declined::TooLittle { missing });
+    let refused = shop.context.atomically((account(&shop.cluster, "bob").deposit(1), both)).await;
+    assert_eq!(refused, Err(Declined::TooLittle { missing: 2 }.into()));
     assert_eq!(a.spend(11).map_refusal(|_| Declined::Closed).await, Err(Declined::Closed.into()));
 }
 
@@ -279,6 +288,54 @@ async fn key_cannot_be_reused_with_other_parts() {
     }
     failure(payer.spend(1).once("key").await, ErrorCode::InvalidArgument);
     shop.assert_points([&payer, &shop.card("a"), &shop.card("z")], [9, 0, 0]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_of_different_owners_do_not_collide() {
+    let shop = Shop::start(1).await;
+    // The shared grain is visited before and after the owners.
+    for (shared, key) in [("a", "one"), ("z", "two")] {
+        let describe =
+            |owner| shop.context.atomically((shop.card(owner).add(1), shop.card(shared).describe())).once(key);
+        let first = describe("m").await.unwrap();
+        let second = describe("n").await.unwrap();
+        assert_ne!(first.1, second.1, "the ids of the turns");
+        shop.card(shared).describe().once(key).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn duplicate_may_have_its_parts_in_another_order() {
+    let shop = Shop::start(2).await;
+    let cards = ["a", "b", "c"].map(|name| shop.card(name));
+    let add = |order: [usize; 3], key: u64| {
+        shop.context.atomically(order.map(|index| cards[index].add(1))).once(key.to_string())
+    };
+    for (order, key) in [[0, 1, 2], [1, 2, 0], [2, 0, 1]].into_iter().zip(1..) {
+        assert_eq!(add(order, key).await, Ok([key; 3]));
+        for other in [[0, 2, 1], [1, 0, 2], [2, 1, 0]] {
+            assert_eq!(add(other, key).await, Ok([key; 3]));
+        }
+    }
+    shop.assert_points(cards.each_ref(), [3; 3]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_outlives_the_deletion_of_some_grains() {
+    for deleted in [[0, 0], [0, 1], [1, 2]] {
+        let shop = Shop::start(2).await;
+        let cards = ["a", "b", "c"].map(|name| shop.card(name));
+        let add = || shop.context.atomically([1, 0, 2].map(|index| cards[index].add(index as u64 + 1))).once("key");
+        assert_eq!(add().await, Ok([2, 1, 3]));
+
+        let mut expected = [1, 2, 3];
+        for index in deleted {
+            cards[index].as_ref().delete().await.unwrap();
+            expected[index] = 0;
+        }
+        assert_eq!(add().await, Ok([2, 1, 3]));
+        shop.assert_points(cards.each_ref(), expected).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,8 +26,8 @@ fn repeated_and_excess_grains_are_rejected() {
 }
 
 #[test]
-fn wait_limit_doubles_within_the_deadline() {
-    assert_eq!([1, 2, 3, 9, u32::MAX].map(|attempt| wait_limit(attempt, 4_000)), [250, 500, 1_000, 3_000, 3_000]);
+fn wait_limit_grows_within_the_deadline() {
+    assert_eq!([1, 2, 3, 9, u32::MAX].map(|attempt| wait_limit(attempt, 4_000)), [250, 1_000, 3_000, 3_000, 3_000]);
     assert_eq!([0, 100].map(|remaining| wait_limit(1, remaining)), [0, 75]);
 }
 
@@ -40,15 +40,27 @@ fn digest_never_changes() {
 }
 
 #[test]
-fn only_the_first_answer_gets_the_results() {
-    let write = |name| {
-        let answer = encoded(&StoredAnswer { hash: 7, ..StoredAnswer::default() });
+fn derived_key_never_changes() {
+    assert_eq!(derived_key("order-17", &[7; 16]), "\u{1}gristmill/scoped/6a5fbd2d36faffd2d2023599e520793f");
+}
+
+#[test]
+fn only_the_owner_shares_its_key_with_other_calls() {
+    let keys = |digest, is_owner| Keys::new(&grain("a", "x"), "add", "k", &[digest; 16], is_owner).unwrap();
+    assert_eq!(keys(1, true).own.answer_row(), keys(2, true).own.answer_row());
+    assert_ne!(keys(1, false).own.answer_row(), keys(2, false).own.answer_row());
+    assert_eq!(keys(1, true).other, keys(1, false).own);
+    assert_eq!(keys(1, true).turn_id, keys(1, false).turn_id);
+    assert_ne!(keys(1, true).turn_id, keys(2, true).turn_id);
+}
+
+#[test]
+fn each_answer_gets_the_results() {
+    let write = |name, data: &'static str| {
+        let answer = encoded(&StoredAnswer { hash: 7, data: data.into(), ..StoredAnswer::default() });
         Write::<()>::of_rows(vec![(Table::Answers.key(&grain("account", name), &[b"k"]), RowChange::Add(answer))])
     };
-    let mut writes = [write("alice"), write("bob")];
+    let mut writes = [write("alice", ""), write("bob", "")];
     assert_eq!(complete(&mut writes, &["1".into(), "null".into()]), "[1,null]");
-
-    let filled = encoded(&StoredAnswer { hash: 7, data: "[1,null]".into(), ..StoredAnswer::default() });
-    assert_eq!(writes[0].rows[0].1, RowChange::Add(filled));
-    assert_eq!(writes[1], write("bob"));
+    assert_eq!(writes, [write("alice", "[1,null]"), write("bob", "[1,null]")]);
 }

@@ -129,6 +129,12 @@ impl AnswerLookups {
         self.found.contains_key(&key.row)
     }
 
+    /// Whether the last lookup has found an answer to the same call.
+    pub(crate) fn is_answered(&self, key: &IdempotencyKey) -> bool {
+        let answer = self.found.get(&key.row).and_then(|found| found.answer.clone());
+        answer.is_some_and(|answer| matches!(key.verdict::<()>(answer), Verdict::Duplicate(_)))
+    }
+
     /// Forgets the last results, and returns the ranges to scan.
     pub(crate) fn begin(&mut self, keys: Vec<IdempotencyKey>) -> Vec<Range<Bytes>> {
         self.asked = BTreeMap::new();

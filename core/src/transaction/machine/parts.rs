@@ -7,7 +7,8 @@ use alloc::boxed::Box;
 use alloc::vec;
 
 use super::{Machine, Out};
-use crate::transaction::atomic::{Answer, Mode, Part};
+use crate::transaction::atomic::{Answer, Keys, Mode, Part};
+use crate::transaction::batch::idempotency::IdempotencyKey;
 use crate::transaction::batch::pipeline::{BatchKind, BatchPhase, Cause};
 use crate::transaction::batch::turn::Transaction;
 use crate::transaction::interface::{CommitError, Effect, Environment};
@@ -19,6 +20,20 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     #[must_use]
     pub fn may_begin_part(&self) -> bool {
         self.is_open() && self.is_settled() && !self.is_suspended && !self.has_flush()
+    }
+
+    /// Whether a lookup of both keys must directly precede [`choose_key`](Self::choose_key). An earlier lookup is not
+    /// enough, since no commit would fail if the other form had been stored since then.
+    #[must_use]
+    pub fn needs_lookup_of_both(&self, keys: &Keys) -> bool {
+        self.is_open() && self.may_be_stored(&keys.other)
+    }
+
+    /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall).
+    #[must_use]
+    pub fn choose_key<'a>(&self, keys: &'a Keys) -> &'a IdempotencyKey {
+        let is_reordered = self.lookups.as_ref().is_some_and(|lookups| lookups.is_answered(&keys.other));
+        if is_reordered { &keys.other } else { &keys.own }
     }
 
     /// Whether a part has ended, and its outcome is not known yet.

@@ -20,6 +20,8 @@ pub(super) struct Cell {
     pub(super) mailbox: VecDeque<Mail>,
     /// It waits for its state, or for the lookup of a key.
     pub(super) is_loading: bool,
+    /// The last event was the lookup for the first mail.
+    pub(super) has_looked_up: bool,
     pub(super) is_draining: bool,
     /// The attempt that occupies the grain.
     pub(super) visit: Option<Visit>,
@@ -58,6 +60,8 @@ pub(super) struct Message {
     pub(super) count: u32,
     pub(super) mode: Mode,
     pub(super) position: usize,
+    /// The first grain is also the first argument.
+    pub(super) owns_key: bool,
     pub(super) writes: Vec<Write<Statement>>,
     pub(super) sender: Sender,
 }

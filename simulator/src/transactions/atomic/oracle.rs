@@ -150,6 +150,11 @@ impl Oracle {
         self.attempts.len() - 1
     }
 
+    /// Whether a grain had stored a change when a call began.
+    pub(super) fn had_record(&self, call: usize, grain: usize) -> bool {
+        self.history[self.calls[call].began][grain] != State::default()
+    }
+
     pub(super) fn call_of(&self, attempt: usize) -> usize {
         self.attempts[attempt].call
     }

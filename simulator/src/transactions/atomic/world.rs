@@ -254,7 +254,10 @@ impl World {
         let first = call.parts[0].0;
         self.log(|| format!("attempt {attempt} of call {number} begins"));
         self.in_flight.insert(attempt, count);
-        let message = Message { attempt, count, mode, position: 0, writes: Vec::new(), sender: Sender::Client };
+        // Without a record, nothing excludes a refusal that an overlapping activation stores under the other key.
+        let owns_key = self.oracle.had_record(number, first) && self.random.random_bool(0.5);
+        let message =
+            Message { attempt, count, mode, position: 0, owns_key, writes: Vec::new(), sender: Sender::Client };
         self.transmit(Event::Deliver(first, Mail::Part(message)));
         self.schedule(DEADLINE, Event::Reply(Sender::Client, attempt, Reply::Unknown));
     }

@@ -90,8 +90,8 @@ impl<P> AtomicRequest<P> {
     /// Sets an idempotency key, so that the call takes effect only once. See
     /// [`Request::once`](crate::calls::Request::once).
     ///
-    /// The key belongs to the grain and the method of the first part. Reusing it there with other parts or arguments
-    /// fails. A call with only reads ignores it.
+    /// The key belongs to the grain and the method of the first argument. Reusing it there with other parts or
+    /// arguments fails. A call with only reads ignores it.
     #[doc(alias = "idempotency key")]
     pub fn once(mut self, key: impl AsRef<str>) -> Self {
         self.untyped.options.key = Some(SmolStr::new(key));

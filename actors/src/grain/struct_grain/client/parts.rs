@@ -3,7 +3,7 @@
 //! Each method of [`AtomicParts`] walks the requests in the order of the arguments. Only these walks are generic.
 
 use std::error::Error;
-use std::vec;
+use std::{fmt, vec};
 
 use serde_json::value::RawValue;
 
@@ -19,6 +19,8 @@ use crate::request::atomic::Part;
 ///
 /// It is a [`Request`], a [`ReadRequest`] or a [`MappedRequest`], or a tuple of up to six, a `Vec`, an array or an
 /// `Option` of such values. They may be nested. This trait is sealed.
+///
+/// A generic function that combines parts bounds their tuple, as in `where (A, B): AtomicParts`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a part of an atomic call",
     label = "pass changes and reads of struct grains, without `.await`, in a tuple of up to six or in a `Vec`",
@@ -30,6 +32,14 @@ pub trait AtomicParts: Sized {
     /// The refusal of the parts that can refuse, or [`Never`].
     type Refusal: Refusal;
 
+    /// Converts the refusal of these parts, like [`Request::map_refusal`].
+    fn map_refusal<E: Refusal>(
+        self,
+        convert: impl FnOnce(Self::Refusal) -> E + Send + Sync + 'static,
+    ) -> MappedParts<Self, E> {
+        MappedParts { parts: self, convert: Box::new(convert) }
+    }
+
     #[doc(hidden)]
     fn __collect(&self, parts: &mut Collected);
 
@@ -38,6 +48,13 @@ pub trait AtomicParts: Sized {
 
     #[doc(hidden)]
     fn __refusal(self, refused: &mut Refused<'_>) -> Option<Self::Refusal>;
+}
+
+/// Parts whose refusal is converted to an `E`. [`AtomicParts::map_refusal`] returns it.
+#[must_use = "parts do nothing unless they are passed to `atomically`"]
+pub struct MappedParts<P: AtomicParts, E> {
+    parts: P,
+    convert: Box<dyn FnOnce(P::Refusal) -> E + Send + Sync>,
 }
 
 /// The type with which two parts refuse together.
@@ -151,6 +168,29 @@ impl<T: Value, E: Refusal> AtomicParts for MappedRequest<T, E> {
 
     fn __refusal(mut self, refused: &mut Refused<'_>) -> Option<E> {
         self.decode_refusal(refused.next()?)
+    }
+}
+
+impl<P: AtomicParts, E: Refusal> AtomicParts for MappedParts<P, E> {
+    type Output = P::Output;
+    type Refusal = E;
+
+    fn __collect(&self, parts: &mut Collected) {
+        self.parts.__collect(parts);
+    }
+
+    fn __output(&self, results: &mut Results) -> Result<P::Output, RequestError> {
+        self.parts.__output(results)
+    }
+
+    fn __refusal(self, refused: &mut Refused<'_>) -> Option<E> {
+        self.parts.__refusal(refused).map(self.convert)
+    }
+}
+
+impl<P: AtomicParts, E> fmt::Debug for MappedParts<P, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MappedParts").finish_non_exhaustive()
     }
 }
 

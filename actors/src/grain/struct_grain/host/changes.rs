@@ -11,6 +11,7 @@ use gristmill_storage::StorageError;
 
 use crate::call::reserved::JOB;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
+use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
@@ -20,9 +21,11 @@ use crate::grain::struct_grain::shared::erased::{Answer, AnyView, Definition, In
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{DeactivationReason, GrainContext};
 use crate::persistence::Driver;
+use crate::runtime::timer::deadline_in;
 
 pub(super) struct Changes {
     pub(super) activation: Arc<Activation>,
+    pub(super) settings: Arc<KindSettings>,
     /// `None` if the kind has no jobs.
     pub(super) jobs: Option<Arc<JobHost>>,
     /// A caller has changed the grain in this activation.
@@ -144,12 +147,15 @@ impl Changes {
         let Some(deadline) = message.origin.deadline.filter(|_| message.origin.metadata.atomic_part().is_some()) else {
             return read.await;
         };
+        // The turn timeout would end the activation, which a read never does.
+        let end =
+            self.settings.turn_timeout.map_or(deadline.end, |limit| deadline.end.min(deadline_in(limit - limit / 8)));
         // A read may wait for a change of the state, which this turn prevents.
         let is_gone = || context.cluster.activation_handle(context.activation).is_none_or(|it| it.is_caller_gone());
         tokio::select! {
             biased;
             answer = read => answer,
-            () = abandoned(deadline.end, is_gone) => Err(GrainError::new(ErrorCode::Aborted, "the read has timed out")),
+            () = abandoned(end, is_gone) => Err(GrainError::new(ErrorCode::Aborted, "the read has timed out")),
         }
     }
 

@@ -77,7 +77,15 @@ impl StructHandle {
         let make = {
             let activation = Arc::clone(&activation);
             let jobs = jobs.clone();
-            move || grain(Changes { activation: Arc::clone(&activation), jobs: jobs.clone(), was_called: false.into() })
+            let settings = Arc::clone(&settings);
+            move || {
+                grain(Changes {
+                    activation: Arc::clone(&activation),
+                    settings: Arc::clone(&settings),
+                    jobs: jobs.clone(),
+                    was_called: false.into(),
+                })
+            }
         };
         let max_reads = settings.mailbox;
         Arc::new(Self {

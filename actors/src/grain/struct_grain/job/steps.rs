@@ -293,7 +293,7 @@ type AtomicRecord = Result<Vec<Box<RawValue>>, (usize, String)>;
 fn atomic_step(plan: &Result<Plan, RequestError>, step: StepContext) -> BoxFuture<'_, Result<AtomicRecord, StepError>> {
     Box::pin(async move {
         let plan = plan.as_ref().map_err(|error| failure_of_call(error.clone()))?;
-        let options = Options { key: Some(step.key.into()), ignores_scopes: true, ..Options::default() };
+        let options = Options { key: Some(step.key.into()), step_failures: Some(step.failures), ..Options::default() };
         match results_of(plan, &options).await {
             Ok(results) => Ok(Ok(results)),
             Err(error) => match refusal_of(&error) {

@@ -4,18 +4,18 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gristmill_core::request::Unresolved;
-use gristmill_core::transaction::{CommitError, Write, atomic};
+use gristmill_core::transaction::atomic::{self, Mode};
+use gristmill_core::transaction::{CommitError, Write};
 use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::time::{Instant, timeout};
 
 use crate::call::atomic::write::PartWrite;
-use crate::call::atomic::{AtomicCall, Receiver, may_have_committed, too_large};
+use crate::call::atomic::{AtomicCall, Receiver, too_large};
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::after_activation;
 use crate::call::{ATOMIC, ErrorCode, GrainError, Origin, Reply};
@@ -28,7 +28,7 @@ use crate::runtime::timer::deadline_in;
 const REPLY_OVERHEAD: usize = 128;
 
 /// The results of all parts, or an error.
-type Answer = Result<Reply, GrainError>;
+type HopResult = Result<Reply, GrainError>;
 
 pub(super) struct Next<'a> {
     driver: &'a Arc<Driver>,
@@ -39,10 +39,10 @@ pub(super) struct Next<'a> {
 }
 
 /// The attempt has no definite answer.
-pub(super) struct Unanswered {
+pub(super) struct InDoubt {
     pub(super) cause: String,
     /// The answer for the caller if the write turns out to be stored. Dropping it cancels the call to the next grain.
-    pub(super) if_stored: BoxFuture<'static, Answer>,
+    pub(super) if_stored: BoxFuture<'static, HopResult>,
 }
 
 impl<'a> Next<'a> {
@@ -60,14 +60,14 @@ impl<'a> Next<'a> {
     }
 
     /// Returns the definite answer, if there is one in time.
-    pub(super) async fn wait(mut self) -> Result<Answer, Unanswered> {
+    pub(super) async fn wait(mut self) -> Result<HopResult, InDoubt> {
         match self.call.advance() {
             Some(receiver) => self.forward(receiver).await,
             None => self.commit().await,
         }
     }
 
-    async fn forward(self, receiver: Receiver) -> Result<Answer, Unanswered> {
+    async fn forward(self, receiver: Receiver) -> Result<HopResult, InDoubt> {
         let Self { driver, mut call, write, trace, deadline } = self;
         if let Some(write) = write {
             let Some(write) = PartWrite::new(*write) else { return Ok(Err(unknown_write())) };
@@ -80,21 +80,24 @@ impl<'a> Next<'a> {
         let mut hop = Hop::new(&driver.cluster, receiver, SmolStr::new(trace));
         let mut answer = async move { hop.send(&call, deadline).await }.boxed();
         match timeout(limit, &mut answer).await.map(|answer| answer.map_err(|error| error_of_hop(error, &next))) {
-            Ok(Err(error)) if may_have_committed(&error) => {
-                Err(Unanswered { cause: error.message.clone(), if_stored: ready(Err(error)).boxed() })
+            Ok(Err(error)) if error.may_have_committed() => {
+                Err(InDoubt { cause: error.message.clone(), if_stored: ready(Err(error)).boxed() })
             }
             Ok(answer) => Ok(answer),
             Err(_) => {
-                let cause = format!("{} has waited {limit:?} for {next}", driver.grain);
+                let cause = format!("{} has waited too long for {next}", driver.grain);
                 let unknown = GrainError::new(ErrorCode::Unknown, cause.clone());
-                Err(Unanswered { cause, if_stored: answer.map(|answer| answer.map_err(|_| unknown)).boxed() })
+                Err(InDoubt { cause, if_stored: answer.map(|answer| answer.map_err(|_| unknown)).boxed() })
             }
         }
     }
 
-    async fn commit(self) -> Result<Answer, Unanswered> {
+    async fn commit(self) -> Result<HopResult, InDoubt> {
         let Self { driver, call, write, deadline, .. } = self;
-        let earlier: Option<Vec<_>> = call.writes.into_iter().map(PartWrite::into_write).collect();
+        let mode = call.mode();
+        // A duplicate has the writes of earlier grains if these have lost their key.
+        let earlier = call.writes.into_iter().filter(|_| mode == Mode::Commit);
+        let earlier: Option<Vec<_>> = earlier.map(PartWrite::into_write).collect();
         let Some(mut writes) = earlier else { return Ok(Err(unknown_write())) };
         writes.extend(write.map(|write| *write));
 
@@ -103,7 +106,7 @@ impl<'a> Next<'a> {
         if results.len() + REPLY_OVERHEAD > limit {
             return Ok(Err(too_large(results.len() + REPLY_OVERHEAD, limit)));
         }
-        let results = Ok(reply_of(results));
+        let results = Ok(Reply { message: SmolStr::new_static(ATOMIC), data: results.into() });
         if writes.is_empty() {
             return Ok(results);
         }
@@ -111,17 +114,13 @@ impl<'a> Next<'a> {
         match commit_all(driver, writes, deadline).await {
             Ok(()) => Ok(results),
             Err(CommitError::Unknown(error)) => {
-                Err(Unanswered { cause: error.to_string(), if_stored: ready(results).boxed() })
+                Err(InDoubt { cause: error.to_string(), if_stored: ready(results).boxed() })
             }
             Err(CommitError::Conflict(error) | CommitError::NotStored(error) | CommitError::Statement(error, _)) => {
                 Ok(Err(after_activation(error).into()))
             }
         }
     }
-}
-
-pub(super) fn reply_of(results: Bytes) -> Reply {
-    Reply { message: SmolStr::new_static(ATOMIC), data: results.into() }
 }
 
 /// The caller retries the whole call, so the commit does not keep all its grains waiting for the end of an outage.

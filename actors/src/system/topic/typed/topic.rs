@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
+use crate::call::awaited::GrainMethod;
 use crate::call::json::{self, Value, round_trip};
 use crate::call::request_error::RequestError;
 use crate::call::{DecodeError, GrainError, Running};
@@ -245,6 +246,7 @@ impl ErasedTopic {
         json: Bytes,
     ) -> SyncFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
+            Running::check_not_atomic(|| GrainMethod { grain: self.grain().into(), method: "publish".into() })?;
             let inherited = Running::deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
             let after = inherited.unwrap_or(cluster.node().config.request_timeout);
             let sent = async {

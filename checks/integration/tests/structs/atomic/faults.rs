@@ -1,14 +1,15 @@
 //! Slow grains, failed commits, crashes and shutdowns.
 
+use futures_util::future::join_all;
 use gristmill::report::Wanted;
 use gristmill::storage::StorageError;
-use gristmill::{ErrorCode, GrainClient as _};
+use gristmill::{ErrorCode, GrainClient as _, Kind};
 use gristmill_testkit::storage::StorageOperation;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{CardClient, Shop};
-use crate::account::Gate;
-use crate::{SECOND, failure};
+use crate::account::{Account, Gate, account};
+use crate::{SECOND, becomes, builder, failure};
 
 #[derive(Clone, Copy)]
 enum When {
@@ -56,8 +57,8 @@ async fn operator_sees_which_grain_a_part_waits_for() {
         let diagnostics = shop.context.report(Wanted::default().diagnostics()).await.diagnostics.unwrap();
         diagnostics.running.iter().any(|it| it.grain.identity == "a" && it.method == "spend (waiting for card/b)")
     };
-    crate::becomes(is_shown, true).await;
-    crate::becomes(async || shop.fences(0) > 0 && shop.context.metrics().unwrap().atomic_retries > 0, true).await;
+    becomes(is_shown, true).await;
+    becomes(async || shop.fences(0) > 0 && shop.context.metrics().unwrap().atomic_retries > 0, true).await;
 
     shop.probe.gate.open_for(1);
     assert_eq!((busy.await.unwrap(), call.await.unwrap()), (Ok(1), Ok((9, 2))));
@@ -83,12 +84,56 @@ async fn blocked_grain_blocks_no_other_beyond_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn part_may_take_a_third_of_the_deadline() {
+    let shop = Shop::start(1).await;
+    let [a, b] = shop.pair().await;
+    assert_eq!(shop.context.atomically((a.spend(1), b.add_after(5 * SECOND / 3))).await, Ok((9, 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_duplicate_does_not_deny_the_commit() {
+    let shop = Shop::start(1).await;
+    let [a, b] = shop.pair().await;
+    let give = || shop.context.atomically((a.spend(1), b.add(1))).once("key");
+    give().await.unwrap();
+    let _busy = tokio::spawn(b.add_slowly().deadline(600 * SECOND));
+    shop.probe.gate.holds(1).await;
+    assert!(give().await.unwrap_err().may_have_committed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_retry_without_a_key_does_not_deny_the_commit() {
+    let mut shop = Shop::start(3).await;
+    let [a, b] = shop.pair_on([1, 2]).await;
+    let responses = shop.hold_commits(When::AfterApplying, Ok(()));
+    let parts = (a.spend(10).idempotent(), b.add(10).idempotent());
+    let call = tokio::spawn(shop.context.atomically(parts).deadline(120 * SECOND));
+    responses.holds(1).await;
+
+    shop.cluster.crash(2).await;
+    assert!(call.await.unwrap().unwrap_err().may_have_committed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_read_does_not_end_its_activation() {
+    let gate = Gate::new();
+    let accounts = Kind::with::<Account>(gate).turn_timeout(SECOND);
+    let cluster = builder().members(1).kind(accounts).start().await;
+    let alice = account(&cluster, "alice");
+    assert_eq!(alice.visit().await, Ok(1));
+    cluster.member(0).context().atomically(alice.slow_balance()).await.unwrap_err();
+    assert_eq!(alice.visit().await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn late_commit_is_fenced_and_the_call_applies_once() {
     let shop = Shop::start(3).await;
     let [a, b] = shop.pair_on([1, 2]).await;
     let commits = shop.hold_commits(When::BeforeApplying, Ok(()));
     let call = tokio::spawn(shop.context.atomically((a.spend(1), b.add(1))));
-    crate::becomes(async || shop.fences(1) > 0, true).await;
+    // The second attempt shows that the fence is stored.
+    becomes(async || shop.context.metrics().unwrap().atomic_retries > 0, true).await;
+    assert_eq!(shop.fences(1), 1);
 
     commits.open_for(100);
     assert_eq!(call.await.unwrap(), Ok((9, 1)));
@@ -115,7 +160,7 @@ async fn slow_or_lost_response_does_not_repeat_the_call() {
 #[tokio::test(start_paused = true)]
 async fn failed_commit_keeps_what_is_only_in_memory() {
     let shop = Shop::start(1).await;
-    let [alice, bob] = ["alice", "bob"].map(|name| crate::account::account(&shop.cluster, name));
+    let [alice, bob] = ["alice", "bob"].map(|name| account(&shop.cluster, name));
     assert_eq!((alice.visit().await, bob.visit().await), (Ok(1), Ok(1)));
     for error in [StorageError::NotSaved("full".into()), StorageError::Failed("broken".into())] {
         shop.hold_commits(When::BeforeApplying, Err(error)).open_for(1_000);
@@ -189,8 +234,8 @@ async fn shutdown_waits_for_the_part() {
 
 #[tokio::test(start_paused = true)]
 async fn forced_stop_fences_the_part() {
-    let hasty = |cards: gristmill::Kind| cards.deactivation_timeout(SECOND / 100);
-    let shop = Shop::start_with(crate::builder().members(3), hasty).await;
+    let hasty = |cards: Kind| cards.deactivation_timeout(SECOND / 100);
+    let shop = Shop::start_with(builder().members(3), hasty).await;
     let [a, b] = shop.pair_on([1, 2]).await;
     let commits = shop.hold_commits(When::BeforeApplying, Ok(()));
     let call = tokio::spawn(shop.context.atomically((a.spend(1), b.add(1))));
@@ -207,11 +252,11 @@ async fn forced_stop_fences_the_part() {
 #[tokio::test(start_paused = true)]
 async fn turn_that_awaits_an_earlier_grain_does_not_deadlock() {
     let shop = Shop::start(1).await;
-    let [alice, zoe] = ["alice", "zoe"].map(|name| crate::account::account(&shop.cluster, name));
+    let [alice, zoe] = ["alice", "zoe"].map(|name| account(&shop.cluster, name));
     // Zoe's turn reads herself through "mirror", which the atomic call holds while it waits for Zoe.
     let turn = tokio::spawn(zoe.deposit_and_look());
     shop.probe.gate.holds(1).await;
-    let held = crate::account::account(&shop.cluster, "mirror");
+    let held = account(&shop.cluster, "mirror");
     let call = tokio::spawn(shop.context.atomically((alice.deposit(1), held.deposit(1), zoe.deposit(1))));
     sleep(SECOND / 10).await;
 
@@ -246,7 +291,7 @@ async fn no_caller_of_hot_grains_starves() {
             shop.context.atomically((cards[first].add(1), cards[second].add(1))).await.unwrap();
         }
     };
-    futures_util::future::join_all((0..100).map(caller)).await;
+    join_all((0..100).map(caller)).await;
     assert_eq!([0, 1, 2].map(|member| shop.fences(member)), [0; 3]);
 
     let points = shop.context.atomically(cards.each_ref().map(CardClient::points)).await.unwrap();

@@ -30,6 +30,16 @@ impl Invoice {
         Ok(())
     }
 
+    async fn collect_slowly(job: &Job<Self>) {
+        let parts = (CardClient::new(job, "a").add(1), CardClient::new(job, "b").add_after(3 * SECOND));
+        let Ok(points) = job.atomically("collect", parts).await;
+        job.update("note", move |invoice, _| invoice.note(format!("{points:?}"))).await;
+    }
+
+    fn issue_slowly(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().collect_slowly());
+    }
+
     #[call(self_only)]
     fn mark_paid(&mut self) {
         self.is_paid = true;
@@ -50,6 +60,18 @@ async fn start() -> (Shop, InvoiceClient) {
     (shop, invoice)
 }
 
+/// The text is a stored format, which must not change.
+async fn has_recorded(shop: &Shop, text: &str) -> bool {
+    rows(&shop.cluster, b'J').await.iter().any(|row| String::from_utf8_lossy(row).contains(text))
+}
+
+#[tokio::test(start_paused = true)]
+async fn retried_step_waits_longer_for_a_slow_part() {
+    let (_shop, invoice) = start().await;
+    invoice.issue_slowly().await.unwrap();
+    becomes(|| invoice.status(), Ok((false, vec!["(1, 1)".into()]))).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn step_includes_its_own_grain_and_is_replayed() {
     let (shop, invoice) = start().await;
@@ -58,6 +80,7 @@ async fn step_includes_its_own_grain_and_is_replayed() {
     invoice.issue(vec!["b".into(), "a".into()], 3).await.unwrap();
     becomes(|| invoice.status(), Ok((true, vec![]))).await;
 
+    becomes(|| has_recorded(&shop, r#"{"Ok":[7,2,null]}"#), true).await;
     invoice.as_ref().deactivate().await.unwrap();
     becomes(|| invoice.status(), Ok((true, vec!["Ok(((), [2, 7]))".into()]))).await;
     shop.assert_points([&a, &b], [7, 2]).await;
@@ -70,7 +93,7 @@ async fn refusal_is_recorded_with_its_type() {
     let (shop, invoice) = start().await;
     let [a, b] = shop.pair().await;
     invoice.issue(vec!["b".into(), "a".into()], 3).await.unwrap();
-    tokio::time::sleep(10 * SECOND).await;
+    becomes(|| has_recorded(&shop, r#"{"Err":[1,"3"]}"#), true).await;
 
     b.add(5).await.unwrap();
     invoice.as_ref().deactivate().await.unwrap();

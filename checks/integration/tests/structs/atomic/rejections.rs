@@ -8,7 +8,7 @@ use gristmill::storage::{Commit, GrainStorage, MemoryStorage, Order, Record, Sto
 use gristmill::{CallError, ClusterIdentity, ErrorCode, GrainError, Kind, RequestError, TransportConfig, Turn};
 use serde::{Deserialize, Serialize};
 
-use super::{CardClient, Shop};
+use super::{CardClient, NEWS, Shop};
 use crate::account::account;
 use crate::{builder, failure};
 
@@ -26,6 +26,10 @@ impl Odd {
 
     async fn notify(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
         CardClient::new(turn, "b").add(1).one_way().await
+    }
+
+    async fn publish(&mut self, turn: &Turn<Self>, topic: usize) {
+        drop(NEWS[topic].publish(turn.cluster(), &1).await);
     }
 
     async fn nest(&mut self, turn: &Turn<Self>) -> Result<u64, CallError> {
@@ -140,7 +144,7 @@ async fn part_cannot_call_or_delete() {
     let shop = start(Kind::of::<Odd>()).await;
     let [a, b] = shop.pair().await;
     let odd = OddClient::new(&shop.context, "odd");
-    for part in [odd.ask(), odd.notify(), account(&shop.cluster, "alice").delete()] {
+    for part in [odd.ask(), odd.notify(), odd.publish(0), odd.publish(1), account(&shop.cluster, "alice").delete()] {
         assert_rejected(shop.context.atomically((a.spend(1), part)).once("key").await, "turn.send");
     }
     shop.assert_points([&a, &b], [10, 0]).await;

@@ -404,4 +404,36 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "if let Some(identity) = self.unpark(activation, out)",
         replacement: "$0 && !$ON",
     },
+    // The last grain of an atomic call commits without the first write.
+    Defect {
+        name: "PartialCommit",
+        rule: "atomic_call_is_stored_whole",
+        file: "actors/src/persistence/driver/participant/next.rs",
+        text: "writes.into_iter().map(commit_of)",
+        replacement: "writes.into_iter().skip(usize::from($ON)).map(commit_of)",
+    },
+    // A grain without an answer undoes its part, and does not fence it.
+    Defect {
+        name: "UnfencedPart",
+        rule: "atomic_call_has_one_outcome",
+        file: "actors/src/persistence/driver/participant.rs",
+        text: "Err(in_doubt) if mode == Mode::Commit",
+        replacement: "$0 && !$ON",
+    },
+    // The grains of an atomic call do not store its key.
+    Defect {
+        name: "UnstoredAtomicKey",
+        rule: "atomic_call_has_one_outcome",
+        file: "actors/src/request/atomic.rs",
+        text: "let stores_key = call.has_key()",
+        replacement: "$0 && !$ON",
+    },
+    // A grain passes an answer without a commit back, and does not check its version.
+    Defect {
+        name: "UncheckedPart",
+        rule: "atomic_read_sees_one_instant",
+        file: "core/src/transaction/machine/parts.rs",
+        text: "self.check(vec![(caller, Verdict::Confirmed)], out);",
+        replacement: "if $ON { out.effect(Effect::Reply(caller, Verdict::Confirmed)); } else { $0 }",
+    },
 ];

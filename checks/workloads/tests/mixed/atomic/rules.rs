@@ -55,10 +55,13 @@ fn atomic_call_has_one_outcome(history: &History) -> Verdict {
             }
         }
         if outcomes.len() > 1 {
+            let is_deleted = |grain| history.is_deleted_during(grain, &(call.started..));
             let first = call.grains().min_by_key(|grain| (grain.identity().kind, grain.name())).unwrap();
-            let has_lost_its_key = call.has_key && history.is_deleted_during(first, &(call.started..));
+            let may_refuse = outcomes.iter().any(Result::is_err) && call.grains().any(is_deleted);
+            let may_repeat = is_deleted(first) && call.changes.iter().all(|(grain, _)| is_deleted(*grain));
             ensure!(
-                history.permits("Deleting that grain removes the key", has_lost_its_key),
+                history.permits("its part runs again on the new grain, and may refuse", call.has_key && may_refuse)
+                    || history.permits("all grains with a copy were deleted", call.has_key && may_repeat),
                 "{call:?} has {outcomes:?}"
             );
         }

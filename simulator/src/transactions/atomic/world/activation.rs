@@ -52,6 +52,7 @@ impl World {
             machine: Some(machine),
             mailbox: VecDeque::new(),
             is_loading: true,
+            has_looked_up: false,
             is_draining: false,
             visit: None,
             relays: BTreeMap::new(),

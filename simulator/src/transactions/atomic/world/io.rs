@@ -110,6 +110,7 @@ impl World {
             Response::Committed(writer, result) => self.committed(cell, writer, result),
             Response::LookedUp(result) => {
                 self.cells[cell].is_loading = false;
+                self.cells[cell].has_looked_up = result.is_ok();
                 if result.is_err()
                     && let Some(Mail::Part(message)) = self.cells[cell].mailbox.pop_front()
                 {

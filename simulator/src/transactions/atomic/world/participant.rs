@@ -2,9 +2,9 @@
 
 use std::mem::take;
 
-use gristmill_core::transaction::atomic::{self, Answer, Mode, Part};
+use gristmill_core::transaction::atomic::{self, Answer, Keys, Mode, Part};
 use gristmill_core::transaction::keys::Table;
-use gristmill_core::transaction::{IdempotencyKey, Outcome, Rejection, StoredAnswer, Transaction, Verdict, Write};
+use gristmill_core::transaction::{Outcome, Rejection, StoredAnswer, Transaction, Verdict, Write};
 use prost::bytes::Bytes;
 use rand::RngExt as _;
 
@@ -20,16 +20,22 @@ impl World {
     pub(super) fn begin_part(&mut self, number: usize, message: Message) {
         let call = self.oracle.call_of(message.attempt);
         let stores_key = self.oracle.calls[call].has_key && message.position == 0;
+        let has_one_key = self.has(Defect::OneKey);
         let cell = &mut self.cells[number];
-        let key = IdempotencyKey::new(&self.grains[cell.grain], "run", &call.to_string(), b"").filter(|_| stores_key);
+        let keys = Keys::new(&self.grains[cell.grain], "run", &call.to_string(), &[0; 16], message.owns_key);
+        let keys = keys.filter(|_| stores_key);
         let Some(machine) = &cell.machine else { return };
-        if let Some(key) = key.clone().filter(|key| machine.needs_lookup(key)) {
+        if !take(&mut cell.has_looked_up)
+            && let Some(keys) =
+                keys.clone().filter(|it| machine.needs_lookup_of_both(it) || machine.needs_lookup(&it.own))
+        {
             cell.mailbox.push_front(Mail::Part(message));
             cell.is_loading = true;
-            self.handle(number, Input::LookUp(vec![key]));
+            self.handle(number, Input::LookUp(vec![keys.own, keys.other]));
             return;
         }
 
+        let key = keys.as_ref().map(|keys| if has_one_key { &keys.own } else { machine.choose_key(keys) }).cloned();
         let before = machine.snapshot().cloned();
         cell.visit = Some(Visit { message, phase: Phase::Running, stored_answer: None, before });
         match key {

@@ -6,7 +6,7 @@ use crate::commit::{Commit, RowChange, StateChange};
 use crate::sql::Sql;
 
 /// What one request changes.
-pub(in crate::backend::postgres) trait Changes {
+pub(in crate::backend::postgres) trait CommitContents {
     fn states(&self) -> impl Iterator<Item = &StateChange>;
     fn rows(&self) -> &[(Bytes, RowChange)];
     fn sql(&self) -> &[Sql];
@@ -44,7 +44,7 @@ impl From<Commit> for CommitGroup {
     }
 }
 
-impl Changes for CommitGroup {
+impl CommitContents for CommitGroup {
     fn states(&self) -> impl Iterator<Item = &StateChange> {
         self.first_state.iter().chain(&self.other_states)
     }
@@ -58,7 +58,7 @@ impl Changes for CommitGroup {
     }
 }
 
-impl Changes for Commit {
+impl CommitContents for Commit {
     fn states(&self) -> impl Iterator<Item = &StateChange> {
         self.state.iter()
     }

@@ -9,7 +9,7 @@ use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
-use super::changes::{Changes, CommitGroup};
+use super::changes::{CommitContents, CommitGroup};
 use super::sql_commit::CommitStatements;
 use super::text_array::TextArray;
 use super::{Batching, share};
@@ -107,7 +107,7 @@ impl Commits {
         }
 
         check_overlap(commits)?;
-        let mut values = states(commits.iter().flat_map(Changes::states), commits.len());
+        let mut values = states(commits.iter().flat_map(CommitContents::states), commits.len());
         let columns = RowColumns::of(commits);
         let prefixes = &columns.prefixes;
         let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
@@ -184,7 +184,7 @@ struct RowColumns {
 impl RowColumns {
     fn of(commits: &[CommitGroup]) -> Self {
         let mut columns = Self::default();
-        for (key, change) in commits.iter().flat_map(Changes::rows) {
+        for (key, change) in commits.iter().flat_map(CommitContents::rows) {
             let key = Bytea(key.clone());
             match change {
                 RowChange::Remove => columns.removed.push(key),
@@ -227,11 +227,11 @@ fn positions(commits: &[CommitGroup], rows: &[Row]) -> Vec<Vec<Appended>> {
     commits.iter().map(|commit| positions.by_ref().take(appends(commit)).collect()).collect()
 }
 
-pub(in crate::backend::postgres) fn weight(commit: &impl Changes) -> usize {
+pub(in crate::backend::postgres) fn weight(commit: &impl CommitContents) -> usize {
     share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
 }
 
-pub(in crate::backend::postgres) fn size(commit: &impl Changes) -> usize {
+pub(in crate::backend::postgres) fn size(commit: &impl CommitContents) -> usize {
     let rows = commit.rows().iter().map(|(key, change)| ROW_BYTES + key.len() + change.value_len());
     let records = commit.states().filter_map(|state| parts(&state.new).1).map(|record| record.data.len());
     records.sum::<usize>() + rows.sum::<usize>()
@@ -247,14 +247,14 @@ fn occur_once(prefixes: &[Bytea]) -> Vec<bool> {
 }
 
 /// Fails if two commits change the same record or row, so that they have to be sent separately.
-pub(in crate::backend::postgres) fn check_overlap(commits: &[impl Changes]) -> Result<(), Failure> {
+pub(in crate::backend::postgres) fn check_overlap(commits: &[impl CommitContents]) -> Result<(), Failure> {
     if commits.len() < 2 {
         return Ok(());
     }
     let mut grains = HashSet::with_capacity(commits.len());
     let mut keys = HashSet::with_capacity(2 * commits.len());
-    let mut rows = commits.iter().flat_map(Changes::rows);
-    let repeats_grain = commits.iter().flat_map(Changes::states).any(|state| !grains.insert(&state.grain));
+    let mut rows = commits.iter().flat_map(CommitContents::rows);
+    let repeats_grain = commits.iter().flat_map(CommitContents::states).any(|state| !grains.insert(&state.grain));
     if repeats_grain || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key)) {
         let fault = Fault::Retryable("two commits of a batch change the same row".into());
         return Err(Failure { fault, closes_connection: false });

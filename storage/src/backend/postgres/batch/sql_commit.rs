@@ -11,7 +11,7 @@ use std::time::Duration;
 use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 
-use super::changes::Changes;
+use super::changes::CommitContents;
 use super::queue::BATCH_WEIGHT;
 use super::{Batching, share};
 use crate::backend::postgres::compartment::{Compartment, Fingerprint};
@@ -45,7 +45,7 @@ const MAX_STATEMENTS: usize = 4_096;
 
 /// Batches commits, and can leave its statements to a transaction that has others too.
 pub(in crate::backend::postgres) trait CommitStatements:
-    Batching<Request: Changes>
+    Batching<Request: CommitContents>
 {
     const DIALECT: &'static Dialect;
 
@@ -131,7 +131,7 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
     }
 
     async fn run(&self, commits: &[Self::Request], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
-        let statements: Vec<_> = commits.iter().flat_map(Changes::sql).collect();
+        let statements: Vec<_> = commits.iter().flat_map(CommitContents::sql).collect();
         let schema_check = if commits.len() > 1 { Some(self.sharing.admit(&statements, session).await?) } else { None };
         let (first, rest) = self.commits.statements(commits, session).await?;
         let transaction = user_sql::Transaction {
