@@ -192,7 +192,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "NoInheritance",
         rule: "services::calls_of_services_inherit_from_the_turn",
         file: "actors/src/request/delivery.rs",
-        text: "self.metadata = grain.metadata.inheriting(&Running::metadata());",
-        replacement: "$0 if $ON { self.metadata = grain.metadata.clone(); }",
+        text: "let mut metadata = own.inheriting(&Running::metadata());",
+        replacement: "$0 if $ON { metadata = own.clone(); }",
     },
 ];
