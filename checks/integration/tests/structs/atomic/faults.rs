@@ -12,14 +12,14 @@ use crate::account::{Account, Gate, account};
 use crate::{SECOND, becomes, builder, failure};
 
 #[derive(Clone, Copy)]
-enum When {
+pub(super) enum When {
     BeforeApplying,
     AfterApplying,
 }
 
 impl Shop {
     /// Holds the commits of atomic calls. They then end with `result`.
-    fn hold_commits(&self, when: When, result: Result<(), StorageError>) -> Gate {
+    pub(super) fn hold_commits(&self, when: When, result: Result<(), StorageError>) -> Gate {
         let gate = Gate::new();
         let held = gate.clone();
         let hook = move |operation| {

@@ -6,6 +6,7 @@ use gristmill::durable::Job;
 use gristmill::{CallError, Kind, Turn};
 use serde::{Deserialize, Serialize};
 
+use super::faults::When;
 use super::{CardClient, Shop, TooFew};
 use crate::{SECOND, becomes, builder, rows};
 
@@ -34,6 +35,15 @@ impl Invoice {
         let parts = (CardClient::new(job, "a").add(1), CardClient::new(job, "b").add_after(3 * SECOND));
         let Ok(points) = job.atomically("collect", parts).await;
         job.update("note", move |invoice, _| invoice.note(format!("{points:?}"))).await;
+    }
+
+    async fn credit(job: &Job<Self>) {
+        let Ok(_) =
+            job.atomically("credit", (CardClient::new(job, "b").add(1), CardClient::new(job, "a").add(1))).await;
+    }
+
+    fn issue_credit(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().credit()).or(CardClient::new(turn, "fallback").add(1));
     }
 
     fn issue_slowly(&mut self, turn: &Turn<Self>) {
@@ -108,4 +118,19 @@ async fn invalid_parts_end_the_job() {
     invoice.issue(vec!["a".into(), "a".into()], 3).await.unwrap();
     becomes(|| invoice.status(), Ok((false, vec!["failed".into()]))).await;
     shop.assert_points([&a], [10]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_leaves_either_the_call_or_the_fallback() {
+    for (when, expected) in [(When::BeforeApplying, [0, 0, 1]), (When::AfterApplying, [1, 1, 0])] {
+        let (shop, invoice) = start().await;
+        let commits = shop.hold_commits(when, Ok(()));
+        invoice.issue_credit().await.unwrap();
+        commits.holds(1).await;
+
+        invoice.as_ref().delete().await.unwrap();
+        commits.open_for(1_000);
+        tokio::time::sleep(60 * SECOND).await;
+        shop.assert_points(["a", "b", "fallback"].map(|name| shop.card(name)).each_ref(), expected).await;
+    }
 }
