@@ -64,8 +64,8 @@ pub(crate) struct Expected {
     pub(crate) balances: Vec<i64>,
     pub(crate) entries: i64,
     pub(crate) replies: i64,
-    /// The atomic calls whose key two grains store, because the first argument is not visited first.
-    pub(crate) second_keys: i64,
+    /// Both grains of each store the reply.
+    pub(crate) atomic_calls: i64,
     /// The most recent request, with its reply.
     last: Option<(Request, i64)>,
 }
@@ -223,7 +223,7 @@ impl Expected {
         }
         self.entries += i64::from(request.method == "book");
         self.replies += 1;
-        self.second_keys += i64::from(request.method == "swap" && argument.to_string() < account.to_string());
+        self.atomic_calls += i64::from(request.method == "swap");
         self.last = Some((request, reply));
     }
 }

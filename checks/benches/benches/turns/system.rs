@@ -107,8 +107,8 @@ impl System {
         self.check().await;
         let stored_replies = self.stored_replies().await;
         let expected = self.load.expected.borrow();
-        let second_keys = if let Service::Gristmill(_) = self.service { expected.second_keys } else { 0 };
-        assert_eq!(stored_replies, expected.replies + second_keys, "the number of stored replies");
+        let copies = if let Service::Gristmill(_) = self.service { expected.atomic_calls } else { 0 };
+        assert_eq!(stored_replies, expected.replies + copies, "the number of stored replies");
         measurement
     }
 
