@@ -54,6 +54,7 @@ mod stored;
 mod tests;
 pub mod write_behind;
 
+pub use self::batch::atomic_keys::{AtomicKeys, derived_key};
 pub use self::batch::hook::Hook;
 pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
 pub use self::batch::key_scope::scoped_key;

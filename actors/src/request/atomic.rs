@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request};
 use gristmill_core::transaction::atomic::{self, Mode};
-use gristmill_core::transaction::{RefusalLog, scoped_key};
+use gristmill_core::transaction::{RefusalLog, derived_key, scoped_key};
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 use tokio::time::{Instant, sleep};
@@ -106,7 +106,7 @@ impl Plan {
         if let (Some(number), Some(key), Err(RequestError::Rejected(error))) = (number, &options.key, &answer)
             && is_refusal(error)
         {
-            let stored_key = if call.owns_key { call.key } else { atomic::derived_key(&call.key, &call.digest) };
+            let stored_key = if call.owns_key { call.key } else { derived_key(&call.key, &call.digest) };
             hop.0.note_refusal(number, &call.method, key, &stored_key, error);
         }
         answer

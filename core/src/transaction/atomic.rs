@@ -34,22 +34,19 @@
 //!     [fills it in](complete). So a grain that is deleted takes only its own copy with it. The first grain stores a
 //!     refusal by itself.
 //! 11. A duplicate commits nothing, but visits all grains under rule 7, since one may have missed the commit.
-//! 12. The grain of the caller's first argument owns the key, and the others store a [derived one](Keys). A grain looks
-//!     up both forms, because a duplicate may have its arguments in another order.
+//! 12. The grain of the caller's first argument owns the key, and the others store a
+//!     [derived one](super::AtomicKeys). A grain looks up both forms, because a duplicate may have its arguments in
+//!     another order.
 
 #[cfg(test)]
 mod tests;
 
-use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::batch::idempotency::IdempotencyKey;
-use super::batch::key_scope::scoped_key;
 use super::outcome::Rejection;
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded, hash_128};
@@ -80,20 +77,6 @@ pub struct Part {
     pub mode: Mode,
     /// A refusal of the call is stored under the idempotency key of this turn.
     pub stores_refusal: bool,
-}
-
-/// The idempotency key of a call at one grain, in its two forms.
-///
-/// The *plain* form is that of a direct call, so reusing it with other parts fails. The *derived* form includes the
-/// [`digest`], so the keys of unrelated calls do not collide at a grain that they share.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Keys {
-    /// The form that this grain stores.
-    pub own: IdempotencyKey,
-    /// The form that it would store if the arguments had another order.
-    pub other: IdempotencyKey,
-    /// It is the same in each attempt, and differs for other calls.
-    pub turn_id: [u8; 16],
 }
 
 /// The answer to [`Effect::Forward`](super::Effect::Forward), from the next grain or from the backend.
@@ -129,25 +112,6 @@ pub enum InvalidPart {
     /// The caller's program knows the method as a read.
     #[error("it was sent as a read, but is a change on this member: deploy the same version of the grain everywhere")]
     ChangesInRead,
-}
-
-impl Keys {
-    /// Returns `None` if the key is too long. The owner stores the plain form.
-    #[must_use]
-    pub fn new(grain: &ClusterIdentity, method: &str, key: &str, digest: &[u8], is_owner: bool) -> Option<Self> {
-        let plain = IdempotencyKey::new(grain, method, key, digest)?;
-        let derived = IdempotencyKey::new(grain, method, &derived_key(key, digest), digest)?;
-        let turn_id = derived.turn_id();
-        let (own, other) = if is_owner { (plain, derived) } else { (derived, plain) };
-        Some(Self { own, other, turn_id })
-    }
-}
-
-/// The text of the derived form of a [key](Keys).
-#[must_use]
-pub fn derived_key(key: &str, digest: &[u8]) -> String {
-    let digest = digest.first_chunk().copied().map_or(0, u128::from_be_bytes);
-    scoped_key(&[("gristmill:atomic", &format!("{digest:032x}"))], key)
 }
 
 /// Returns the indexes of the grains in the order of their visits: by the bytes of the kind, and then of the name.

@@ -1,5 +1,6 @@
 //! Collects the changes of turns into batches for group commit.
 
+pub(super) mod atomic_keys;
 pub(super) mod deletion;
 pub(super) mod hook;
 pub(super) mod idempotency;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use gristmill_core::transaction::atomic::{Keys, Mode};
+use gristmill_core::transaction::AtomicKeys;
+use gristmill_core::transaction::atomic::Mode;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::Cell;
@@ -51,7 +52,7 @@ impl Cell {
         &self,
         driver: &Arc<Driver>,
         message: &Envelope,
-        keys: &Keys,
+        keys: &AtomicKeys,
         visit: &mut Visit,
     ) -> Result<bool, GrainError> {
         let participant = driver.participant();

@@ -5,9 +5,9 @@ mod next;
 use std::mem::take;
 use std::sync::{Arc, Weak};
 
-use gristmill_core::transaction::Outcome;
-use gristmill_core::transaction::atomic::{Answer, Keys, Mode, Part};
+use gristmill_core::transaction::atomic::{Answer, Mode, Part};
 use gristmill_core::transaction::recovery::Durability;
+use gristmill_core::transaction::{AtomicKeys, Outcome};
 use gristmill_messages::Payload;
 use gristmill_storage::StorageError;
 use smol_str::SmolStr;
@@ -71,18 +71,18 @@ impl Participant<'_> {
     }
 
     /// `None` if the call has no idempotency key.
-    pub(crate) fn keys(self, call: &AtomicCall) -> Result<Option<Keys>, GrainError> {
-        let keys = || Keys::new(&self.0.grain, &call.method, &call.key, &call.digest, call.owns_key);
+    pub(crate) fn keys(self, call: &AtomicCall) -> Result<Option<AtomicKeys>, GrainError> {
+        let keys = || AtomicKeys::new(&self.0.grain, &call.method, &call.key, &call.digest, call.owns_key);
         call.has_key().then(|| keys().ok_or_else(|| key_too_long(&call.key))).transpose()
     }
 
     /// See [`Machine::needs_lookup_of_both`](super::Machine::needs_lookup_of_both).
-    pub(crate) fn needs_lookup(self, keys: &Keys) -> bool {
+    pub(crate) fn needs_lookup(self, keys: &AtomicKeys) -> bool {
         self.0.lock().machine.needs_lookup_of_both(keys)
     }
 
     /// Begins the turn of a part that stores the key, unless that has an answer.
-    pub(crate) async fn check_key(self, keys: &Keys) -> Result<KeyCheck, GrainError> {
+    pub(crate) async fn check_key(self, keys: &AtomicKeys) -> Result<KeyCheck, GrainError> {
         let key = self.0.lock().machine.choose_key(keys);
         let (caller, answer) = oneshot::channel();
         match self.0.begin_keyed(key, &mut ReplyTo::local(caller), None) {
@@ -97,7 +97,7 @@ impl Participant<'_> {
     }
 
     /// Makes the turn of the part the running one.
-    pub(crate) fn begin(self, visit: Visit, keys: Option<&Keys>) {
+    pub(crate) fn begin(self, visit: Visit, keys: Option<&AtomicKeys>) {
         let call = &visit.call;
         let mut inner = self.0.lock();
         let turn = inner.turn.get_or_insert_default();

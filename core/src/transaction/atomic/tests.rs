@@ -40,21 +40,6 @@ fn digest_never_changes() {
 }
 
 #[test]
-fn derived_key_never_changes() {
-    assert_eq!(derived_key("order-17", &[7; 16]), "\u{1}gristmill/scoped/6a5fbd2d36faffd2d2023599e520793f");
-}
-
-#[test]
-fn only_the_owner_shares_its_key_with_other_calls() {
-    let keys = |digest, is_owner| Keys::new(&grain("a", "x"), "add", "k", &[digest; 16], is_owner).unwrap();
-    assert_eq!(keys(1, true).own.answer_row(), keys(2, true).own.answer_row());
-    assert_ne!(keys(1, false).own.answer_row(), keys(2, false).own.answer_row());
-    assert_eq!(keys(1, true).other, keys(1, false).own);
-    assert_eq!(keys(1, true).turn_id, keys(1, false).turn_id);
-    assert_ne!(keys(1, true).turn_id, keys(2, true).turn_id);
-}
-
-#[test]
 fn each_answer_gets_the_results() {
     let write = |name, data: &'static str| {
         let answer = encoded(&StoredAnswer { hash: 7, data: data.into(), ..StoredAnswer::default() });

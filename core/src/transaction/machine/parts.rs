@@ -7,7 +7,8 @@ use alloc::boxed::Box;
 use alloc::vec;
 
 use super::{Machine, Out};
-use crate::transaction::atomic::{Answer, Keys, Mode, Part};
+use crate::transaction::atomic::{Answer, Mode, Part};
+use crate::transaction::batch::atomic_keys::AtomicKeys;
 use crate::transaction::batch::idempotency::IdempotencyKey;
 use crate::transaction::batch::pipeline::{BatchKind, BatchPhase, Cause};
 use crate::transaction::batch::turn::Transaction;
@@ -25,13 +26,13 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Whether a lookup of both keys must directly precede [`choose_key`](Self::choose_key). An earlier lookup is not
     /// enough, since no commit would fail if the other form had been stored since then.
     #[must_use]
-    pub fn needs_lookup_of_both(&self, keys: &Keys) -> bool {
+    pub fn needs_lookup_of_both(&self, keys: &AtomicKeys) -> bool {
         self.is_open() && self.may_be_stored(&keys.other)
     }
 
     /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall).
     #[must_use]
-    pub fn choose_key<'a>(&self, keys: &'a Keys) -> &'a IdempotencyKey {
+    pub fn choose_key<'a>(&self, keys: &'a AtomicKeys) -> &'a IdempotencyKey {
         let is_reordered = self.lookups.as_ref().is_some_and(|lookups| lookups.is_answered(&keys.other));
         if is_reordered { &keys.other } else { &keys.own }
     }

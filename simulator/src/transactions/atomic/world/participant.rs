@@ -2,9 +2,9 @@
 
 use std::mem::take;
 
-use gristmill_core::transaction::atomic::{self, Answer, Keys, Mode, Part};
+use gristmill_core::transaction::atomic::{self, Answer, Mode, Part};
 use gristmill_core::transaction::keys::Table;
-use gristmill_core::transaction::{Outcome, Rejection, StoredAnswer, Transaction, Verdict, Write};
+use gristmill_core::transaction::{AtomicKeys, Outcome, Rejection, StoredAnswer, Transaction, Verdict, Write};
 use prost::bytes::Bytes;
 use rand::RngExt as _;
 
@@ -22,7 +22,7 @@ impl World {
         let stores_key = self.oracle.calls[call].has_key && message.position == 0;
         let has_one_key = self.has(Defect::OneKey);
         let cell = &mut self.cells[number];
-        let keys = Keys::new(&self.grains[cell.grain], "run", &call.to_string(), &[0; 16], message.owns_key);
+        let keys = AtomicKeys::new(&self.grains[cell.grain], "run", &call.to_string(), &[0; 16], message.owns_key);
         let keys = keys.filter(|_| stores_key);
         let Some(machine) = &cell.machine else { return };
         if !take(&mut cell.has_looked_up)

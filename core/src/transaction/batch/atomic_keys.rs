@@ -1,0 +1,64 @@
+//! The idempotency key of an [atomic call](crate::transaction::atomic).
+
+use alloc::format;
+use alloc::string::String;
+
+use gristmill_messages::ClusterIdentity;
+
+use super::idempotency::IdempotencyKey;
+use super::key_scope::scoped_key;
+
+/// The idempotency key of a call at one grain, in its two forms.
+///
+/// The *plain* form is that of a direct call, so reusing it with other parts fails. The *derived* form includes the
+/// digest of all parts, so the keys of unrelated calls do not collide at a grain that they share.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AtomicKeys {
+    /// The form that this grain stores.
+    pub own: IdempotencyKey,
+    /// The form that it would store if the arguments had another order.
+    pub other: IdempotencyKey,
+    /// It is the same in each attempt, and differs for other calls.
+    pub turn_id: [u8; 16],
+}
+
+impl AtomicKeys {
+    /// Returns `None` if the key is too long. The owner stores the plain form.
+    #[must_use]
+    pub fn new(grain: &ClusterIdentity, method: &str, key: &str, digest: &[u8], is_owner: bool) -> Option<Self> {
+        let plain = IdempotencyKey::new(grain, method, key, digest)?;
+        let derived = IdempotencyKey::new(grain, method, &derived_key(key, digest), digest)?;
+        let turn_id = derived.turn_id();
+        let (own, other) = if is_owner { (plain, derived) } else { (derived, plain) };
+        Some(Self { own, other, turn_id })
+    }
+}
+
+/// The text of the derived form of a [key](AtomicKeys).
+#[must_use]
+pub fn derived_key(key: &str, digest: &[u8]) -> String {
+    let digest = digest.first_chunk().copied().map_or(0, u128::from_be_bytes);
+    scoped_key(&[("gristmill:atomic", &format!("{digest:032x}"))], key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn derived_key_never_changes() {
+        assert_eq!(derived_key("order-17", &[7; 16]), "\u{1}gristmill/scoped/6a5fbd2d36faffd2d2023599e520793f");
+    }
+
+    #[test]
+    fn only_the_owner_shares_its_key_with_other_calls() {
+        let keys = |digest, is_owner| {
+            AtomicKeys::new(&ClusterIdentity::new("a", "x"), "add", "k", &[digest; 16], is_owner).unwrap()
+        };
+        assert_eq!(keys(1, true).own.answer_row(), keys(2, true).own.answer_row());
+        assert_ne!(keys(1, false).own.answer_row(), keys(2, false).own.answer_row());
+        assert_eq!(keys(1, true).other, keys(1, false).own);
+        assert_eq!(keys(1, true).turn_id, keys(1, false).turn_id);
+        assert_ne!(keys(1, true).turn_id, keys(2, true).turn_id);
+    }
+}
