@@ -2,6 +2,7 @@
 
 mod rules;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -12,6 +13,7 @@ use crate::caller::{Caller, Returned, TIMEOUT};
 use crate::change::{Change, Delivery, Effect, ExecutionId, Grain};
 use crate::feature::{Feature, operation};
 use crate::grains::{Refused, tagged_request};
+use crate::history::History;
 use crate::recorder::Moment;
 use crate::tables::any_seat;
 
@@ -67,6 +69,14 @@ type Results = (Vec<ExecutionId>, Vec<Vec<ExecutionId>>);
 impl AtomicCall {
     pub(crate) fn visits(&self, grain: Grain) -> bool {
         self.grains().any(|other| other == grain)
+    }
+
+    /// Whether a caller waits for it at some moment of a period.
+    pub(crate) fn is_in_flight(&self, history: &History, period: &Range<Moment>) -> bool {
+        let sent = history.observed::<AtomicSent>().filter(|it| it.0 == self.number && it.at < period.end);
+        let returned =
+            history.observed::<AtomicReturned>().filter(|it| it.number == self.number && it.at < period.start);
+        sent.count() > returned.count()
     }
 
     fn grains(&self) -> impl Iterator<Item = Grain> {

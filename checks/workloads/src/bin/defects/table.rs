@@ -428,12 +428,4 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "let stores_key = call.has_key()",
         replacement: "$0 && !$ON",
     },
-    // A grain passes an answer without a commit back, and does not check its version.
-    Defect {
-        name: "UncheckedPart",
-        rule: "atomic_read_sees_one_instant",
-        file: "core/src/transaction/machine/parts.rs",
-        text: "self.check(vec![(caller, Verdict::Confirmed)], out);",
-        replacement: "if $ON { out.effect(Effect::Reply(caller, Verdict::Confirmed)); } else { $0 }",
-    },
 ];

@@ -129,15 +129,26 @@ pub(crate) fn is_split_brain(history: &History, first: &Activation, second: &Act
         || is_cut_off_survivor(history, first, second)
 }
 
-/// Without a witness, the older half survives even if it reaches neither the others nor the database. It cannot notice
-/// that a restarted seed forms a second cluster.
+/// A member that reaches neither the others nor the database cannot notice that a new node forms a second cluster.
+/// Without a witness, it survives if it is the older half. With one, it does if the others had left.
 fn is_cut_off_survivor(history: &History, first: &Activation, second: &Activation) -> bool {
     let is_cut_off = history.faults().any(|fault| {
         fault.value.action == Action::Disconnect
             && first.process.host == Host::Member(fault.value.member)
             && (fault.at.time..fault.at.time + fault.value.duration).contains(&second.began.time)
     });
-    history.setup.membership == Membership::Majority && is_cut_off && !is_one_cluster(history, first, second)
+    let may_survive = history.setup.membership == Membership::Majority || is_last_member(history, first, second.began);
+    may_survive && is_cut_off && !is_one_cluster(history, first, second)
+}
+
+/// Whether the process of an activation knows of no other member at that moment.
+fn is_last_member(history: &History, activation: &Activation, at: Moment) -> bool {
+    let own = history.events.iter().filter(|event| event.at < at && event.process == Some(activation.process));
+    let mut sizes = own.filter_map(|event| match &event.value {
+        Event::Cluster(ClusterEvent::TopologyUpdated(update)) => Some(update.topology.members().len()),
+        _ => None,
+    });
+    sizes.next_back() == Some(1)
 }
 
 fn is_one_cluster(history: &History, first: &Activation, second: &Activation) -> bool {

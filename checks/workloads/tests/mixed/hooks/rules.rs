@@ -90,6 +90,14 @@ fn planned_end_lets_a_hook_call(history: &History) -> Verdict {
         {
             continue;
         }
+        let mut atomic_calls = history.observed::<AtomicCall>().filter(|call| call.at < called.at);
+        let is_cycle = matches!(called.result, Err(CallError::Failed(_)))
+            && atomic_calls.any(|call| {
+                call.visits(Grain::Profile) && call.visits(Grain::Session) && call.is_in_flight(history, &period)
+            });
+        if history.permits("that call may reach its deadline first", is_cycle) {
+            continue;
+        }
         ensure!(called.result.is_ok(), "{called:?}");
         history.count("hook: awaits a call");
     }

@@ -10,6 +10,7 @@ use gristmill_testkit::internal::{CommitOutcome, Event};
 
 use super::transit::{self, TransitCause};
 use crate::change::Grain;
+use crate::grains::movable::Opened;
 use crate::history::{Activation, History};
 use crate::recorder::Moment;
 
@@ -125,8 +126,13 @@ impl End<'_> {
             || is_attempted && self.history.is_deletion_requested(grain, self.life.end)
     }
 
+    /// A grain that has moved runs `on_activate` before it counts as activated, and can be asked to stop meanwhile.
     fn is_requested(&self) -> bool {
-        self.history.is_deactivation_requested(self.activation.grain, &self.life)
+        let Activation { grain, process, .. } = *self.activation;
+        let mut hooks = self.history.observed::<Opened>().filter(|it| it.grain == grain && it.process == Some(process));
+        let last_hook = hooks.rfind(|hook| self.activation.ended.is_some_and(|ended| hook.at < ended));
+        let start = last_hook.map_or(self.life.start, |hook| hook.at.min(self.life.start));
+        self.history.is_deactivation_requested(grain, &(start..self.life.end))
     }
 
     /// A grain that moves with nothing to save gives up its commit in doubt, which is reported as a stop.
