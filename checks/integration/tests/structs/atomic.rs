@@ -305,6 +305,17 @@ async fn keys_of_different_owners_do_not_collide() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn scope_of_the_call_or_its_first_part_applies() {
+    const TENANT: MetadataKey<u32> = MetadataKey::new("tenant").idempotency_scope();
+    let shop = Shop::start(1).await;
+    let [a, b] = ["a", "b"].map(|name| shop.card(name));
+    let on_call = |tenant| shop.context.atomically((b.add(1), a.add(1))).with(TENANT, tenant).once("key");
+    let on_part = |tenant| shop.context.atomically((b.add(1).with(TENANT, tenant), a.add(1))).once("key");
+    assert_eq!([on_call(1).await, on_call(2).await], [Ok((1, 1)), Ok((2, 2))]);
+    assert_eq!([on_part(1).await, on_part(3).await], [Ok((1, 1)), Ok((3, 3))]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn duplicate_may_have_its_parts_in_another_order() {
     let shop = Shop::start(2).await;
     let cards = ["a", "b", "c"].map(|name| shop.card(name));

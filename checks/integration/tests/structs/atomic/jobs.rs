@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 
 use gristmill::durable::Job;
+use gristmill::report::internal::{CallCommand, Filter, Inspector, Status};
 use gristmill::{CallError, Kind, Turn};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,15 @@ impl Invoice {
 
     fn issue_credit(&mut self, turn: &Turn<Self>) {
         turn.send(turn.me().credit()).or(CardClient::new(turn, "fallback").add(1));
+    }
+
+    async fn charge(job: &Job<Self>) -> Result<(), CallError<TooFew>> {
+        job.atomically("charge", (CardClient::new(job, "b").spend(1), CardClient::new(job, "a").add(1))).await?;
+        Ok(())
+    }
+
+    fn issue_charge(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().charge());
     }
 
     fn issue_slowly(&mut self, turn: &Turn<Self>) {
@@ -133,4 +143,19 @@ async fn deletion_leaves_either_the_call_or_the_fallback() {
         tokio::time::sleep(60 * SECOND).await;
         shop.assert_points(["a", "b", "fallback"].map(|name| shop.card(name)).each_ref(), expected).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn operator_retry_repeats_a_refused_step() {
+    let (shop, invoice) = start().await;
+    let [a, b] = shop.pair().await;
+    invoice.issue_charge().await.unwrap();
+    becomes(async || rows(&shop.cluster, b'R').await.len(), 1).await;
+
+    b.add(1).await.unwrap();
+    let filter = Filter { status: Some(Status::Refused.into()), ..Filter::default() };
+    let retry = CallCommand { filter, ..CallCommand::default() };
+    assert_eq!(Inspector(shop.context.clone()).change_calls(retry).await.unwrap().count, 1);
+    becomes(|| a.points(), Ok(11)).await;
+    shop.assert_points([&a, &b], [11, 0]).await;
 }
