@@ -68,7 +68,7 @@ impl Plan {
         Ok(Self { cluster: cluster.clone(), parts, order })
     }
 
-    /// The part whose grain stores the answer to an idempotency key. `None` if the call stores nothing.
+    /// The part that is visited first, whose grain stores any answer to the key. `None` if the call stores nothing.
     pub(crate) fn answering_part(&self) -> Option<&Part> {
         self.parts.first().filter(|_| self.parts.iter().any(|part| !part.is_read))
     }
@@ -173,7 +173,7 @@ impl Part {
 
     fn to_wire(&self, shared: &Values) -> Result<WithMetadata, RequestError> {
         let Self { grain, method, arguments, .. } = self;
-        // A read may be the caller, on behalf of a turn that blocks this grain.
+        // The caller may be a read that a turn of this grain awaits, which would deadlock.
         let destination = || grain.cluster.node().destination(&grain.identity);
         let context = Running::context_for(grain.cluster.id(), &grain.identity, CallMode::Turn, "", destination);
         context.map_err(|path| RequestError::CallCycle { path })?;
@@ -189,7 +189,7 @@ impl Hop {
         Self(GrainRef { metadata, trace, ..GrainRef::for_one_call(cluster.clone(), grain) })
     }
 
-    /// A local grain gets no larger message than a remote one, so that the outcome does not depend on placement.
+    /// The frame limit also applies within a node, so that the outcome does not depend on placement.
     pub(crate) async fn send(&mut self, call: &AtomicCall, deadline: Instant) -> Result<Reply, RequestError> {
         let message = Payload::encode(call);
         let limit = self.0.cluster.node().peers.local().config().frame_limit;

@@ -46,7 +46,7 @@ impl Cell {
         Ok(InternalStep::Call(Box::new(part), Source::Direct))
     }
 
-    /// Makes the visit that of a duplicate if its key has an answer. Returns `false` like
+    /// Marks the visit as a duplicate if its key has an answer. Returns `false` like
     /// [`await_earlier_changes`](Self::await_earlier_changes).
     async fn check_key(
         &self,

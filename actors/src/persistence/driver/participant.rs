@@ -24,7 +24,7 @@ use crate::call::storage_error::{after_activation, read_error};
 use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered, outcome};
 use crate::telemetry::warn_throttled;
 
-/// The part of a driver that takes part in atomic calls.
+/// A driver's methods for atomic calls.
 #[derive(Clone, Copy)]
 pub(crate) struct Participant<'a>(&'a Arc<Driver>);
 
@@ -149,7 +149,7 @@ impl Participant<'_> {
             Err(error) if error.is_denial() || error.is_unknown_call() => Err(error),
             Err(error) if error.is_final() => Err(refused_by(error, call.position())),
             Err(error) => {
-                // The previous grain would send this attempt again.
+                // After `Unavailable`, the previous grain would resend this attempt while it holds its own part.
                 let code = if error.code == ErrorCode::Unavailable { ErrorCode::Aborted } else { error.code };
                 let message = format!("{}: {}", self.method(call), error.message);
                 Err(GrainError { code, message, details: error.details })

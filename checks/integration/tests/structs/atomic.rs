@@ -19,7 +19,7 @@ use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::account::{Account, Declined, Ending, Gate, SEATS, account};
+use crate::account::{Account, AccountClient, Declined, Ending, Gate, SEATS, account};
 use crate::{SECOND, becomes, builder, failure, rows, stored};
 
 const USER: MetadataKey<String> = MetadataKey::new("user");
@@ -371,6 +371,15 @@ async fn rows_indexes_and_durable_calls_are_in_the_commit() {
         assert_eq!(account.visits().await, Ok(1));
     }
     assert_eq!(shop.context.find(Account::BALANCE).page(10).await.unwrap().grains.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_in_a_change_gets_a_record_without_index_entries() {
+    let shop = Shop::start(1).await;
+    let ghost = account(&shop.cluster, "ghost");
+    assert_eq!(shop.context.atomically((shop.card("a").add(1), ghost.balance())).await, Ok((1, 0)));
+    assert_eq!(shop.context.find_all::<AccountClient>().page(10).await.unwrap().grains.len(), 1);
+    assert_eq!(shop.context.find(Account::BALANCE).page(10).await.unwrap().grains.len(), 0);
 }
 
 #[tokio::test(start_paused = true)]

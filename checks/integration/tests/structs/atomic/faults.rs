@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use gristmill::report::Wanted;
 use gristmill::storage::StorageError;
 use gristmill::{ErrorCode, GrainClient as _, Kind};
+use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::storage::StorageOperation;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -47,6 +48,7 @@ impl Shop {
 
 #[tokio::test(start_paused = true)]
 async fn operator_sees_which_grain_a_part_waits_for() {
+    capture_log();
     let shop = Shop::start(1).await;
     let [a, b] = shop.pair().await;
     let busy = tokio::spawn(b.add_slowly().deadline(600 * SECOND));
@@ -59,6 +61,7 @@ async fn operator_sees_which_grain_a_part_waits_for() {
     };
     becomes(is_shown, true).await;
     becomes(async || shop.fences(0) > 0 && shop.context.metrics().unwrap().atomic_retries > 0, true).await;
+    assert!(count_logged("card/a has waited too long for card/b") > 0);
 
     shop.probe.gate.open_for(1);
     assert_eq!((busy.await.unwrap(), call.await.unwrap()), (Ok(1), Ok((9, 2))));
@@ -262,6 +265,7 @@ async fn turn_that_awaits_an_earlier_grain_does_not_deadlock() {
 
     shop.probe.gate.open_for(1);
     assert_eq!((turn.await.unwrap(), call.await.unwrap()), (Ok(0), Ok((1, 1, 2))));
+    assert!(shop.fences(0) > 0, "only the wait limit ends the cycle");
 }
 
 #[tokio::test(start_paused = true)]
@@ -273,6 +277,30 @@ async fn deleted_grain_takes_part_as_a_new_one() {
     assert_eq!(shop.context.atomically((a.spend(1), b.add(1))).await, Ok((8, 1)));
 }
 
+/// Lets 100 callers change pairs of ten cards, in either order. Each call must succeed within the default deadline.
+async fn change_hot_cards(shop: &Shop) {
+    let cards: [_; 10] = std::array::from_fn(|number| shop.card(&number.to_string()));
+    let caller = async |caller: usize| {
+        for round in 0..20 {
+            let first = (caller + round * 3) % 10;
+            let second = (first + 1 + (caller / 10 + round * 7) % 9) % 10;
+            shop.context.atomically((cards[first].add(1), cards[second].add(1))).await.unwrap();
+        }
+    };
+    join_all((0..100).map(caller)).await;
+
+    let points = shop.context.atomically(cards.each_ref().map(CardClient::points)).await.unwrap();
+    assert_eq!(points.iter().sum::<u64>(), 4_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_to_hot_grains_do_not_deadlock() {
+    // Commits take no time here, so only a deadlock can reach the wait limit. With slow commits, a long queue can too.
+    let shop = Shop::start(3).await;
+    change_hot_cards(&shop).await;
+    assert_eq!([0, 1, 2].map(|member| shop.fences(member)), [0; 3]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn no_caller_of_hot_grains_starves() {
     let shop = Shop::start(3).await;
@@ -282,18 +310,5 @@ async fn no_caller_of_hot_grains_starves() {
         }
         Ok(())
     });
-    let cards: [_; 10] = std::array::from_fn(|number| shop.card(&number.to_string()));
-    // Each call has the default deadline.
-    let caller = async |caller: usize| {
-        for round in 0..20 {
-            let first = (caller + round * 3) % 10;
-            let second = (first + 1 + (caller / 10 + round * 7) % 9) % 10;
-            shop.context.atomically((cards[first].add(1), cards[second].add(1))).await.unwrap();
-        }
-    };
-    join_all((0..100).map(caller)).await;
-    assert_eq!([0, 1, 2].map(|member| shop.fences(member)), [0; 3]);
-
-    let points = shop.context.atomically(cards.each_ref().map(CardClient::points)).await.unwrap();
-    assert_eq!(points.iter().sum::<u64>(), 4_000);
+    change_hot_cards(&shop).await;
 }
