@@ -224,8 +224,12 @@ impl Hop {
             let Some(Effect::Retry { after, .. }) = effect else {
                 return Err(final_error(call, error, earlier, attempts));
             };
-            cluster.node().telemetry.metrics.atomic_retries.add_one();
             sleep(after).await;
+            // A timer can fire late. An attempt without any time would replace a known outcome by an unknown one.
+            if Instant::now() >= deadline {
+                return Err(final_error(call, error, earlier, attempts));
+            }
+            cluster.node().telemetry.metrics.atomic_retries.add_one();
         }
     }
 }
