@@ -464,7 +464,7 @@ async fn stop_instance(
 ) -> Result<(), ShutdownError> {
     let lost_before = instance.node.telemetry.metrics.lost_unsaved_states.get();
     let mut drained = match how.grace {
-        Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace)).await {
+        Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace, Duration::ZERO)).await {
             Some(drained) => drained,
             None => check_forced_stops(instance.node.activations.len()),
         },

@@ -24,6 +24,10 @@ use crate::system::admin::request::command::may_drain;
 use crate::telemetry::event::FenceReason;
 use crate::telemetry::statistics::{Level, Note, Subject};
 
+/// How long after its grace period a member waits until its parcels are fetched. Its process keeps running, so a new
+/// owner that is slow, or still starting, need not cost the memory of a grain.
+const PARCEL_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The next instance. None after a shutdown, or an error if that shutdown was not clean.
 pub(super) type RejoinResult = Result<Option<Box<Instance>>, ShutdownError>;
 
@@ -101,7 +105,7 @@ impl Rejoin {
         let lost_before = instance.node.telemetry.metrics.lost_unsaved_states.get();
         let node = Arc::clone(&instance.node);
         let mut cut_off = 0;
-        let drain = async { self.grace_expired.run_until_cancelled(instance.drain(grace)).await };
+        let drain = async { self.grace_expired.run_until_cancelled(instance.drain(grace, PARCEL_TIMEOUT)).await };
         let enforce_shutdown = async {
             self.end.cancelled().await;
             if let Some(grace) = self.shutdown_grace.get() {

@@ -27,9 +27,6 @@ const MAX_DRAIN_RESERVE: Duration = Duration::from_secs(5);
 /// The most that a shutdown withholds from the turns of write-behind grains, for their last flush.
 const MAX_FLUSH_RESERVE: Duration = Duration::from_secs(2);
 
-/// How long a member that withdraws waits until its parcels are fetched. Its grace period is too short for that.
-const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// How long a shutdown waits for the reports of the deliveries that it has aborted.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -39,7 +36,13 @@ const JOB_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 impl Instance {
     /// Hands the grains over to other members and leaves the cluster. Each step has a timeout. If the future is
     /// cancelled, [`stop`](Self::stop) does the rest.
-    pub(in crate::cluster) async fn drain(&mut self, grace: Duration) -> Result<(), ShutdownError> {
+    ///
+    /// The grains are stopped when `grace` ends. Their parcels wait `extension` longer for the new owners.
+    pub(in crate::cluster) async fn drain(
+        &mut self,
+        grace: Duration,
+        extension: Duration,
+    ) -> Result<(), ShutdownError> {
         let node = Arc::clone(&self.node);
         let deadline = deadline_in(grace);
         node.is_draining.store(true, Ordering::SeqCst);
@@ -69,7 +72,7 @@ impl Instance {
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
         let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
 
-        let drained = drain_grains(&node, parts, grace, flush_reserve).await;
+        let drained = drain_grains(&node, parts, grace, flush_reserve, extension).await;
         drop(timeout(STOP_TIMEOUT.min(grace), forward_backlog(&node)).await);
 
         let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
@@ -122,8 +125,8 @@ async fn drain_grains(
     parts: &node::Parts,
     grace: Duration,
     flush_reserve: Duration,
+    extension: Duration,
 ) -> Result<(), ShutdownError> {
-    let extension = if node.is_withdrawn() { WITHDRAWAL_TIMEOUT.saturating_sub(grace) } else { Duration::ZERO };
     let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, extension, reply });
     let mut cut_off = 0;
     let enforce_grace_period = async {

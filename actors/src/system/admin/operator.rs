@@ -113,7 +113,8 @@ impl Operator {
         Self { reason: reason.into(), ..self }
     }
 
-    /// How long the grains of a drained member may take to deactivate. Default 30 s.
+    /// How long the grains of a drained member may take to deactivate. Default 30 s. The member waits up to 10 s longer
+    /// until the new owners have fetched the memory that moves.
     #[must_use]
     pub fn grace(self, grace: Duration) -> Self {
         Self { grace, ..self }

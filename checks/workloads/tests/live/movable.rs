@@ -93,6 +93,25 @@ fn state_survives_a_drain() {
 }
 
 #[test]
+fn state_waits_beyond_the_grace_period_of_a_drain_for_a_slow_successor() {
+    run(async |world| {
+        let site = Site::start(world, plain).await;
+        let owner = site.owner().await;
+        let member = site.context.owner(("room", "a")).unwrap().id;
+        site.enqueue([Step::Hang]).await;
+
+        let drain = async move |context: ClusterContext| context.operator("test").grace(SECOND).drain(member).await;
+        let stall = async {
+            sleep(SECOND / 2).await;
+            inject(world, Action::Stall, 1 - owner, 2 * SECOND).await;
+        };
+        let (drained, ()) = tokio::join!(world.spawn_on(owner, drain), stall);
+        site.assert_kept(1).await;
+        assert_eq!(drained.unwrap().unwrap().cut_off, 1);
+    });
+}
+
+#[test]
 fn state_moves_again_without_a_change_in_between() {
     run_with(without_database, async |world| {
         let site = Site::start(world, plain).await;

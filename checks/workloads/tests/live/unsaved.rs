@@ -151,6 +151,22 @@ fn drain_in_an_outage_loses_nothing() {
 }
 
 #[test]
+fn drain_waits_beyond_its_grace_period_for_a_slow_successor() {
+    run_with(without_witness, async |world| {
+        let mut fleet = Fleet::start(world).await;
+        fleet.begin_outage(Action::Outage, 10 * SECOND).await;
+        fleet.report(2, SECOND).await;
+        let member = fleet.context.owner(identity("0")).unwrap().id;
+        inject(world, Action::Stall, (fleet.owner + 1) % MEMBERS, 2 * SECOND).await;
+
+        let drain = async move |context: ClusterContext| context.operator("test").grace(SECOND).drain(member).await;
+        let drained = world.spawn_on(fleet.owner, drain).await.unwrap();
+        fleet.assert_nothing_is_lost().await;
+        assert_eq!(drained.unwrap().cut_off, 0);
+    });
+}
+
+#[test]
 #[ignore = "drill"]
 fn chain_of_drains_in_an_outage_loses_nothing() {
     for action in OUTAGES {
