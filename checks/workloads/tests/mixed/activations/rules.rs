@@ -51,8 +51,10 @@ fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
     for (first, second) in ordered_pairs(&history.activations).filter(|(first, second)| first.overlaps(second)) {
         // An activation that was loading its state during the eviction begins after the one that replaces it.
         let is_evicted = is_evicted_before(first, second) || is_evicted_before(second, first);
+        let is_replaced = || first.member.is_some_and(|member| history.is_replaced(member, second.began));
         ensure!(
             history.permits("A member stalls and is declared dead", is_evicted)
+                || history.permits("that node replaces them all", is_replaced())
                 || history.permits("Split brain", is_split_brain(history, first, second)),
             "{first:?} overlaps {second:?}"
         );
@@ -76,7 +78,11 @@ fn evicted_member_starts_no_turn(history: &History) -> Verdict {
     let evictions = evictions(history);
     for activation in &history.activations {
         let Some(eviction) = activation.member.and_then(|member| evictions.get(&member)) else { continue };
-        ensure!(activation.turns.iter().all(|turn| turn < eviction), "{activation:?} was evicted at {eviction:?}");
+        ensure!(
+            activation.turns.iter().all(|turn| turn < eviction)
+                || history.permits("no member remembers the eviction", has_merged(history, activation, *eviction)),
+            "{activation:?} was evicted at {eviction:?}"
+        );
     }
     for event in &history.events {
         match event.value {
@@ -109,6 +115,23 @@ fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
         evictions.entry(member).or_insert(event.at);
     }
     evictions
+}
+
+/// Whether all that knew of an eviction have ended, and the member has merged with their successors before this
+/// activation. A witness would remember it.
+fn has_merged(history: &History, activation: &Activation, eviction: Moment) -> bool {
+    let events = || history.events.iter().filter(|event| (eviction..activation.began).contains(&event.at));
+    let mut informed = events().filter(|event| match &event.value {
+        Event::Cluster(ClusterEvent::MemberQuarantined { member, .. }) => Some(member.id) == activation.member,
+        Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(*member) == activation.member,
+        _ => false,
+    });
+    let has_ended = |process| events().any(|event| event.process == process && matches!(event.value, Event::Ended));
+    let mut own = events().filter(|event| event.process == Some(activation.process));
+
+    history.setup.membership == Membership::Majority
+        && informed.all(|event| has_ended(event.process) || event.process.is_none_or(|it| it.host == Host::Client))
+        && own.any(|event| matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. })))
 }
 
 /// Whether their members are in separate clusters, of which one gives up. Nodes that replace all members, or that take

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gristmill::CallError;
 use gristmill_testkit::FaultKind;
-use gristmill_testkit::internal::Host;
+use gristmill_testkit::internal::{Fault, Host};
 
 use super::path;
 use crate::caller::{Accepted, Mode, Returned, Sent, TIMEOUT};
@@ -135,8 +135,8 @@ fn one_way_message_is_not_lost_without_a_cause(history: &History) -> Verdict {
         }
         let sent = history.observed::<Sent>().find(|sent| sent.change == accepted.change).unwrap();
         let in_flight = history.period_with_recovery(accepted.at, TIMEOUT);
-        let outages = history.faults_during(&in_flight).filter(|fault| fault.action.kind() == Some(FaultKind::Outage));
-        let downtime: Duration = outages.map(|fault| fault.duration).sum();
+        let delays_grains = |fault: &Fault| matches!(fault.action.kind(), Some(FaultKind::Outage | FaultKind::Stall));
+        let downtime: Duration = history.faults_during(&in_flight).filter(delays_grains).map(|it| it.duration).sum();
         let cannot_activate = history.fails_to_activate(accepted.target, &in_flight) || downtime > TIMEOUT;
         ensure!(
             history.permits("the connection breaks; the member dies", path::is_broken(history, sent, &in_flight))

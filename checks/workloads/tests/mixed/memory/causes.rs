@@ -43,6 +43,13 @@ struct End<'a> {
     life: Range<Moment>,
 }
 
+/// A commit of the activation that changes or checks its record.
+struct OwnCommit<'a> {
+    sent_at: Duration,
+    state: &'a NewState,
+    outcome: &'a CommitOutcome,
+}
+
 /// `None` if the activation has not ended, or should have lost nothing.
 pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause> {
     let end = End { history, activation, life: activation.began..activation.ended? };
@@ -92,14 +99,17 @@ impl End<'_> {
         events.filter(|event| event.process == Some(self.activation.process)).map(|event| &event.value)
     }
 
-    fn own_commits(&self) -> impl Iterator<Item = (&NewState, &CommitOutcome)> {
+    fn own_commits(&self) -> impl Iterator<Item = OwnCommit<'_>> {
         let events = self.history.events.iter().filter(|event| event.process == Some(self.activation.process));
         events.filter_map(|event| {
             let Event::Commit(sent, outcome) = &event.value else { return None };
             let change = sent.commit.state.as_ref()?;
             let is_own = change.grain == self.activation.grain.identity();
-            (is_own && (self.life.start.time..=self.life.end.time).contains(&sent.sent_at))
-                .then_some((&change.new, outcome))
+            (is_own && (self.life.start.time..=self.life.end.time).contains(&sent.sent_at)).then_some(OwnCommit {
+                sent_at: sent.sent_at,
+                state: &change.new,
+                outcome,
+            })
         })
     }
 
@@ -109,6 +119,7 @@ impl End<'_> {
 
     fn is_evicted(&self) -> bool {
         self.own_events().any(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { .. })))
+            || self.activation.member.is_some_and(|member| self.history.is_replaced(member, self.life.end))
     }
 
     /// A discard gives up a commit in doubt, which is reported as a stop.
@@ -119,9 +130,9 @@ impl End<'_> {
     /// A deletion also ends the activation if its outcome is unknown.
     fn is_deleted(&self) -> bool {
         let grain = self.activation.grain;
-        // The fence of an earlier commit may arrive after it.
-        let changes = self.own_commits().filter(|(state, _)| !matches!(state, NewState::Version(_)));
-        let is_attempted = changes.last().is_some_and(|(state, _)| *state == NewState::Nothing);
+        // An earlier commit, or its fence, may arrive after it.
+        let changes = self.own_commits().filter(|commit| !matches!(commit.state, NewState::Version(_)));
+        let is_attempted = changes.max_by_key(|commit| commit.sent_at).is_some_and(|it| *it.state == NewState::Nothing);
         self.history.is_deleted_during(grain, &self.life)
             || is_attempted && self.history.is_deletion_requested(grain, self.life.end)
     }
@@ -145,12 +156,21 @@ impl End<'_> {
             // The grain may have moved back before its next call.
             self.history.moment_at(self.life.end.time.saturating_sub(EVENT_LAG))
         };
-        self.history.may_move_grains(&(start..self.life.end)) && self.history.has_failures(&self.life)
+        let is_drained = self.history.may_move_grains(&(start..self.life.end)) || self.ends_in_a_shutdown();
+        is_drained && self.history.has_failures(&self.life)
+    }
+
+    /// The last host of a kind drains its grains in rounds, and activates them again in between.
+    fn ends_in_a_shutdown(&self) -> bool {
+        let own = self.history.events.iter().filter(|event| event.process == Some(self.activation.process));
+        let mut earlier = own.take_while(|event| event.at < self.life.end);
+        earlier.any(|event| matches!(&event.value, Event::Note(text) if text == "begins a graceful shutdown"))
     }
 
     /// Whether a commit of another activation may have been applied after this one had loaded its state.
     fn has_other_writer(&self) -> bool {
-        let has_conflict = self.own_commits().any(|(_, it)| *it == CommitOutcome::Rejected(StorageError::StaleWriter));
+        let has_conflict =
+            self.own_commits().any(|it| *it.outcome == CommitOutcome::Rejected(StorageError::StaleWriter));
         let mut events = self.history.events.iter().rev().filter(|event| event.at < self.life.end);
         let is_last_foreign = events.find_map(|event| {
             let Event::Commit(sent, outcome @ (CommitOutcome::Applied | CommitOutcome::Unacknowledged)) = &event.value

@@ -137,12 +137,17 @@ fn no_loss_is_counted_without_a_failure(history: &History) -> Verdict {
 }
 
 /// A panic or a failed commit skips the hook. A commit conflicts if its call was discarded or revoked, which ends
-/// only a trait grain. It also does if a node that knows no host has deleted the grain.
+/// only a trait grain. If a node that knows no host has deleted the grain, a commit conflicts, or a later turn finds
+/// that by a check of its version.
 fn is_ended_by_an_operation(history: &History, activation: &Activation) -> bool {
     let Some(ended) = activation.ended else { return false };
     let life = activation.began..ended;
     let is_fatal = activation.grain == Grain::Tally || history.is_deleted_during(activation.grain, &life);
-    activation.reason.as_deref() == Some("panicked") || is_fatal && history.has_conflict(&life)
+    let runs_after_its_deletion =
+        activation.turns.last().is_some_and(|last| history.is_deleted_during(activation.grain, &(life.start..*last)));
+    activation.reason.as_deref() == Some("panicked")
+        || is_fatal && history.has_conflict(&life)
+        || runs_after_its_deletion
 }
 
 /// Each committed turn of the relay has found exactly the committed turns of its activation.

@@ -9,7 +9,7 @@ use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event};
 
-use crate::history::{Activation, History};
+use crate::history::{Activation, History, started_member};
 use crate::recorder::Moment;
 
 /// Without faults, including a retry of the activation.
@@ -50,21 +50,22 @@ pub(super) fn cause(history: &History, transit: &Range<Moment>) -> Option<Transi
     }
 }
 
-/// Whether all members are down, drained or leaving at some moment of a period.
+/// Whether all members are down, replaced, drained or leaving at some moment of a period.
 pub(super) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
-    use ClusterEvent::{Fenced, MemberStatusChanged, Rejoined, Started, WithdrawalEnded};
+    use ClusterEvent::{Fenced, MemberStatusChanged};
 
     let mut hosts = BTreeMap::new();
     for event in history.events.iter().take_while(|event| event.at < period.end) {
         if hosts.is_empty() && event.at >= period.start {
             return true;
         }
-        match &event.value {
-            Event::Cluster(Started { member: new } | Rejoined { new, .. } | WithdrawalEnded { new, .. })
-                if is_host(history, *new) =>
-            {
-                hosts.insert(event.process, *new);
+        if let Some(new) = started_member(&event.value) {
+            hosts.retain(|_, host| !history.is_replaced(*host, event.at));
+            if is_host(history, new) {
+                hosts.insert(event.process, new);
             }
+        }
+        match &event.value {
             Event::Cluster(MemberStatusChanged { member, to: MemberStatus::Leaving, .. }) => {
                 hosts.retain(|_, host| *host != member.id);
             }

@@ -174,6 +174,8 @@ fn may_be_repeated(
     let has_left = has_rejoined || later().any(|event| matches!(event.value, Event::Ended));
     let is_drained = later()
         .any(|event| matches!(event.value, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. })));
+    // A later fault can delay the rejoin of a drained member.
+    let has_grace_period = has_left || is_drained;
     let grace_period = if has_rejoined || is_drained { DRAIN_GRACE_PERIOD } else { GRACE_PERIOD };
 
     let has_peers = history.events.iter().filter_map(|event| event.process).any(|it| it.host == Host::Member(1));
@@ -182,7 +184,7 @@ fn may_be_repeated(
     let has_jumped = second.clock > first.clock + (second.at.time - first.at.time);
 
     history.permits("Concurrent steps finish first, unless the function has returned or panicked", has_returned)
-        || history.permits("the steps have its grace period", has_left && first.duration > grace_period)
+        || history.permits("the steps have its grace period", has_grace_period && first.duration > grace_period)
         || history.permits("when all hosts stop at the same moment", has_left && have_all_left)
         || history.permits("A step that is aborted is repeated", has_left && !disturbed.is_zero())
         || history.permits("cannot reach the grain for 10 s", disturbed > SHORT_FAULTS || has_jumped)
