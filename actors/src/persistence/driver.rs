@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_core::transaction::{
-    self, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict, Write,
+    self, CommitError, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict, Write,
 };
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
 use gristmill_storage::internal::Priority;
@@ -440,6 +440,9 @@ impl Driver {
         let was_broken = inner.machine.is_broken();
         let unsaved_since = inner.machine.unsaved_since();
         let was_in_doubt = inner.machine.is_in_doubt();
+        if let Input::Committed(Err(CommitError::Statement(error, _))) = &input {
+            inner.undo_turn(error);
+        }
         inner.machine.handle(environment, input, &mut out);
         match (was_in_doubt, inner.machine.is_in_doubt()) {
             (false, true) => inner.in_doubt = recovery::hold_turns(&mut out),
@@ -553,6 +556,18 @@ impl Driver {
 }
 
 impl DriverState {
+    /// Replaces the result and drops the actions of the turn whose statement the database has rejected. No other turn
+    /// is pending. Its caller goes on to wait for the commit of the refusal, whose success must not confirm the turn.
+    #[cold]
+    fn undo_turn(&mut self, error: &StorageError) {
+        for caller in self.machine.callers() {
+            caller.actions = None;
+            if let WaiterKind::Call(_, result) | WaiterKind::OneWay(result) = &mut caller.kind {
+                *result = Err(error.clone().into());
+            }
+        }
+    }
+
     /// Performs the part of an effect that a later input must not overtake.
     #[inline]
     fn perform(&mut self, effect: &Effect) {
