@@ -341,6 +341,21 @@ impl Driver {
         }
     }
 
+    /// Waits until the callers that await a check of the version are answered, such as those of an atomic read.
+    pub(crate) async fn checked(&self) {
+        let answered = {
+            let mut inner = self.lock();
+            if !inner.machine.awaits_check() {
+                return;
+            }
+            let (caller, answered) = oneshot::channel();
+            let kind = WaiterKind::Call(ReplyTo::local(caller), Reply::empty());
+            inner.machine.reply_after_checks(CommitWaiter::new(None, kind));
+            answered
+        };
+        drop(answered.await);
+    }
+
     /// Prevents further turns from starting. Pending commits continue.
     pub(crate) fn close(self: &Arc<Self>) {
         self.submit(self.lock(), Input::Close);

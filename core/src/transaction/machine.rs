@@ -307,6 +307,20 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.pipeline.waiters().chain(duplicates).map(|(caller, _)| caller)
     }
 
+    /// Whether a caller waits for a check of the version, after which it gets its answer.
+    #[must_use]
+    pub fn awaits_check(&self) -> bool {
+        self.checks.as_ref().is_some_and(|checks| !checks.in_flight.is_empty() || !checks.next.is_empty())
+    }
+
+    /// Answers this caller after all that [await a check](Self::awaits_check). It causes no further load.
+    pub fn reply_after_checks(&mut self, caller: C) {
+        if let Some(checks) = &mut self.checks {
+            let last = if checks.next.is_empty() { &mut checks.in_flight } else { &mut checks.next };
+            last.push((caller, Verdict::Confirmed));
+        }
+    }
+
     fn wake(&mut self, due: Due, environment: Environment<'_>) {
         if !self.is_open() {
             return;

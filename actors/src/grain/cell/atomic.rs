@@ -24,6 +24,7 @@ impl Cell {
         let participant = driver.participant();
         let call = decode(message)?;
         participant.check_kind(&call)?;
+        driver.record_use();
         if !self.await_earlier_changes(driver, message).await? {
             return Ok(InternalStep::Done);
         }

@@ -151,6 +151,8 @@ impl Cell {
             }
             if let Some(driver) = self.context.known_driver() {
                 driver.finish().await;
+                // Otherwise these callers get an unknown outcome, under the memory budget even for each retry.
+                driver.checked().await;
             }
             TaskExit::Deactivated(reason)
         })

@@ -44,6 +44,14 @@ async fn scan(context: &ClusterContext) {
     }
 }
 
+/// Like [`scan`], within the first wait limit of an atomic call.
+async fn scan_quickly(context: &ClusterContext) {
+    for round in 0..3 {
+        let writes = join_all((0..10).map(async |number| page(context, 10 * round + number).write().await)).await;
+        assert!(writes.iter().all(Result::is_ok), "{writes:?}");
+    }
+}
+
 /// Exceeds the budget with grains that cannot be deactivated.
 async fn visit_memory_grains(context: &ClusterContext, expected_visits: u32) {
     for number in 0..50 {
@@ -82,6 +90,20 @@ fn reads_and_changes_keep_a_grain_active() {
 }
 
 #[test]
+fn atomic_calls_keep_their_grains_active() {
+    run_with_budget(BUDGET, async |world, context| {
+        let [read, changed] = ["read", "changed"].map(|name| page(context, name));
+        read.write().await.unwrap();
+        for number in 0..20 {
+            context.atomically((read.size(), changed.write())).await.unwrap();
+            page(context, number).write().await.unwrap();
+        }
+        let oldest: Vec<_> = (0..10).map(|number| number.to_string()).collect();
+        assert_eq!(deactivated(world)[..10], oldest);
+    });
+}
+
+#[test]
 fn grains_in_use_stay_active() {
     run_with_budget(BUDGET, async |world, context| {
         let time = SECOND * 4;
@@ -97,6 +119,36 @@ fn grains_in_use_stay_active() {
 
         let names = deactivated(world);
         assert!(names.len() >= 20 && names.iter().all(|name| name.parse::<u32>().is_ok()), "{names:?}");
+    });
+}
+
+#[test]
+fn grains_of_an_atomic_call_stay_active_until_its_commit() {
+    run_with_budget(BUDGET, async |world, context| {
+        let [first, second] = ["first", "second"].map(|name| page(context, name));
+        let call = context.atomically((first.write(), second.change_slowly(SECOND / 5)));
+        let (result, ()) = tokio::join!(call, scan_quickly(context));
+        result.unwrap();
+        let names = deactivated(world);
+        assert!(names.len() >= 15 && names.iter().all(|name| name.parse::<u32>().is_ok()), "{names:?}");
+        assert_eq!(metrics_of(world, 0).await.atomic_fences, 0);
+
+        scan(context).await;
+        assert!(deactivated(world).contains(&"first".into()), "it is among the least recently used");
+        assert_eq!(first.size().await.unwrap(), TEXT_BYTES);
+    });
+}
+
+#[test]
+fn atomic_call_may_exceed_the_budget() {
+    run_with_budget(BUDGET, async |world, context| {
+        let pages: Vec<_> = (0..16).map(|number| page(context, number)).collect();
+        context.atomically(pages.iter().map(PageClient::write).collect::<Vec<_>>()).await.unwrap();
+        let is_within = async || metrics_of(world, 0).await.activations <= 12;
+        eventually(world, SECOND * 6, "the member meets its budget again", is_within).await;
+
+        let sizes = context.atomically(pages.iter().map(PageClient::size).collect::<Vec<_>>()).await.unwrap();
+        assert_eq!(sizes, [TEXT_BYTES; 16]);
     });
 }
 
