@@ -13,6 +13,7 @@ use gristmill_opentelemetry::OpenTelemetry;
 use gristmill_support::wait::Wait;
 use opentelemetry::trace::{SpanId, SpanKind};
 use opentelemetry_sdk::trace::SpanData;
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Span;
@@ -86,6 +87,16 @@ trait Sink {
     async fn take(&mut self) -> Result<(), GrainError>;
 }
 
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Purse(i64);
+
+#[gristmill::grain]
+impl Purse {
+    fn add(&mut self, coins: i64) {
+        self.0 += coins;
+    }
+}
+
 /// Reports its name, and the trace id and the `tracestate` of each message.
 struct Recorder(UnboundedSender<String>);
 
@@ -128,6 +139,7 @@ impl Setup {
         let (record, recorded) = unbounded_channel();
         let config = |host| traces(ClusterConfig::builder("test").network(Arc::new(network.host(host))));
         let member = config("a").listen("a:7").storage(MemoryStorage::new()).kind(Worker::kind(|| Worker));
+        let member = member.kind(Kind::of::<Purse>());
         let member = member.kind(Kind::new("sink", move || Recorder(record.clone()))).build().unwrap();
         let (host, member) = ClusterActor::start_member(member).await.unwrap();
         let (node, client) = ClusterActor::start_client(config("b").seeds(["a:7"]).build().unwrap()).await.unwrap();
@@ -181,6 +193,22 @@ async fn tracestate_travels_with_each_kind_of_call() {
         let recorded = timeout(TIMEOUT, setup.recorded.recv()).await.unwrap().unwrap();
         assert_eq!(recorded, format!("refusing {TRACE} {STATE}"), "propagator {index}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn atomic_call_has_one_trace_with_a_span_for_each_part() {
+    let setup = Setup::start(|config| config.traces(OpenTelemetry)).await;
+    let [ann, bob] = ["ann", "bob"].map(|name| PurseClient::new(&setup.client, name));
+    setup.client.atomically((bob.add(-1), ann.add(1))).await.unwrap();
+
+    let is_of_a_purse = |span: &SpanData| span.name.starts_with("purse/");
+    let read = async || EXPORTED.get_finished_spans().unwrap().into_iter().filter(is_of_a_purse).collect::<Vec<_>>();
+    let mut spans = Wait::up_to(TIMEOUT).every(SECOND).poll(read, |spans| spans.len() >= 3).await;
+    spans.sort_by(|first, second| first.name.cmp(&second.name));
+    let names: Vec<_> = spans.iter().map(|span| &*span.name).collect();
+    assert_eq!(names, ["purse/add", "purse/add", "purse/atomically"]);
+    let traces: HashSet<_> = spans.iter().map(|span| span.span_context.trace_id()).collect();
+    assert_eq!(traces.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gristmill::{
     Call, ClusterConfigBuilder, ClusterEvent, ErrorCode, Grain, GrainContext, GrainError, Kind, Reply, RequestError,
-    Undelivered, Unresolved,
+    Timing, Undelivered, Unresolved,
 };
 use gristmill_support::timing::slow_gossip;
 use gristmill_testkit::{Add, Fail, Forward, Panic, Probe, Said, Say, Stop, TestCluster, Total, Wait};
@@ -211,6 +211,16 @@ impl Grain for FlakyActivation {
     }
 }
 
+/// Counts its calls, and asks each caller to try again.
+struct Unavailable(Arc<AtomicU32>);
+
+impl Grain for Unavailable {
+    async fn receive(&mut self, _: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Err(GrainError::new(ErrorCode::Unavailable, "busy"))
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn transient_activation_failure_is_retried() {
     let activations = Arc::new(AtomicU32::new(0));
@@ -223,6 +233,30 @@ async fn transient_activation_failure_is_retried() {
         let identity = cluster.owned_by(owner, "patient").next().unwrap();
         cluster.member(0).context().request::<_, ()>(identity, ()).await.unwrap();
         assert_eq!(activations.swap(0, Ordering::Relaxed), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn backoff_that_outlasts_the_deadline_keeps_the_outcome_known() {
+    let attempts = Arc::new(AtomicU32::new(0));
+    let kind = Kind::new("busy", {
+        let attempts = Arc::clone(&attempts);
+        move || Unavailable(Arc::clone(&attempts))
+    });
+    let cluster = TestCluster::builder().members(2).timing(Timing::lan()).kind(kind).start().await;
+    for owner in [0, 1] {
+        let grain = cluster.member(0).context().grain(cluster.owned_by(owner, "busy").next().unwrap());
+        let call = tokio::spawn(async move { grain.deadline(Duration::from_secs(1)).request::<_, ()>(()).await });
+        while attempts.load(Ordering::Relaxed) == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        // The attempt has failed by then, and the shortest backoff has not ended.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::advance(Duration::from_secs(1)).await;
+
+        let error = call.await.unwrap().unwrap_err();
+        assert!(!error.may_have_run(), "{error}");
+        assert_eq!(attempts.swap(0, Ordering::Relaxed), 1);
     }
 }
 

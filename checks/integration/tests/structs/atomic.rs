@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use gristmill::calls::{AtomicParts as _, MetadataKey, Request};
 use gristmill::hosting::IncomingCall;
 use gristmill::pubsub::Topic;
+use gristmill::report::Wanted;
 use gristmill::storage::Sql;
 use gristmill::{CallError, ClusterContext, ErrorCode, GrainClient as _, GrainError, Kind, Turn, View};
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
@@ -415,6 +416,14 @@ async fn publications_timers_and_streams_follow_the_commit() {
     becomes(|| a.points(), Ok(110)).await;
     let seen: Vec<_> = points.take_until(sleep(SECOND)).map(Result::unwrap).collect().await;
     assert_eq!(seen.into_iter().find(|points| *points != 10), Some(110));
+}
+
+#[tokio::test(start_paused = true)]
+async fn caller_counts_a_call_once_for_the_kind_that_is_visited_first() {
+    let shop = Shop::start(1).await;
+    shop.context.atomically((shop.card("a").add(1), account(&shop.cluster, "z").deposit(1))).await.unwrap();
+    let calls = shop.context.report(Wanted::default()).await.calls;
+    assert_eq!(Vec::from_iter(calls.iter().map(|(kind, calls)| (&**kind, calls.total()))), [("account", 1)]);
 }
 
 #[tokio::test(start_paused = true)]
