@@ -22,7 +22,7 @@ pub(crate) use self::activations::Activation;
 pub(crate) use self::calls::StoredChange;
 pub(crate) use self::commits::{AppliedCommit, CommonState, StoredState};
 use self::jobs::StoredJob;
-pub(crate) use self::members::started_member;
+pub(crate) use self::members::{begins_a_shutdown, started_member};
 pub(crate) use self::rows::RowVersion;
 pub(crate) use self::successions::Succession;
 use crate::caller::{Deactivated, Deactivating, Deleting, Mode, Returned, Sent};

@@ -1,9 +1,8 @@
 //! The pages on activations, membership and partitions in `docs/semantics/`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use gristmill::generated::simulation::ActivityKind;
-use gristmill::membership::MemberId;
 use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::internal::{Action, Event, Host};
 
@@ -43,18 +42,14 @@ fn activation_runs_one_turn_at_a_time(history: &History) -> Verdict {
 
 /// A member that has paused keeps its activations until it learns of its eviction.
 fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
-    let evictions = evictions(history);
-    let is_evicted_before = |old: &Activation, new: &Activation| {
-        let eviction = old.member.and_then(|member| evictions.get(&member));
-        eviction.is_some_and(|at| *at < new.began)
-    };
+    let evictions = history.evictions();
+    let is_evicted_before =
+        |old: &Activation, new: &Activation| evictions.iter().any(|eviction| eviction.covers(old.member, new.began));
     for (first, second) in ordered_pairs(&history.activations).filter(|(first, second)| first.overlaps(second)) {
         // An activation that was loading its state during the eviction begins after the one that replaces it.
         let is_evicted = is_evicted_before(first, second) || is_evicted_before(second, first);
-        let is_replaced = || first.member.is_some_and(|member| history.is_replaced(member, second.began));
         ensure!(
             history.permits("A member stalls and is declared dead", is_evicted)
-                || history.permits("that node replaces them all", is_replaced())
                 || history.permits("Split brain", is_split_brain(history, first, second)),
             "{first:?} overlaps {second:?}"
         );
@@ -75,14 +70,11 @@ fn replaced_activation_starts_no_turn(history: &History) -> Verdict {
 }
 
 fn evicted_member_starts_no_turn(history: &History) -> Verdict {
-    let evictions = evictions(history);
-    for activation in &history.activations {
-        let Some(eviction) = activation.member.and_then(|member| evictions.get(&member)) else { continue };
-        ensure!(
-            activation.turns.iter().all(|turn| turn < eviction)
-                || history.permits("no member remembers the eviction", has_merged(history, activation, *eviction)),
-            "{activation:?} was evicted at {eviction:?}"
-        );
+    for eviction in history.evictions() {
+        for activation in &history.activations {
+            let late = activation.turns.iter().find(|turn| eviction.covers(activation.member, **turn));
+            ensure!(late.is_none(), "{activation:?} starts a turn at {late:?}, after its eviction");
+        }
     }
     for event in &history.events {
         match event.value {
@@ -103,37 +95,6 @@ fn each_grain_answers_after_the_recovery(history: &History) -> Verdict {
     Ok(())
 }
 
-/// When any node has first removed each member, or the member has stopped its grains.
-fn evictions(history: &History) -> BTreeMap<MemberId, Moment> {
-    let mut evictions = BTreeMap::new();
-    for event in &history.events {
-        let member = match &event.value {
-            Event::Cluster(ClusterEvent::MemberQuarantined { member, .. }) => member.id,
-            Event::Cluster(ClusterEvent::Fenced { member, .. }) => *member,
-            _ => continue,
-        };
-        evictions.entry(member).or_insert(event.at);
-    }
-    evictions
-}
-
-/// Whether all that knew of an eviction have ended, and the member has merged with their successors before this
-/// activation. A witness would remember it.
-fn has_merged(history: &History, activation: &Activation, eviction: Moment) -> bool {
-    let events = || history.events.iter().filter(|event| (eviction..activation.began).contains(&event.at));
-    let mut informed = events().filter(|event| match &event.value {
-        Event::Cluster(ClusterEvent::MemberQuarantined { member, .. }) => Some(member.id) == activation.member,
-        Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(*member) == activation.member,
-        _ => false,
-    });
-    let has_ended = |process| events().any(|event| event.process == process && matches!(event.value, Event::Ended));
-    let mut own = events().filter(|event| event.process == Some(activation.process));
-
-    history.setup.membership == Membership::Majority
-        && informed.all(|event| has_ended(event.process) || event.process.is_none_or(|it| it.host == Host::Client))
-        && own.any(|event| matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. })))
-}
-
 /// Whether their members are in separate clusters, of which one gives up. Nodes that replace all members, or that take
 /// over the backend of a stalled cluster, report no eviction.
 pub(crate) fn is_split_brain(history: &History, first: &Activation, second: &Activation) -> bool {
@@ -148,7 +109,8 @@ pub(crate) fn is_split_brain(history: &History, first: &Activation, second: &Act
             _ => false,
         })
     };
-    !is_one_cluster(history, first, second) && (is_stopped(first) || is_stopped(second))
+    let is_replaced = || first.member.is_some_and(|member| history.is_replaced(member, second.began));
+    !is_one_cluster(history, first, second) && (is_stopped(first) || is_stopped(second) || is_replaced())
         || is_cut_off_survivor(history, first, second)
 }
 
@@ -175,9 +137,5 @@ fn is_last_member(history: &History, activation: &Activation, at: Moment) -> boo
 }
 
 fn is_one_cluster(history: &History, first: &Activation, second: &Activation) -> bool {
-    history.events_during(&(..second.began)).any(|event| {
-        let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
-        let is_listed = |id| update.topology.members().iter().any(|member| Some(member.id) == id);
-        is_listed(first.member) && is_listed(second.member)
-    })
+    first.member.zip(second.member).is_some_and(|(old, new)| history.share_a_topology(old, new, &(..second.began)))
 }

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use gristmill::CallError;
 use gristmill_testkit::FaultKind;
-use gristmill_testkit::internal::{Fault, Host};
+use gristmill_testkit::internal::{Action, Fault, Host};
 
 use super::path;
 use crate::caller::{Accepted, Mode, Returned, Sent, TIMEOUT};
-use crate::change::{ErrorKind, ExecutionId};
+use crate::change::{ErrorKind, ExecutionId, Grain};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::{Execution, Refused};
 use crate::history::{History, ordered_pairs};
+use crate::metrics::LastMetrics;
 use crate::recorder::{Moment, Observed};
 
 pub(super) const RULES: &[Rule] = rules![
@@ -135,9 +136,11 @@ fn one_way_message_is_not_lost_without_a_cause(history: &History) -> Verdict {
         }
         let sent = history.observed::<Sent>().find(|sent| sent.change == accepted.change).unwrap();
         let in_flight = history.period_with_recovery(accepted.at, TIMEOUT);
-        let delays_grains = |fault: &Fault| matches!(fault.action.kind(), Some(FaultKind::Outage | FaultKind::Stall));
-        let downtime: Duration = history.faults_during(&in_flight).filter(delays_grains).map(|it| it.duration).sum();
-        let cannot_activate = history.fails_to_activate(accepted.target, &in_flight) || downtime > TIMEOUT;
+        let outages = history.faults_during(&in_flight).filter(|fault| fault.action.kind() == Some(FaultKind::Outage));
+        let downtime: Duration = outages.map(|fault| fault.duration).sum();
+        let cannot_activate = history.fails_to_activate(accepted.target, &in_flight)
+            || downtime > TIMEOUT
+            || stall_delays_the_activation(history, accepted.target, &in_flight);
         ensure!(
             history.permits("the connection breaks; the member dies", path::is_broken(history, sent, &in_flight))
                 || history.permits("the grain fails to activate twice in a row, or […] takes longer", cannot_activate),
@@ -145,6 +148,16 @@ fn one_way_message_is_not_lost_without_a_cause(history: &History) -> Verdict {
         );
     }
     Ok(())
+}
+
+/// Whether the grain has to activate while members stall for longer than a timeout, and one counts a lost message.
+fn stall_delays_the_activation(history: &History, grain: Grain, period: &Range<Moment>) -> bool {
+    let stalls = history.faults().filter(|fault| fault.action == Action::Stall && fault.at < period.end);
+    let after_start =
+        |stall: Observed<Fault>| (stall.at.time + stall.duration).saturating_sub(period.start.time).min(stall.duration);
+    stalls.map(after_start).sum::<Duration>() > TIMEOUT
+        && !path::stays_active(history, grain, period)
+        && history.observed::<LastMetrics>().any(|last| last.metrics.lost_messages > 0)
 }
 
 /// A message, and the time at which its grain has begun to handle it.

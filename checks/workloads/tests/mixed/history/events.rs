@@ -8,7 +8,7 @@ use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill::storage::StorageError;
 use gristmill_testkit::internal::{CommitOutcome, Event, ProcessId};
 
-use super::History;
+use super::{History, begins_a_shutdown};
 use crate::change::Grain;
 use crate::recorder::Moment;
 
@@ -61,8 +61,7 @@ impl History {
                 matches!(operation, Operation::Drain | Operation::Host)
             }
             Event::Cluster(ClusterEvent::TopologyUpdated(_) | ClusterEvent::MemberStatusChanged { .. }) => true,
-            Event::Note(text) => text == "begins a graceful shutdown",
-            _ => false,
+            other => begins_a_shutdown(other),
         })
     }
 

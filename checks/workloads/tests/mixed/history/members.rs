@@ -1,33 +1,122 @@
-//! The changes of membership that no event reports.
+//! Which members belong to a cluster, and when they are evicted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
+use std::time::Duration;
 
 use gristmill::membership::MemberId;
 use gristmill::monitoring::ClusterEvent;
-use gristmill_testkit::FaultKind;
-use gristmill_testkit::internal::Event;
+use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
 
 use super::History;
-use crate::recorder::Moment;
+use crate::recorder::{Moment, Observed};
+use crate::setup::Membership;
+
+/// A starting node replaces the members that have not responded for this long.
+const REPLACEMENT_DELAY: Duration = Duration::from_secs(6);
+
+/// It begins when any node removes the member, or the member stops its grains.
+pub(crate) struct Eviction {
+    member: MemberId,
+    began: Moment,
+    /// When the member has merged with a cluster that does not know of it.
+    ended: Option<Moment>,
+    /// The running members that know of it.
+    informed: BTreeSet<ProcessId>,
+}
+
+impl Eviction {
+    pub(crate) fn covers(&self, member: Option<MemberId>, at: Moment) -> bool {
+        Some(self.member) == member && self.began < at && self.ended.is_none_or(|ended| at < ended)
+    }
+}
 
 impl History {
-    /// Whether a node has formed a new cluster by then, because this member could not reach the database. The member
-    /// learns of that eviction only when it does.
+    /// Without the [replacements](Self::is_replaced).
+    pub(crate) fn evictions(&self) -> Vec<Eviction> {
+        let mut evictions: Vec<Eviction> = Vec::new();
+        let mut ids = BTreeMap::new();
+        for event in &self.events {
+            let Some(process) = event.process else { continue };
+            let mut open = evictions.iter_mut().filter(|eviction| eviction.ended.is_none());
+            if let Some(member) = started_member(&event.value) {
+                ids.insert(process, member);
+            } else if let Some(member) = evicted_member(&event.value) {
+                let informed = (process.host != Host::Client).then_some(process).into_iter();
+                match open.find(|eviction| eviction.member == member) {
+                    Some(eviction) => eviction.informed.extend(informed),
+                    None => {
+                        evictions.push(Eviction { member, began: event.at, ended: None, informed: informed.collect() })
+                    }
+                }
+            } else if matches!(event.value, Event::Ended) {
+                for eviction in open {
+                    eviction.informed.remove(&process);
+                }
+            } else if matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }))
+                && let Some(eviction) = open.find(|eviction| ids.get(&process) == Some(&eviction.member))
+                && self.permits("no member remembers the eviction", self.is_forgotten(eviction, process.host))
+            {
+                eviction.ended = Some(event.at);
+            }
+        }
+        evictions
+    }
+
+    /// Whether a node has formed a new cluster by then, because this member could not reach the witness. No event
+    /// reports that eviction until the member reaches it again.
     pub(crate) fn is_replaced(&self, member: MemberId, by: Moment) -> bool {
-        let starts = self.events.iter().filter_map(|event| Some((event.at, started_member(&event.value)?)));
-        let mut later = starts.skip_while(|(_, id)| *id != member).skip(1).take_while(|(at, _)| *at <= by);
-        later.any(|(at, new)| {
-            let mut faults = self.faults_during(&(at..at));
-            faults.any(|fault| fault.action.kind() == Some(FaultKind::Outage)) && !self.have_met(member, new)
+        let mut events = self.events.iter().take_while(|event| event.at <= by);
+        let Some(process) = events.find(|it| started_member(&it.value) == Some(member)).and_then(|it| it.process)
+        else {
+            return false;
+        };
+        let replaces_it = |start: &Observed<Event>| {
+            let Some(new) = started_member(&start.value).filter(|_| start.process != Some(process)) else {
+                return false;
+            };
+            self.lacks_database_before(process.host, start.at)
+                && !self.share_a_topology(member, new, &..)
+                && self.stops_after(process, start.at)
+        };
+        self.setup.membership == Membership::Witness && events.any(replaces_it)
+    }
+
+    /// Whether any topology of a period lists both.
+    pub(crate) fn share_a_topology(
+        &self,
+        first: MemberId,
+        second: MemberId,
+        period: &impl RangeBounds<Moment>,
+    ) -> bool {
+        self.events_during(period).any(|event| {
+            let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
+            update.topology.member(first).is_some() && update.topology.member(second).is_some()
         })
     }
 
-    /// Whether any topology lists both.
-    fn have_met(&self, first: MemberId, second: MemberId) -> bool {
-        self.events.iter().any(|event| {
-            let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = &event.value else { return false };
-            let is_listed =
-                |id| update.topology.members().iter().chain(update.topology.leaving()).any(|it| it.id == id);
-            is_listed(first) && is_listed(second)
+    /// Whether the member has missed its eviction in a stall, and no other knows of it. A witness would.
+    fn is_forgotten(&self, eviction: &Eviction, host: Host) -> bool {
+        let is_stall = |fault: Fault| fault.action == Action::Stall && Host::Member(fault.member) == host;
+        self.setup.membership == Membership::Majority
+            && eviction.informed.is_empty()
+            && self.faults_during(&(eviction.began..eviction.began)).any(is_stall)
+    }
+
+    fn lacks_database_before(&self, host: Host, at: Moment) -> bool {
+        self.faults().any(|fault| {
+            let affects_host = match fault.action {
+                Action::Outage | Action::StaggeredOutage => true,
+                Action::LoseDatabase => Host::Member(fault.member) == host,
+                _ => false,
+            };
+            affects_host && fault.at < at && at.time < fault.at.time + fault.duration + REPLACEMENT_DELAY
         })
+    }
+
+    fn stops_after(&self, process: ProcessId, at: Moment) -> bool {
+        let mut later = self.events.iter().filter(|event| event.at > at && event.process == Some(process));
+        later.any(|event| matches!(event.value, Event::Ended | Event::Cluster(ClusterEvent::Fenced { .. })))
     }
 }
 
@@ -37,6 +126,18 @@ pub(crate) const fn started_member(event: &Event) -> Option<MemberId> {
 
     match event {
         Event::Cluster(Started { member: new } | Rejoined { new, .. } | WithdrawalEnded { new, .. }) => Some(*new),
+        _ => None,
+    }
+}
+
+pub(crate) fn begins_a_shutdown(event: &Event) -> bool {
+    matches!(event, Event::Note(text) if text == "begins a graceful shutdown")
+}
+
+fn evicted_member(event: &Event) -> Option<MemberId> {
+    match event {
+        Event::Cluster(ClusterEvent::MemberQuarantined { member, .. }) => Some(member.id),
+        Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(*member),
         _ => None,
     }
 }

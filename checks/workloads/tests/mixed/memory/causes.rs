@@ -11,7 +11,7 @@ use gristmill_testkit::internal::{CommitOutcome, Event};
 use super::transit::{self, TransitCause};
 use crate::change::Grain;
 use crate::grains::movable::Opened;
-use crate::history::{Activation, History};
+use crate::history::{Activation, History, begins_a_shutdown};
 use crate::recorder::Moment;
 
 /// A node publishes an event shortly after it has stopped its grains.
@@ -156,15 +156,15 @@ impl End<'_> {
             // The grain may have moved back before its next call.
             self.history.moment_at(self.life.end.time.saturating_sub(EVENT_LAG))
         };
-        let is_drained = self.history.may_move_grains(&(start..self.life.end)) || self.ends_in_a_shutdown();
-        is_drained && self.history.has_failures(&self.life)
+        let may_have_moved = self.history.may_move_grains(&(start..self.life.end)) || self.ends_on_the_last_host();
+        may_have_moved && self.history.has_failures(&self.life)
     }
 
-    /// The last host of a kind drains its grains in rounds, and activates them again in between.
-    fn ends_in_a_shutdown(&self) -> bool {
+    /// In its shutdown, the last host of a kind drains its grains in rounds, and activates them again in between.
+    fn ends_on_the_last_host(&self) -> bool {
         let own = self.history.events.iter().filter(|event| event.process == Some(self.activation.process));
         let mut earlier = own.take_while(|event| event.at < self.life.end);
-        earlier.any(|event| matches!(&event.value, Event::Note(text) if text == "begins a graceful shutdown"))
+        earlier.any(|event| begins_a_shutdown(&event.value)) && transit::lacks_a_host(self.history, &self.life)
     }
 
     /// Whether a commit of another activation may have been applied after this one had loaded its state.

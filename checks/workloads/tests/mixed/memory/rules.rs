@@ -145,9 +145,11 @@ fn is_ended_by_an_operation(history: &History, activation: &Activation) -> bool 
     let is_fatal = activation.grain == Grain::Tally || history.is_deleted_during(activation.grain, &life);
     let runs_after_its_deletion =
         activation.turns.last().is_some_and(|last| history.is_deleted_during(activation.grain, &(life.start..*last)));
-    activation.reason.as_deref() == Some("panicked")
-        || is_fatal && history.has_conflict(&life)
-        || runs_after_its_deletion
+    match activation.reason.as_deref() {
+        Some("panicked") => true,
+        Some("stopped") if runs_after_its_deletion => true,
+        _ => is_fatal && history.has_conflict(&life),
+    }
 }
 
 /// Each committed turn of the relay has found exactly the committed turns of its activation.

@@ -9,7 +9,7 @@ use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event};
 
-use crate::history::{Activation, History, started_member};
+use crate::history::{Activation, History, begins_a_shutdown, started_member};
 use crate::recorder::Moment;
 
 /// Without faults, including a retry of the activation.
@@ -70,7 +70,7 @@ pub(super) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
                 hosts.retain(|_, host| *host != member.id);
             }
             Event::Ended | Event::Cluster(Fenced { .. }) => _ = hosts.remove(&event.process),
-            Event::Note(text) if text == "begins a graceful shutdown" => _ = hosts.remove(&event.process),
+            other if begins_a_shutdown(other) => _ = hosts.remove(&event.process),
             _ => {}
         }
     }

@@ -23,7 +23,7 @@ const GRACE_PERIOD: Duration = Duration::from_millis(5_500);
 /// What is left to steps of the two seconds that the workload gives a drain.
 const DRAIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// A member that has aborted a step exits or rejoins within its grace period.
+/// A member that has aborted a step exits within its grace period. It normally rejoins sooner than that.
 const LEAVES_WITHIN: Duration = Duration::from_secs(8);
 
 /// Faults that are shorter in total, with a second for each to recover, cannot hide ten seconds of heartbeats.
@@ -172,11 +172,15 @@ fn may_be_repeated(
     let later = || history.events.iter().filter(|event| leaving.contains(&event.at) && event.process == first.process);
     let has_rejoined = later().any(|event| matches!(event.value, Event::Cluster(ClusterEvent::Rejoined { .. })));
     let has_left = has_rejoined || later().any(|event| matches!(event.value, Event::Ended));
-    let is_drained = later()
-        .any(|event| matches!(event.value, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. })));
-    // A later fault can delay the rejoin of a drained member.
-    let has_grace_period = has_left || is_drained;
-    let grace_period = if has_rejoined || is_drained { DRAIN_GRACE_PERIOD } else { GRACE_PERIOD };
+    let drain = later()
+        .find(|event| matches!(event.value, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. })));
+    let grace_period = if has_rejoined || drain.is_some() { DRAIN_GRACE_PERIOD } else { GRACE_PERIOD };
+    // A later fault, or a slow successor, can delay the rejoin of a drained member.
+    let outlasts_a_drain = drain.is_some_and(|drain| {
+        let end_of_steps = drain.at.time + DRAIN_GRACE_PERIOD;
+        end_of_steps < second.at.time && end_of_steps < first.at.time + first.duration
+    });
+    let outlasts_grace_period = has_left && first.duration > grace_period || outlasts_a_drain;
 
     let has_peers = history.events.iter().filter_map(|event| event.process).any(|it| it.host == Host::Member(1));
     let have_all_left = has_peers && history.events_during(&(first.at..second.at)).any(leaves_no_host);
@@ -184,7 +188,7 @@ fn may_be_repeated(
     let has_jumped = second.clock > first.clock + (second.at.time - first.at.time);
 
     history.permits("Concurrent steps finish first, unless the function has returned or panicked", has_returned)
-        || history.permits("the steps have its grace period", has_grace_period && first.duration > grace_period)
+        || history.permits("the steps have its grace period", outlasts_grace_period)
         || history.permits("when all hosts stop at the same moment", has_left && have_all_left)
         || history.permits("A step that is aborted is repeated", has_left && !disturbed.is_zero())
         || history.permits("cannot reach the grain for 10 s", disturbed > SHORT_FAULTS || has_jumped)
