@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::call::reserved::is_reserved;
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, check_forced_stops, check_lost_states};
+use crate::cluster::instance::{Instance, check_interrupted_drain, check_lost_states};
 use crate::cluster::rejoin::{Rejoin, RejoinCause, RejoinResult};
 use crate::cluster::resources::ResourceGuard;
 use crate::cluster::{
@@ -466,7 +466,7 @@ async fn stop_instance(
     let mut drained = match how.grace {
         Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace, Duration::ZERO)).await {
             Some(drained) => drained,
-            None => check_forced_stops(instance.node.activations.len()),
+            None => check_interrupted_drain(&instance.node),
         },
         None => Ok(()),
     };

@@ -449,6 +449,12 @@ pub(super) fn check_forced_stops(grains: usize) -> Result<(), ShutdownError> {
     if grains == 0 { Ok(()) } else { Err(ShutdownError::CutOff { grains }) }
 }
 
+/// Fails if a drain that was cancelled has left grains or parcels.
+pub(super) fn check_interrupted_drain(node: &Node) -> Result<(), ShutdownError> {
+    let parcels = usize::try_from(node.telemetry.metrics.parked_states.get()).unwrap_or(usize::MAX);
+    check_forced_stops(node.activations.len().saturating_add(parcels))
+}
+
 /// Fails if the metric of lost unsaved states has grown beyond `before`.
 pub(super) fn check_lost_states(node: &Node, before: u64) -> Result<(), ShutdownError> {
     let lost = node.telemetry.metrics.lost_unsaved_states.get() - before;

@@ -10,23 +10,22 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use gristmill_core::Address;
+use gristmill_core::placement::moves::GRACE_EXTENSION;
 use gristmill_messages::logging;
 use ractor::ActorRef;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, check_forced_stops, check_lost_states, shorten_drain};
+use crate::cluster::instance::{
+    Instance, check_forced_stops, check_interrupted_drain, check_lost_states, shorten_drain,
+};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
 use crate::node::{Change, Node, Role};
 use crate::runtime::timer::deadline_in;
 use crate::system::admin::request::command::may_drain;
 use crate::telemetry::event::FenceReason;
 use crate::telemetry::statistics::{Level, Note, Subject};
-
-/// How long after its grace period a member waits until its parcels are fetched. Its process keeps running, so a new
-/// owner that is slow, or still starting, need not cost the memory of a grain.
-const PARCEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The next instance. None after a shutdown, or an error if that shutdown was not clean.
 pub(super) type RejoinResult = Result<Option<Box<Instance>>, ShutdownError>;
@@ -105,7 +104,7 @@ impl Rejoin {
         let lost_before = instance.node.telemetry.metrics.lost_unsaved_states.get();
         let node = Arc::clone(&instance.node);
         let mut cut_off = 0;
-        let drain = async { self.grace_expired.run_until_cancelled(instance.drain(grace, PARCEL_TIMEOUT)).await };
+        let drain = async { self.grace_expired.run_until_cancelled(instance.drain(grace, GRACE_EXTENSION)).await };
         let enforce_shutdown = async {
             self.end.cancelled().await;
             if let Some(grace) = self.shutdown_grace.get() {
@@ -118,7 +117,7 @@ impl Rejoin {
             drained = drain => drained,
             never = enforce_shutdown => never,
         };
-        let drained = drained.unwrap_or_else(|| check_forced_stops(instance.node.activations.len()));
+        let drained = drained.unwrap_or_else(|| check_interrupted_drain(&instance.node));
         let drained = drained.and(check_forced_stops(cut_off));
         let stopped = instance.stop_actors().await;
         let freed = instance.free_port().await;

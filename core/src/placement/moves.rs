@@ -15,13 +15,14 @@
 //! 6. A holder obeys a release only from the owner in its current topology. It then announces the end.
 //! 7. An owner starts the grain from its parcel as soon as the handover allows, without a caller. A cancelled move thus
 //!    resumes where it began.
-//! 8. A leaving member waits for its parcels within its grace period. Dropping a parcel is always safe, and is
-//!    reported with its [cause](DropCause).
+//! 8. A leaving member waits for its parcels within its grace period, and [longer](GRACE_EXTENSION) if its process keeps
+//!    running. Dropping a parcel is always safe, and is reported with its [cause](DropCause).
 //!
 //! The limits are those of the handover. This module is not a stable API.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
@@ -31,6 +32,10 @@ use crate::time::Timestamp;
 
 /// The kind by which a host advertises that it fetches and offers parcels.
 pub const MARKER: &str = "gristmill:11";
+
+/// How long after its grace period a member that drains or withdraws waits until its parcels are fetched. A new owner
+/// that is slow, or still starting, then costs no memory.
+pub const GRACE_EXTENSION: Duration = Duration::from_secs(10);
 
 /// A parcel as the directory sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

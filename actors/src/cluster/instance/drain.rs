@@ -72,12 +72,22 @@ impl Instance {
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
         let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
 
-        let drained = drain_grains(&node, parts, grace, flush_reserve, extension).await;
+        let is_moving = |kind: &String| !is_last_host(&node, kind);
+        // The steps must be aborted in time for their handover, also if the grains or parcels take longer.
+        let limit_jobs = async {
+            await_jobs(&node, is_moving, deadline).await;
+            pending().await
+        };
+        let drained = tokio::select! {
+            biased;
+            drained = drain_grains(&node, parts, grace, flush_reserve, extension) => drained,
+            never = limit_jobs => never,
+        };
         drop(timeout(STOP_TIMEOUT.min(grace), forward_backlog(&node)).await);
 
         let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
         self.send_to_storage(StorageMessage::StopHosting);
-        await_jobs(&node, |kind| !is_last_host(&node, kind), deadline).await;
+        await_jobs(&node, is_moving, deadline).await;
         node.jobs.advance(JobPhase::Stopped);
         flush_topics(&node, STOP_TIMEOUT.min(grace), deadline).await;
         node.wind_down.is_settled.store(true, Ordering::SeqCst);
@@ -134,6 +144,8 @@ async fn drain_grains(
         if !extension.is_zero() {
             sleep(flush_reserve / 2).await;
             cut_off = cut_off.max(stop_grains(node));
+            // Only parcels get the extension. A grain that waited for its commit would keep its callers waiting.
+            node.end_of_commits.cancel();
         }
         pending().await
     };

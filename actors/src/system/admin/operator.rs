@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gristmill_core::placement::moves::GRACE_EXTENSION;
 use gristmill_core::{Address, Member};
 use gristmill_messages::{ClusterIdentity, MemberId};
 use tokio::time::{sleep, timeout};
@@ -206,7 +207,8 @@ impl Operator {
                 sleep(REJOIN_POLL_INTERVAL).await;
             }
         };
-        let limit = self.grace.saturating_add(self.cluster.node().config.timing.membership.join_timeout * 3);
+        let join_timeout = self.cluster.node().config.timing.membership.join_timeout;
+        let limit = self.grace.saturating_add(GRACE_EXTENSION + join_timeout * 3);
         timeout(limit, rejoined).await.map_err(|_| OperatorError::NotBack(limit))
     }
 

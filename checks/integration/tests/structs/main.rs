@@ -10,6 +10,7 @@ mod changes;
 mod compiler;
 mod conversions;
 mod defaults;
+mod drains;
 mod jobs;
 #[path = "../../../neighbours/src/json.rs"]
 mod json_features;

@@ -93,7 +93,7 @@ fn state_survives_a_drain() {
 }
 
 #[test]
-fn state_waits_beyond_the_grace_period_of_a_drain_for_a_slow_successor() {
+fn drain_keeps_the_state_for_a_slow_successor() {
     run(async |world| {
         let site = Site::start(world, plain).await;
         let owner = site.owner().await;
