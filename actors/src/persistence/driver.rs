@@ -35,7 +35,7 @@ use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
 use gristmill_transport::watch;
 use tokio::sync::{Notify, OwnedSemaphorePermit, SetOnce, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::actions::Actions;
 pub(crate) use self::actions::CommitStatus;
@@ -60,6 +60,9 @@ use crate::runtime::environment::random;
 use crate::runtime::sync::lock;
 use crate::telemetry::Telemetry;
 use crate::telemetry::unhandled::ErrorSource;
+
+/// How long a deactivation waits for a check of the version. A load that hangs must not keep a grain from moving.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Machine = transaction::Machine<CommitWaiter, Sql, StorageError>;
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
@@ -341,19 +344,19 @@ impl Driver {
         }
     }
 
-    /// Waits until the callers that await a check of the version are answered, such as those of an atomic read.
+    /// Waits briefly until the callers that await a check of the version are answered, such as those of an atomic read.
+    /// The end of the activation would make their outcome unknown, under the memory budget even in each retry.
     pub(crate) async fn checked(&self) {
-        let answered = {
-            let mut inner = self.lock();
-            if !inner.machine.awaits_check() {
-                return;
-            }
-            let (caller, answered) = oneshot::channel();
-            let kind = WaiterKind::Call(ReplyTo::local(caller), Reply::empty());
-            inner.machine.reply_after_checks(CommitWaiter::new(None, kind));
-            answered
-        };
-        drop(answered.await);
+        let mut answered = None;
+        self.lock().machine.reply_after_checks(|| {
+            let (caller, answer) = oneshot::channel();
+            answered = Some(answer);
+            CommitWaiter::new(None, WaiterKind::Call(ReplyTo::local(caller), Reply::empty()))
+        });
+        if let Some(answered) = answered {
+            let waiting = self.cluster.instance().end_of_flushes.run_until_cancelled(answered);
+            drop(Box::pin(timeout(CHECK_TIMEOUT, waiting)).await);
+        }
     }
 
     /// Prevents further turns from starting. Pending commits continue.
@@ -571,11 +574,11 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Replaces the result and drops the actions of the turn whose statement the database has rejected. No other turn
-    /// is pending. Its caller goes on to wait for the commit of the refusal, whose success must not confirm the turn.
+    /// Replaces the result and drops the actions of the turn whose statement the database has rejected. Its caller goes
+    /// on to wait for the commit of the refusal, whose success must not confirm the turn.
     #[cold]
     fn undo_turn(&mut self, error: &StorageError) {
-        for caller in self.machine.callers() {
+        for caller in self.machine.committing_for_mut() {
             caller.actions = None;
             if let WaiterKind::Call(_, result) | WaiterKind::OneWay(result) = &mut caller.kind {
                 *result = Err(error.clone().into());

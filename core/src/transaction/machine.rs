@@ -295,6 +295,11 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.pipeline.batches().take(1).flat_map(|batch| &batch.waiters).map(|(caller, _)| caller)
     }
 
+    /// Like [`committing_for`](Self::committing_for).
+    pub fn committing_for_mut(&mut self) -> impl Iterator<Item = &mut C> {
+        self.pipeline.first().into_iter().flat_map(|batch| &mut batch.waiters).map(|(caller, _)| caller)
+    }
+
     /// Whether the commit in flight is a [save](Input::Save), which does not need a transactional backend.
     #[must_use]
     pub fn is_saving(&self) -> bool {
@@ -303,21 +308,20 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// All callers that wait, so that the driver can enforce their deadlines.
     pub fn callers(&mut self) -> impl Iterator<Item = &mut C> {
-        let duplicates = self.checks.iter_mut().flat_map(|checks| checks.in_flight.iter_mut().chain(&mut checks.next));
-        self.pipeline.waiters().chain(duplicates).map(|(caller, _)| caller)
+        let awaiting_check =
+            self.checks.iter_mut().flat_map(|checks| checks.in_flight.iter_mut().chain(&mut checks.next));
+        self.pipeline.waiters().chain(awaiting_check).map(|(caller, _)| caller)
     }
 
-    /// Whether a caller waits for a check of the version, after which it gets its answer.
-    #[must_use]
-    pub fn awaits_check(&self) -> bool {
-        self.checks.as_ref().is_some_and(|checks| !checks.in_flight.is_empty() || !checks.next.is_empty())
-    }
-
-    /// Answers this caller after all that [await a check](Self::awaits_check). It causes no further load.
-    pub fn reply_after_checks(&mut self, caller: C) {
-        if let Some(checks) = &mut self.checks {
-            let last = if checks.next.is_empty() { &mut checks.in_flight } else { &mut checks.next };
-            last.push((caller, Verdict::Confirmed));
+    /// If callers await a check of the version, adds one that is answered after them. That causes no further load.
+    ///
+    /// An activation that has failed or has parked its flush must end at once, so it adds none.
+    pub fn reply_after_checks(&mut self, caller: impl FnOnce() -> C) {
+        let may_wait = !self.is_broken() || self.has_deleted;
+        let Some(checks) = self.checks.as_mut().filter(|_| may_wait) else { return };
+        let last = if checks.next.is_empty() { &mut checks.in_flight } else { &mut checks.next };
+        if !last.is_empty() {
+            last.push((caller(), Verdict::Confirmed));
         }
     }
 

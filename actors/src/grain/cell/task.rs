@@ -140,6 +140,7 @@ impl Cell {
                 if driver.is_closed() {
                     // The grain's memory differs from what is stored.
                     driver.finish().await;
+                    driver.checked().await;
                     return TaskExit::Deactivated(DeactivationReason::Stopped);
                 }
             }
@@ -151,7 +152,6 @@ impl Cell {
             }
             if let Some(driver) = self.context.known_driver() {
                 driver.finish().await;
-                // Otherwise these callers get an unknown outcome, under the memory budget even for each retry.
                 driver.checked().await;
             }
             TaskExit::Deactivated(reason)

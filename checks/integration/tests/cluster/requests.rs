@@ -247,9 +247,8 @@ async fn backoff_that_outlasts_the_deadline_keeps_the_outcome_known() {
     for owner in [0, 1] {
         let grain = cluster.member(0).context().grain(cluster.owned_by(owner, "busy").next().unwrap());
         let call = tokio::spawn(async move { grain.deadline(Duration::from_secs(1)).request::<_, ()>(()).await });
-        while attempts.load(Ordering::Relaxed) == 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        let wait = gristmill_support::wait::Wait::up_to(LONG_DEADLINE).every(Duration::from_millis(1));
+        wait.becomes(async || attempts.load(Ordering::Relaxed), 1).await;
         // The attempt has failed by then, and the shortest backoff has not ended.
         tokio::time::sleep(Duration::from_millis(10)).await;
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -3,6 +3,7 @@
 mod faults;
 mod jobs;
 mod rejections;
+mod version_checks;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -474,6 +475,10 @@ impl Meter {
     #[call(write_behind)]
     fn count(&mut self) -> u64 {
         self.ticks += 1;
+        self.ticks
+    }
+
+    fn ticks(&self) -> u64 {
         self.ticks
     }
 }

@@ -66,7 +66,7 @@ async fn violated_constraint_undoes_the_change_without_a_reload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn violated_constraint_starts_no_timer_if_its_refusal_is_in_doubt() {
+async fn refusal_in_doubt_starts_no_timer() {
     let cluster = builder().tables(SEATS).kind(Kind::of::<Traveller>()).start().await;
     let [alice, bob] = ["alice", "bob"].map(|name| TravellerClient::new(cluster.member(0).context(), name));
     bob.book(7).await.unwrap();

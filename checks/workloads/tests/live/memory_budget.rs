@@ -127,8 +127,10 @@ fn grains_of_an_atomic_call_stay_active_until_its_commit() {
     run_with_budget(BUDGET, async |world, context| {
         let [first, second] = ["first", "second"].map(|name| page(context, name));
         let call = context.atomically((first.write(), second.change_slowly(SECOND / 5)));
-        let (result, ()) = tokio::join!(call, scan_quickly(context));
-        result.unwrap();
+        let call = tokio::spawn(call);
+        scan_quickly(context).await;
+        assert!(!call.is_finished(), "the scan is too slow for this test");
+        call.await.unwrap().unwrap();
         let names = deactivated(world);
         assert!(names.len() >= 15 && names.iter().all(|name| name.parse::<u32>().is_ok()), "{names:?}");
         assert_eq!(metrics_of(world, 0).await.atomic_fences, 0);
@@ -140,7 +142,7 @@ fn grains_of_an_atomic_call_stay_active_until_its_commit() {
 }
 
 #[test]
-fn atomic_call_may_exceed_the_budget() {
+fn atomic_calls_larger_than_the_budget_succeed() {
     run_with_budget(BUDGET, async |world, context| {
         let pages: Vec<_> = (0..16).map(|number| page(context, number)).collect();
         context.atomically(pages.iter().map(PageClient::write).collect::<Vec<_>>()).await.unwrap();

@@ -8,7 +8,7 @@ use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::storage::StorageOperation;
 use tokio::time::{Instant, advance, sleep, timeout};
 
-use super::{CardClient, Shop, TooFew};
+use super::{CardClient, Shop};
 use crate::account::{Account, Gate, account};
 use crate::{SECOND, becomes, builder, failure};
 
@@ -185,6 +185,7 @@ async fn backoff_that_outlasts_the_deadline_keeps_the_outcome_known() {
     sleep(SECOND / 100).await;
     advance(SECOND).await;
     failure(call.await.unwrap(), ErrorCode::Aborted);
+    assert_eq!(shop.context.metrics().unwrap().atomic_retries, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -216,40 +217,6 @@ async fn crash_without_a_key_reports_an_unknown_outcome() {
     shop.cluster.crash(2).await;
     assert!(call.await.unwrap().unwrap_err().may_have_committed());
     assert_eq!(shop.context.atomically((a.points(), b.points())).deadline(120 * SECOND).await, Ok((9, 1)));
-}
-
-#[tokio::test(start_paused = true)]
-async fn deactivation_waits_for_the_check_that_precedes_an_answer() {
-    let shop = Shop::start(1).await;
-    let [a, b] = shop.pair().await;
-    a.add(0).once("key").await.unwrap();
-    b.points().await.unwrap();
-    let loads = Gate::new();
-    let held = loads.clone();
-    shop.cluster.storage().after(move |operation| {
-        let gate = held.clone();
-        async move {
-            if matches!(operation, StorageOperation::Load(grain) if grain.identity == "a") {
-                gate.pass().await;
-            }
-            Ok(())
-        }
-    });
-
-    // Without a key, the caller could not retry.
-    let refused = tokio::spawn(shop.context.atomically((a.spend(1), b.spend(1))));
-    loads.holds(1).await;
-    let duplicate = tokio::spawn(a.add(0).once("key"));
-    sleep(SECOND / 10).await;
-    let first = a.clone();
-    let deactivation = tokio::spawn(async move { first.as_ref().deactivate().await });
-    sleep(SECOND / 10).await;
-    loads.open_for(1_000);
-
-    assert_eq!(refused.await.unwrap(), Err(TooFew(1).into()));
-    assert_eq!(duplicate.await.unwrap(), Ok(10));
-    deactivation.await.unwrap().unwrap();
-    assert_eq!(shop.context.metrics().unwrap().retries, 0);
 }
 
 #[tokio::test(start_paused = true)]
