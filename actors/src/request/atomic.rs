@@ -94,6 +94,8 @@ impl Plan {
     }
 
     async fn call(&self, options: &Options, trace: SmolStr) -> Result<Reply, RequestError> {
+        // A shutdown waits for the call, also between its attempts.
+        let _in_flight = self.cluster.node().in_flight.enter().ok_or(RequestError::NotRunning)?;
         let mut call = self.message(options)?;
         let Some(first) = call.advance() else { return Err(invalid("it has no parts".into())) };
         let mut hop = Hop::new(&self.cluster, first, trace);

@@ -23,7 +23,7 @@ use super::{GrainRef, RequestError};
 use crate::call::awaited;
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
 use crate::call::reserved::JOB;
-use crate::call::{Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Running};
+use crate::call::{ATOMIC, Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Running};
 use crate::node::{Dispatched, Entered, Node};
 use crate::runtime::timer::deadline_after;
 
@@ -91,7 +91,8 @@ impl GrainRef {
         };
 
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
-        let state = if in_flight.is_none() {
+        // An atomic call is admitted once, for all its attempts.
+        let state = if in_flight.is_none() && message.name() != ATOMIC {
             CallProgress::failed(RequestError::NotRunning)
         } else if let Err(error) = attempts.inherit(trace) {
             CallProgress::failed(error)

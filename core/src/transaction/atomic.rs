@@ -96,7 +96,9 @@ pub enum Answer<E> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidParts {
     /// There are more than [`MAX_PARTS`].
-    #[error("it has {0} parts, but the limit is {MAX_PARTS}: let one part send durable calls to the other grains")]
+    #[error(
+        "it has {0} parts, but the limit is {MAX_PARTS}: read in several calls, or change the others by durable calls"
+    )]
     TooMany(usize),
     /// This grain has several parts.
     #[error("it has several parts for {0}: give that grain one method that does all of them")]

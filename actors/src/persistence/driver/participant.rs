@@ -196,7 +196,8 @@ impl Participant<'_> {
             (Ok(results), _) if mode == Mode::Read => Ok(results),
             (Ok(results), stored) => self.confirm_activation().await.and(stored.unwrap_or(Ok(results))),
             (Err(error), Some(Ok(_))) if !error.is_denial() => {
-                let problem = format!("the call is stored, but its duplicate has failed: {}", error.message);
+                let remedy = "the call is stored, so retry with the same key for its results";
+                let problem = format!("{remedy}; this duplicate has failed: {}", error.message);
                 Err(GrainError::new(ErrorCode::Unknown, problem))
             }
             (Err(error), _) => Err(error),

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use gristmill::report::Wanted;
 use gristmill::storage::StorageError;
-use gristmill::{ErrorCode, GrainClient as _, Kind};
+use gristmill::{ErrorCode, GrainClient as _, Kind, RequestError};
 use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::storage::StorageOperation;
 use tokio::time::{Instant, advance, sleep, timeout};
@@ -248,6 +248,21 @@ async fn shutdown_waits_for_the_part() {
         assert_eq!(call.await.unwrap(), Ok((9, 1)));
         shop.assert_points([&a, &b], [9, 1]).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_of_the_caller_waits_for_later_attempts() {
+    let mut shop = Shop::start(3).await;
+    let [a, b] = shop.pair_on([1, 2]).await;
+    let busy = tokio::spawn(CardClient::new(shop.cluster.member(2).context(), b.grain_name()).add_after(3 * SECOND));
+    sleep(SECOND / 100).await;
+    let call = tokio::spawn(shop.context.atomically((a.spend(1), b.add(1))).deadline(60 * SECOND));
+    sleep(SECOND / 100).await;
+
+    shop.cluster.shutdown(0).await.unwrap();
+    assert_eq!((busy.await.unwrap(), call.await.unwrap()), (Ok(1), Ok((9, 2))));
+    assert!(shop.fences(1) > 0, "the first attempt has succeeded");
+    assert_eq!(shop.context.atomically((a.spend(1), b.add(1))).await, Err(RequestError::NotRunning.into()));
 }
 
 #[tokio::test(start_paused = true)]
