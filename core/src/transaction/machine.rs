@@ -340,6 +340,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     /// Starts all work that is ready.
+    #[inline(always)]
     fn advance(&mut self, environment: Environment<'_>, out: &mut Out<C, S, E>) {
         self.discard_batches(out);
         if self.is_open() {

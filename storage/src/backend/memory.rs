@@ -34,6 +34,7 @@ struct StoredReminder {
 }
 
 impl MemoryData {
+    #[inline(always)]
     fn meets_preconditions(&self, Commit { state, rows, .. }: &Commit) -> bool {
         if let Some(StateChange { grain, old, .. }) = state
             && self.records.get(grain).map(|record| record.version) != *old
@@ -47,6 +48,7 @@ impl MemoryData {
         })
     }
 
+    #[inline(always)]
     fn apply(&mut self, Commit { state, rows, .. }: &Commit) -> Vec<Appended> {
         if let Some(StateChange { grain, new, .. }) = state {
             match new {

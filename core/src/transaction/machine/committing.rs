@@ -25,7 +25,8 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         let is_retried = self.retries_commit();
         let needs_lease = self.is_flushing() || self.recovery.error().is_some();
         let Some(batch) = self.pipeline.first() else { return };
-        if let Some(scan) = batch.next_scan() {
+        let may_scan = batch.deletion.is_some() || !batch.changes.schedule.is_empty();
+        if may_scan && let Some(scan) = batch.next_scan() {
             self.pipeline.phase = BatchPhase::Preparing;
             out.effect(scan);
             return;
@@ -70,6 +71,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.prepare(now, out);
     }
 
+    #[inline(always)]
     pub(super) fn committed(
         &mut self,
         result: Result<Vec<Appended>, CommitError<E>>,
