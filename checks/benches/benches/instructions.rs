@@ -1,8 +1,9 @@
 //! The user-space instructions and the allocations of a remote call, on both nodes together. Needs Valgrind.
 //!
-//! 1,000 calls are in flight, and both nodes run on one thread, so that the count is reproducible. Two runs that differ
-//! by up to `CALLS` (10,000) are subtracted, to exclude the startup. With `LOCAL=1`, the member that hosts the grains
-//! makes the calls. Types are `#[gristmill::value]`s, except in the cases that are `checked`.
+//! 1,000 calls are in flight, and both nodes run on one thread, so that the count varies little. Each of the `ROUNDS`
+//! (3) is a process that warms up, and then counts `CALLS` (20,000), or a fifth of them in the expensive cases. With
+//! `LOCAL=1`, the member that hosts the grains makes the calls. Types are `#[gristmill::value]`s, except in the cases
+//! that are `checked`.
 //!
 //! | `ONLY` | call |
 //! | --- | --- |
@@ -20,6 +21,7 @@
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
 use std::env;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
@@ -36,6 +38,9 @@ use tokio::task::JoinSet;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const IN_FLIGHT: u64 = 1_000;
+
+/// The calls after which a grain keeps its task.
+const WARM_UP_CALLS: u64 = 5;
 
 const CASES: [&str; 15] = [
     "trait-echo",
@@ -222,25 +227,34 @@ async fn start(host: ClusterConfigBuilder) -> ClusterContext {
 macro_rules! call {
     ($calls:expr, $host:expr, $client:ident, |$grain:ident $(, $number:ident)?| $call:expr) => {{
         let context = start($host).await;
-        let mut callers = JoinSet::new();
-        for name in 0..IN_FLIGHT {
-            let $grain = $client::new(&context, name.to_string());
-            callers.spawn(async move {
-                for _number in 0..$calls / IN_FLIGHT {
-                    $(let $number = _number;)?
-                    $call.await.unwrap();
-                }
-            });
-        }
-        callers.join_all().await;
+        let grains: Vec<_> = (0..IN_FLIGHT).map(|name| $client::new(&context, name.to_string())).collect();
+        let call_all = async |numbers: Range<u64>| {
+            let mut callers = JoinSet::new();
+            for $grain in grains.iter().cloned() {
+                let numbers = numbers.clone();
+                callers.spawn(async move {
+                    for _number in numbers {
+                        $(let $number = _number;)?
+                        $call.await.unwrap();
+                    }
+                });
+            }
+            callers.join_all().await;
+        };
+        call_all(0..WARM_UP_CALLS).await;
+        callgrind::count(call_all(WARM_UP_CALLS..WARM_UP_CALLS + $calls / IN_FLIGHT)).await;
     }};
 }
 
 macro_rules! read_stream {
     ($items:expr, $host:expr, $method:ident) => {{
         let grain = TallyClient::new(&start($host).await, "0");
-        let items = grain.$method($items.cast_signed()).await.unwrap();
-        assert_eq!(items.map(Result::unwrap).count().await as u64, $items);
+        let read = async |count: u64| {
+            let items = grain.$method(count.cast_signed()).await.unwrap();
+            assert_eq!(items.map(Result::unwrap).count().await as u64, count);
+        };
+        read(WARM_UP_CALLS * IN_FLIGHT).await;
+        callgrind::count(read($items)).await;
     }};
 }
 
@@ -278,12 +292,11 @@ async fn run(case: &str, calls: u64) {
 }
 
 fn measure(case: &str) {
-    // After five calls, a grain keeps its task. The expensive cases make a fifth of the calls, to save time.
+    // The expensive cases make a fifth of the calls, to save time.
     let divisor = if case == "job" || case.starts_with("stored-large") { 5 } else { 1 };
-    let warm_up = 5 * IN_FLIGHT / divisor;
-    let calls = (setting("CALLS", 10_000) / divisor).next_multiple_of(IN_FLIGHT);
-    let [short, long] = [warm_up, warm_up + calls].map(|calls| callgrind::run(&format!("{case} {calls}")));
-    let per_call = |of: &dyn Fn(&Profile) -> f64| vec![(of(&long) - of(&short)) / calls as f64];
+    let calls = (setting("CALLS", 20_000) / divisor).next_multiple_of(IN_FLIGHT);
+    let profiles: Vec<_> = (0..setting("ROUNDS", 3)).map(|_| callgrind::run(&format!("{case} {calls}"))).collect();
+    let per_call = |of: &dyn Fn(&Profile) -> f64| profiles.iter().map(|profile| of(profile) / calls as f64).collect();
     report(case, "instructions", "each", per_call(&Profile::instructions));
     report(case, "allocations", "each", per_call(&Profile::allocations));
     if case == "keyed-fields" {

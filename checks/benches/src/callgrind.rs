@@ -2,6 +2,7 @@
 //!
 //! With `KEEP_PROFILES=1`, the profiles stay in the temporary directory, for `callgrind_annotate`.
 
+use std::hint::black_box;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::{env, fs};
@@ -24,12 +25,30 @@ pub fn is_installed() -> bool {
     Command::new("valgrind").arg("--version").output().is_ok()
 }
 
-/// Runs this program with an argument, and counts from its start to its end.
+/// Runs this program with an argument, and returns what it has done while it awaited [`count`].
 #[must_use]
 pub fn run(argument: &str) -> Profile {
-    let mut child = valgrind("--instr-atstart=yes").arg(argument).spawn().unwrap();
+    let mut child = valgrind(&format!("--dump-before={}::dump", module_path!())).arg(argument).spawn().unwrap();
     assert!(child.wait().unwrap().success(), "{argument} has failed");
-    Profile::read(&child.id().to_string())
+    let process = child.id();
+    for uncounted in [format!("{process}.1"), process.to_string()] {
+        fs::remove_file(path(&uncounted)).unwrap();
+    }
+    Profile::read(&format!("{process}.2"))
+}
+
+/// Marks the work that [`run`] counts, on all threads. A process calls this once.
+pub async fn count(work: impl Future<Output = ()>) {
+    dump();
+    work.await;
+    dump();
+}
+
+/// callgrind begins a new profile when this function is called.
+#[inline(never)]
+fn dump() {
+    // The linker could merge an empty function with another one.
+    black_box(module_path!());
 }
 
 /// Returns a command that runs this program, and counts nothing before [`start`].
@@ -115,9 +134,9 @@ fn number(line: &str, index: usize) -> f64 {
     line.split_whitespace().nth(index).map_or(0.0, |number| number.parse().unwrap())
 }
 
-fn valgrind(instrumentation: &str) -> Command {
+fn valgrind(option: &str) -> Command {
     let mut command = Command::new("valgrind");
-    command.args(["--tool=callgrind", "--quiet", "--fair-sched=yes", "--compress-strings=no", instrumentation]);
+    command.args(["--tool=callgrind", "--quiet", "--fair-sched=yes", "--compress-strings=no", option]);
     command.arg(format!("--callgrind-out-file={}", path("%p").display()));
     command.arg(env::current_exe().unwrap());
     command
