@@ -195,4 +195,20 @@ pub(super) const DEFECTS: &[Defect] = &[
         text: "types.reply.unwrap_or",
         replacement: "types.reply.filter(|_| !$ON).unwrap_or",
     },
+    // A part of an atomic call does not count as a use of its grain.
+    Defect {
+        name: "PartIsNoUse",
+        rule: "memory_budget::atomic_calls_keep_their_grains_active",
+        file: "actors/src/grain/cell/atomic.rs",
+        text: "driver.record_use();",
+        replacement: "if !$ON { $0 }",
+    },
+    // A deactivation drops the callers that await a check of the version.
+    Defect {
+        name: "UnawaitedCheck",
+        rule: "memory_budget::atomic_calls_larger_than_the_budget_succeed",
+        file: "actors/src/persistence/driver.rs",
+        text: "if let Some(answered) = answered",
+        replacement: "$0.filter(|_| !$ON)",
+    },
 ];

@@ -136,8 +136,8 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "HastyWithdrawal",
         rule: "unsaved::withdrawal_waits_for_a_slow_successor",
         file: "actors/src/cluster/instance/drain.rs",
-        text: "let extension = if node.is_withdrawn()",
-        replacement: "$0 && !$ON",
+        text: "flush_reserve, extension) =>",
+        replacement: "flush_reserve, if $ON { Duration::ZERO } else { extension }) =>",
     },
     // A withdrawal lets a hanging turn use the time for its parcels.
     Defect {

@@ -240,7 +240,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "ImmediateDrain",
         rule: "write_behind::drain_of_a_member_loses_nothing",
         file: "actors/src/cluster/rejoin.rs",
-        text: "self.grace_expired.run_until_cancelled(instance.drain(grace)).await",
+        text: "self.grace_expired.run_until_cancelled(instance.drain(grace, GRACE_EXTENSION)).await",
         replacement: "if $ON { None } else { $0 }",
     },
     // A timeout gives up the flush as soon as a shutdown has begun.
