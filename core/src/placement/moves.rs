@@ -15,8 +15,8 @@
 //! 6. A holder obeys a release only from the owner in its current topology. It then announces the end.
 //! 7. An owner starts the grain from its parcel as soon as the handover allows, without a caller. A cancelled move thus
 //!    resumes where it began.
-//! 8. A leaving member waits for its parcels within its grace period, and [longer](GRACE_EXTENSION) if its process keeps
-//!    running. Dropping a parcel is always safe, and is reported with its [cause](DropCause).
+//! 8. A leaving member waits for its parcels within its grace period, and [longer](GRACE_EXTENSION) if its process
+//!    keeps running. Dropping a parcel is always safe, and is reported with its [cause](DropCause).
 //!
 //! The limits are those of the handover. This module is not a stable API.
 
