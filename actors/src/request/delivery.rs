@@ -91,7 +91,7 @@ impl GrainRef {
         };
 
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
-        // An atomic call is admitted once, for all its attempts.
+        // `Plan::call` has registered an atomic call as in flight, so a shutdown lets its later attempts pass.
         let state = if in_flight.is_none() && message.name() != ATOMIC {
             CallProgress::failed(RequestError::NotRunning)
         } else if let Err(error) = attempts.inherit(trace) {

@@ -420,7 +420,7 @@ async fn publications_timers_and_streams_follow_the_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn caller_counts_a_call_once_for_the_kind_that_is_visited_first() {
+async fn caller_counts_a_call_once_for_its_first_kind() {
     let shop = Shop::start(1).await;
     shop.context.atomically((shop.card("a").add(1), account(&shop.cluster, "z").deposit(1))).await.unwrap();
     let calls = shop.context.report(Wanted::default()).await.calls;

@@ -25,6 +25,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         let is_retried = self.retries_commit();
         let needs_lease = self.is_flushing() || self.recovery.error().is_some();
         let Some(batch) = self.pipeline.first() else { return };
+        // Most commits need no scan, and `next_scan` is not inlined.
         let may_scan = batch.deletion.is_some() || !batch.changes.schedule.is_empty();
         if may_scan && let Some(scan) = batch.next_scan() {
             self.pipeline.phase = BatchPhase::Preparing;

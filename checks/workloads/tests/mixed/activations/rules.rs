@@ -43,8 +43,11 @@ fn activation_runs_one_turn_at_a_time(history: &History) -> Verdict {
 /// A member that has paused keeps its activations until it learns of its eviction.
 fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
     let evictions = history.evictions();
-    let is_evicted_before =
-        |old: &Activation, new: &Activation| evictions.iter().any(|eviction| eviction.covers(old.member, new.began));
+    let is_evicted_before = |old: &Activation, new: &Activation| {
+        // No event names the member of an activation that is aborted at once.
+        let member = old.member.or_else(|| history.member_of(old.process, old.began).filter(|_| old.turns.is_empty()));
+        evictions.iter().any(|eviction| eviction.covers(member, new.began))
+    };
     for (first, second) in ordered_pairs(&history.activations).filter(|(first, second)| first.overlaps(second)) {
         // An activation that was loading its state during the eviction begins after the one that replaces it.
         let is_evicted = is_evicted_before(first, second) || is_evicted_before(second, first);

@@ -82,6 +82,12 @@ impl History {
         self.setup.membership == Membership::Witness && events.any(replaces_it)
     }
 
+    /// The id under which a process has last joined.
+    pub(crate) fn member_of(&self, process: ProcessId, by: Moment) -> Option<MemberId> {
+        let own = self.events.iter().filter(|event| event.at < by && event.process == Some(process));
+        own.filter_map(|event| started_member(&event.value)).next_back()
+    }
+
     /// Whether any topology of a period lists both.
     pub(crate) fn share_a_topology(
         &self,
