@@ -2,7 +2,8 @@
 //!
 //! - The application's SQL leaves one connection for the library's reads. While there is such work, it also leaves one
 //!   for commits without SQL, and one for SQL that is much faster.
-//! - The transactions that need one worker leave connections for the other workers.
+//! - The transactions that need one worker leave connections for the other workers. Under load, a healthy worker may
+//!   look stalled. Whichever does, no worker gets the last connection or the last write permit.
 //! - A free connection goes to the compartment that has the fewest.
 
 #[cfg(test)]
@@ -149,8 +150,13 @@ impl<T> Admission<T> {
         for head in heads {
             let compartment = head.class.compartment;
             let workers = compartment.workers;
-            let is_first = compartment.is_one_worker() && self.in_flight(compartment) == 0;
-            if is_first || !workers.intersects(awaited) && workers.each().all(|it| self.has_room_on(it, stalled)) {
+            // It shows whether its worker is stalled. Once one is, a write must not keep taking the last write permit.
+            let is_probe = compartment.is_one_worker() && self.in_flight(compartment) == 0;
+            let may_overtake = is_probe && (stalled.is_empty() || !head.class.writes);
+            let has_room = |worker| {
+                (is_probe || self.has_room_on(worker, stalled)) && (!head.class.writes || self.may_write_on(worker))
+            };
+            if (may_overtake || !workers.intersects(awaited)) && workers.each().all(has_room) {
                 return Some(head);
             }
             if !workers.intersects(stalled) {
@@ -186,10 +192,21 @@ impl<T> Admission<T> {
             && (!class.is_background || all().filter(|it| it.is_background).count() < background_limit)
     }
 
-    /// A transaction that waits for a stalled worker does not count against its other workers.
+    /// Transactions that wait for a stalled worker leave room for one more on their other workers. They cannot leave
+    /// more, because one of those may be the worker that hangs.
     fn has_room_on(&self, worker: Workers, stalled: Workers) -> bool {
-        let users = self.running.iter().map(|it| it.class.compartment.workers).filter(|it| it.intersects(worker));
-        users.filter(|it| worker.intersects(stalled) || !it.intersects(stalled)).count() < self.max_per_worker()
+        let users = || self.running_on(worker).map(|it| it.compartment);
+        let own = users().filter(|it| worker.intersects(stalled) || !it.workers.intersects(stalled)).count();
+        let probes = usize::from(users().any(Compartment::is_one_worker));
+        own < self.max_per_worker() && users().count() - probes <= self.max_per_worker()
+    }
+
+    fn may_write_on(&self, worker: Workers) -> bool {
+        self.running_on(worker).filter(|it| it.writes).count() <= self.max_per_worker()
+    }
+
+    fn running_on(&self, worker: Workers) -> impl Iterator<Item = Class> {
+        self.running.iter().map(|it| it.class).filter(move |it| it.compartment.workers.intersects(worker))
     }
 
     fn max_per_worker(&self) -> usize {

@@ -1,3 +1,6 @@
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
 use super::*;
 use crate::sql::Sql;
 
@@ -57,6 +60,10 @@ fn commit(workers: &[usize]) -> Class {
     Class { compartment, writes: true, is_background: false }
 }
 
+fn load(worker: usize) -> Class {
+    Class { writes: false, ..commit(&[worker]) }
+}
+
 #[test]
 fn connection_for_commits_is_kept_only_while_they_occur() {
     let mut pool = Pool::new(9);
@@ -113,6 +120,60 @@ fn stalled_worker_leaves_connections_for_the_others() {
     pool.now += STALL_TIMEOUT;
     let admitted = pool.admit_all();
     assert!(!admitted.is_empty() && admitted.iter().all(|class| *class == commit(&[1, 2])));
+}
+
+#[test]
+fn slow_worker_lets_no_hung_one_take_all_write_permits() {
+    let [hung, slow, other] = [0, 1, 2];
+    let mut pool = Pool::with_workers(9);
+    assert_eq!(pool.flood(commit(&[hung, slow])), 6);
+    let probe = pool.enqueue(commit(&[slow]));
+    pool.admit_all();
+    pool.now += STALL_TIMEOUT;
+    assert_eq!(pool.flood(commit(&[hung, other])), 1);
+    assert_eq!(pool.flood(commit(&[hung])), 0);
+
+    // A read still finds the worker that hangs, and the others then share what is left.
+    pool.end(probe);
+    assert_eq!(pool.flood(load(hung)), 1);
+    pool.now += STALL_TIMEOUT;
+    assert_eq!(pool.flood(commit(&[slow, other])), 1);
+}
+
+#[test]
+fn writes_to_one_worker_starve_none_to_several() {
+    let mut pool = Pool::with_workers(9);
+    pool.flood(commit(&[0, 1, 2]));
+    pool.flood(commit(&[0]));
+    pool.now += STALL_TIMEOUT;
+    let [first, second] = [1, 2].map(|worker| pool.enqueue(commit(&[worker])));
+    pool.admit_all();
+    assert_eq!(pool.flood(commit(&[1, 2])), 0);
+    pool.flood(commit(&[1]));
+    assert!(pool.end(first).is_empty());
+    assert!(pool.end(second) == [commit(&[1, 2])]);
+}
+
+#[test]
+fn no_worker_gets_the_last_connection_or_write_permit() {
+    for size in 6..=12 {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(size as u64);
+        let mut pool = Pool::with_workers(size);
+        let mut tickets = Vec::new();
+        for _ in 0..5_000 {
+            let workers = Vec::from_iter((0..3).filter(|_| random.random()));
+            tickets.push(pool.enqueue(Class { writes: random.random_ratio(3, 4), ..commit(&workers) }));
+            pool.now += STALL_TIMEOUT / 10;
+            if tickets.len() > 4 * size {
+                pool.end(tickets.swap_remove(random.random_range(0..tickets.len())));
+            }
+            pool.admit_all();
+            for worker in (0..3).map(Workers::one) {
+                assert!(pool.admission.running_on(worker).count() < size);
+                assert!(pool.admission.running_on(worker).filter(|it| it.writes).count() < size - 1);
+            }
+        }
+    }
 }
 
 #[test]
