@@ -58,8 +58,8 @@ pub enum StorageError {
     /// The backend cannot store an atomic call, and has stored no part of it. See
     /// [`GrainStorage::commit_all`](crate::GrainStorage::commit_all).
     #[error(
-        "this storage backend does not support atomic calls: use SqliteStorage, PostgresStorage without Citus, or a \
-         backend that implements GrainStorage::commit_all"
+        "this storage backend does not support atomic calls: use SqliteStorage, PostgresStorage, or a backend that \
+         implements GrainStorage::commit_all"
     )]
     NoAtomicCalls,
     /// The backend does not support SQL. See [`GrainStorage::runs_sql`](crate::GrainStorage::runs_sql).

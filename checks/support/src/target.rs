@@ -3,25 +3,26 @@
 //! | variable | meaning |
 //! | --- | --- |
 //! | `GRISTMILL_TEST_DATABASE_URL` | `postgres://user@host:port/database`, without TLS. Each test creates a schema there, and drops it if it passes |
-//! | `GRISTMILL_TEST_CRASH_WORKERS` | `1` lets tests crash the workers of that Citus cluster. They need a superuser, and must reach the workers |
+//! | `GRISTMILL_TEST_CRASH_WORKERS` | `1` lets tests crash, pause, reconfigure and replace the workers of that Citus cluster, and move its shards. They need a superuser, and must reach the workers |
+//! | `GRISTMILL_TEST_CITUS_DIRECT` | `1` makes the backends of a test connect to those workers |
+
+mod worker;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
 use gristmill::PostgresStorage;
 
+pub use self::worker::{RECOVERY, Worker};
 use crate::postgres::Server;
-use crate::wait::Wait;
-
-/// How long a crashed worker may take to recover.
-pub const RECOVERY: Wait = Wait::up_to(Duration::from_secs(120)).every(Duration::from_millis(5));
 
 /// What the backend reads of Citus's catalog, for a cluster in which this server is the only worker. The tables stay
 /// ordinary ones, so this runs the distributed statements and locks, but no commit with two phases.
 const STAND_IN: &str = "
     CREATE TABLE pg_dist_local_group AS SELECT 0 AS groupid;
     CREATE TABLE pg_dist_node AS SELECT 1 AS groupid, 'worker' AS nodename, 1 AS nodeport, 'primary' AS noderole;
+    ALTER TABLE pg_dist_node
+        ADD isactive BOOL DEFAULT TRUE, ADD hasmetadata BOOL DEFAULT TRUE, ADD metadatasynced BOOL DEFAULT TRUE;
     CREATE TABLE pg_dist_partition (logicalrelid REGCLASS, partmethod TEXT, repmodel TEXT, colocationid INT);
     CREATE VIEW pg_dist_shard AS SELECT logicalrelid, logicalrelid::oid::bigint AS shardid FROM pg_dist_partition;
     CREATE TABLE pg_dist_placement (shardid BIGINT, groupid INT);
@@ -34,29 +35,12 @@ const STAND_IN: &str = "
         INSERT INTO pg_dist_placement VALUES (name::oid::bigint, 1)
     $$";
 
-/// Ends the sessions of the coordinator once one has prepared a transaction, so that none can complete it.
-const INTERRUPT: &str = "DO $$ DECLARE deadline TIMESTAMPTZ := clock_timestamp() + '3 s'; BEGIN
-        WHILE clock_timestamp() < deadline AND NOT EXISTS (SELECT FROM pg_prepared_xact()) LOOP END LOOP;
-        PERFORM pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'citus_internal%';
-    END $$";
-
-/// When a server process is killed, PostgreSQL kills all others and recovers from its WAL.
-const KILL: &str = "DO $$ BEGIN
-        EXECUTE format('COPY (SELECT) TO PROGRAM %L', 'kill -9 ' || pg_backend_pid());
-    END $$";
-
 /// An empty schema or database.
 pub struct Target {
     pub url: String,
     pub is_distributed: bool,
     /// `None` for a database that the user has named.
     server: Option<Arc<Server>>,
-}
-
-/// A worker of a real Citus cluster.
-pub struct Worker {
-    pub address: String,
-    url: String,
 }
 
 pub async fn session(url: &str) -> Result<Client, deadpool_postgres::tokio_postgres::Error> {
@@ -108,7 +92,19 @@ impl Target {
 
     pub async fn connect(&self) -> PostgresStorage {
         let builder = PostgresStorage::builder(&self.url);
-        if self.is_distributed { builder.citus() } else { builder }.connect().await.unwrap()
+        let builder = match self.is_distributed {
+            true if self.is_given() && is_set("GRISTMILL_TEST_CITUS_DIRECT") => builder.citus_direct(),
+            true => builder.citus(),
+            false => builder,
+        };
+        builder.connect().await.unwrap()
+    }
+
+    /// Changes where members look for the worker of the stand-in.
+    pub async fn set_stand_in_address(&self, address: &str) {
+        let (host, port) = address.rsplit_once(':').unwrap();
+        let update = format!("UPDATE pg_dist_node SET nodename = '{host}', nodeport = {port}");
+        self.session().await.batch_execute(&update).await.unwrap();
     }
 
     /// A session of another program.
@@ -128,11 +124,11 @@ impl Target {
     pub async fn workers(&self) -> Vec<Worker> {
         const LIST: &str = "SELECT nodename || ':' || nodeport FROM pg_dist_node WHERE groupid > 0 ORDER BY groupid";
         let addresses = self.session().await.query(LIST, &[]).await.unwrap();
-        addresses.iter().map(|row| Worker { address: row.get(0), url: self.url_at(row.get(0)) }).collect()
+        addresses.iter().map(|row| Worker::new(self, row.get(0))).collect()
     }
 
     pub fn may_crash_workers(&self) -> bool {
-        let may_crash = self.is_given() && std::env::var("GRISTMILL_TEST_CRASH_WORKERS").is_ok_and(|it| it == "1");
+        let may_crash = self.is_given() && is_set("GRISTMILL_TEST_CRASH_WORKERS");
         assert!(self.is_distributed || !may_crash, "only the workers of a Citus cluster can be crashed");
         may_crash
     }
@@ -145,28 +141,6 @@ impl Target {
     }
 }
 
-impl Worker {
-    /// Waits until the worker accepts connections.
-    pub async fn session(&self) -> Client {
-        let connect = async || {
-            let session = session(&self.url).await?;
-            session.batch_execute("SELECT").await.map(|()| session)
-        };
-        RECOVERY.until_ok("the worker accepts connections", connect).await
-    }
-
-    /// Kills the worker as soon as it has prepared a transaction, or after 3 s. It restarts by itself.
-    pub async fn crash(&self) {
-        let session = self.session().await;
-        session.batch_execute(INTERRUPT).await.unwrap();
-        session.batch_execute(KILL).await.expect_err("the worker has survived");
-    }
-
-    /// The ids of its prepared transactions.
-    pub async fn prepared(&self) -> Vec<String> {
-        // A session may still reach the server that is going down.
-        let list = async || self.session().await.query("SELECT gid FROM pg_prepared_xacts", &[]).await;
-        let rows = RECOVERY.until_ok("the worker answers", list).await;
-        rows.iter().map(|row| row.get(0)).collect()
-    }
+fn is_set(variable: &str) -> bool {
+    std::env::var(variable).is_ok_and(|value| value == "1")
 }

@@ -9,6 +9,7 @@
 //! | [`recovery`] | terminates silent sessions and repairs the sequence, in the background |
 //! | [`engine`] | recognises servers that are not PostgreSQL |
 //! | [`batch`] | combines concurrent commits, loads or scans into one transaction |
+//! | [`worker_pool`] | keeps the connections to one worker of Citus |
 //! | [`schema`] | creates the tables, and checks privileges and server settings |
 //! | [`sequence`] | keeps the sequence ahead of the stored calls |
 //! | [`index`] | defines and reads the secondary indexes |
@@ -47,6 +48,7 @@ mod statement;
 mod timer;
 mod user_sql;
 mod warnings;
+mod worker_pool;
 
 use std::error::Error;
 use std::future::ready;
@@ -124,6 +126,16 @@ pub struct PostgresBuilder {
     password: Option<Arc<PasswordSource>>,
     connections: Option<usize>,
     distributes: bool,
+    connects_to_workers: bool,
+}
+
+/// What a builder asks of Citus.
+#[derive(Default)]
+struct CitusOptions {
+    /// Missing tables are created as distributed ones.
+    distributes: bool,
+    /// The settings for connections to the workers, if there are to be any.
+    workers: Option<Connector>,
 }
 
 impl PostgresStorage {
@@ -172,7 +184,13 @@ impl PostgresStorage {
     /// Returns a builder for connecting with custom settings.
     #[must_use]
     pub fn builder(url: &str) -> PostgresBuilder {
-        PostgresBuilder { address: url.into(), password: None, connections: None, distributes: false }
+        PostgresBuilder {
+            address: url.into(),
+            password: None,
+            connections: None,
+            distributes: false,
+            connects_to_workers: false,
+        }
     }
 
     /// Creates a backend on an existing connection pool, whose limits and TLS settings apply. If it has 4 connections
@@ -184,8 +202,7 @@ impl PostgresStorage {
     /// # Errors
     /// Fails if the database is unreachable or the tables cannot be created.
     pub async fn with_pool(pool: Pool) -> Result<Self, StorageError> {
-        let distributes = false;
-        Self::with(ConnectionPool::external(pool), distributes).await
+        Self::with(ConnectionPool::external(pool), CitusOptions::default()).await
     }
 
     /// Runs a script of statements without parameters in one transaction. Use it for migrations such as `CREATE TABLE
@@ -247,24 +264,23 @@ impl PostgresStorage {
     }
 
     #[inline(never)]
-    fn with(connections: ConnectionPool, distributes: bool) -> StorageFuture<'static, Self> {
+    fn with(connections: ConnectionPool, options: CitusOptions) -> StorageFuture<'static, Self> {
         Box::pin(async move {
-            let database =
-                Arc::new(Database { connections, check_requested: Arc::default(), round_trip: Default::default() });
+            let database = Database::new(connections);
             let engine = Engine::of(&database).await.map_err(as_failed)?;
-            Self::set_up(database, engine.clone(), distributes).await.map_err(|error| engine.explain(as_failed(error)))
+            Self::set_up(database, engine.clone(), options).await.map_err(|error| engine.explain(as_failed(error)))
         })
     }
 
-    async fn set_up(database: Arc<Database>, engine: Engine, distributes: bool) -> Result<Self, StorageError> {
+    async fn set_up(database: Arc<Database>, engine: Engine, options: CitusOptions) -> Result<Self, StorageError> {
         // One of them may hold the lock for scripts.
         recovery::terminate_silent_sessions(&database).await;
 
         let sequence = Arc::<Sequence>::default();
         let has_citus = citus::setup::is_installed(&database).await?;
-        let is_distributed = citus::setup::prepare(&database, has_citus, distributes).await?;
+        let is_distributed = citus::setup::prepare(&database, has_citus, options.distributes).await?;
         let tables = if is_distributed {
-            Tables::Citus(Citus::open(&database, &sequence).await?)
+            Tables::Citus(Citus::open(&database, &sequence, options.workers).await?)
         } else {
             Tables::Single(Single::open(&database, &sequence).await?)
         };
@@ -326,7 +342,7 @@ impl PostgresStorage {
         let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows()).await?);
         warnings.extend(match &*self.tables {
             Tables::Single(single) => single.check().await?,
-            Tables::Citus(_) => citus::setup::check(&self.database).await?,
+            Tables::Citus(citus) => [citus::setup::check(&self.database).await?, citus.worker_warnings()].concat(),
         });
         Ok(warnings)
     }
@@ -424,14 +440,32 @@ impl PostgresBuilder {
     /// 16 workers. The address must be that of the coordinator. Once the tables exist, every backend recognises them,
     /// also without this option.
     ///
-    /// Citus adds capacity for data, but lowers the throughput. With four workers, transfers between grains fell to
-    /// a tenth: read `docs/operations/scaling.md` first. Existing tables are not converted. Connect to a new schema or
-    /// database, and move the data with [`copy_storage`](crate::copy_storage).
+    /// All statements pass through the coordinator, so the throughput is lower than that of a single server. Use
+    /// [`citus_direct`](Self::citus_direct) if the members can reach the workers, and read `docs/operations/scaling.md`
+    /// first. Existing tables are not converted. Connect to a new schema or database, and move the data with
+    /// [`copy_storage`](crate::copy_storage).
     #[must_use]
     #[doc(alias("distributed", "sharding"))]
     pub const fn citus(mut self) -> Self {
         self.distributes = true;
         self
+    }
+
+    /// Does the same as [`citus`](Self::citus), and sends commits and loads straight to the worker that stores their
+    /// grain, so that the throughput grows with the number of workers. Turns with SQL statements, and queries, still
+    /// use the coordinator. Members with and without this option can run together.
+    ///
+    /// The backend connects to the host and port in `pg_dist_node`, with all other settings of the address. It opens
+    /// up to 3 connections to each worker, or a third of [`connections`](Self::connections) if that is more. A worker
+    /// that it cannot use causes a warning, and its statements go through the coordinator.
+    ///
+    /// A worker then coordinates commits too, so its failure can block grains on other workers until it is back.
+    /// `docs/operations/citus.md` has the details, and the settings that the workers need.
+    #[must_use]
+    #[doc(alias("query from any node", "workers"))]
+    pub const fn citus_direct(mut self) -> Self {
+        self.connects_to_workers = true;
+        self.citus()
     }
 
     /// Connects to the database.
@@ -441,7 +475,9 @@ impl PostgresBuilder {
     /// database lacks that extension, or has tables of Gristmill that are not distributed.
     pub async fn connect(self) -> Result<PostgresStorage, StorageError> {
         let connector = Connector::new(&self.address, self.password).map_err(StorageError::Failed)?;
-        PostgresStorage::with(ConnectionPool::new(connector, self.connections), self.distributes).await
+        let workers = self.connects_to_workers.then(|| connector.duplicate());
+        let options = CitusOptions { distributes: self.distributes, workers };
+        PostgresStorage::with(ConnectionPool::new(connector, self.connections), options).await
     }
 }
 
@@ -514,7 +550,8 @@ impl GrainStorage for PostgresStorage {
                 (Some(control), _) => Box::pin(control.commit(Commit::replace(grain, old, new))).await,
                 (None, Tables::Single(single)) => single.replace(grain, old, new).await,
                 (None, Tables::Citus(citus)) => {
-                    Box::pin(citus.commit(Commit::replace(grain, old, new), SqlTransactions::Separate)).await.map(drop)
+                    let commit = Commit::replace(grain, old, new).into();
+                    Box::pin(citus.commit(commit, SqlTransactions::Separate)).await.map(drop)
                 }
             }
         })
@@ -599,17 +636,15 @@ impl GrainStorage for PostgresStorage {
     fn commit_owned(&self, commit: Commit) -> StorageFuture<'_, Vec<Appended>> {
         match &*self.tables {
             Tables::Single(single) => single.commit(commit.into(), self.sql_transactions),
-            Tables::Citus(citus) => Box::pin(citus.commit(commit, self.sql_transactions)),
+            Tables::Citus(citus) => Box::pin(citus.commit(commit.into(), self.sql_transactions)),
         }
     }
 
     fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        let group = CommitGroup::of_all(commits);
         match &*self.tables {
-            Tables::Single(single) => {
-                Box::pin(single.commit(CommitGroup::of_all(commits), self.sql_transactions).map_ok(drop))
-            }
-            // Atomic calls are untested under the failure of a Citus worker.
-            Tables::Citus(_) => Box::pin(ready(Err(StorageError::NoAtomicCalls))),
+            Tables::Single(single) => Box::pin(single.commit(group, self.sql_transactions).map_ok(drop)),
+            Tables::Citus(citus) => Box::pin(citus.commit(group, self.sql_transactions).map_ok(drop)),
         }
     }
 

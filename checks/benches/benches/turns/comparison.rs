@@ -28,7 +28,7 @@ const WORKLOADS: [(&str, Workload, usize); 10] = [
 const SYSTEMS: [(&str, Service); 5] = [
     ("plain SQL with 10 connections", Service::Plain { connections: 10 }),
     ("one member", Service::members(1)),
-    ("trait grains", Service::Gristmill(Settings { members: 1, form: Form::Trait, retention: None })),
+    ("trait grains", Service::Gristmill(Settings { members: 1, form: Form::Trait, retention: None, is_direct: false })),
     ("three members", Service::members(3)),
     ("plain SQL with 40 connections", Service::Plain { connections: 40 }),
 ];

@@ -29,6 +29,8 @@ pub(crate) struct Settings {
     pub(crate) form: Form,
     /// That of stored replies, if it is not the default.
     pub(crate) retention: Option<Duration>,
+    /// The members connect to the workers of Citus.
+    pub(crate) is_direct: bool,
 }
 
 impl Form {
@@ -42,9 +44,9 @@ impl Form {
 }
 
 /// Joins the cluster, and serves requests once it has all its members.
-pub(crate) async fn serve(url: String, arrivals: u16, Settings { members, form, retention }: Settings) {
+pub(crate) async fn serve(url: String, arrivals: u16, Settings { members, form, retention, is_direct }: Settings) {
     let arrivals = Arrivals::connect(arrivals);
-    let mut config = node::config(&url).await.kind(match form {
+    let mut config = node::config_on(node::storage(&url, is_direct).await).kind(match form {
         Form::Struct => struct_grain::kind(arrivals),
         Form::Trait => trait_grain::kind(arrivals),
     });

@@ -45,7 +45,7 @@ pub(crate) async fn run() {
     println!("loaded {} rows in {:.0?}", 2 * rows * *ACCOUNTS, began.elapsed());
     let retention_seconds = setting("RETENTION_S", 60);
     let retention = Some(Duration::from_secs(retention_seconds));
-    let settings = Settings { members: 1, form: Form::Struct, retention };
+    let settings = Settings { members: 1, form: Form::Struct, retention, is_direct: false };
     let system = System::start(database, Service::Gristmill(settings)).await;
 
     let mut connections = system.load.connect(200).await;

@@ -44,7 +44,7 @@ pub(crate) struct Measurement {
 
 impl Service {
     pub(crate) const fn members(members: usize) -> Self {
-        Self::Gristmill(Settings { members, form: Form::Struct, retention: None })
+        Self::Gristmill(Settings { members, form: Form::Struct, retention: None, is_direct: false })
     }
 }
 

@@ -26,7 +26,7 @@ use crate::nemesis::Nemesis;
 use crate::proxy::{Plan, Proxy};
 use crate::settings::Settings;
 use crate::tally::{Fault, Subject, Tally};
-use crate::{MAX_EXTENSION, partition, trace};
+use crate::{MAX_EXTENSION, partition, trace, workers};
 
 const PROCESS_FAULTS: [Fault; 5] =
     [Fault::Kill, Fault::Partition, Fault::ShortStall, Fault::LongStall, Fault::RollingRestart];
@@ -54,14 +54,15 @@ async fn bank_stays_consistent_under_faults() {
     let _running = members::begin_run(layout).await;
     let Some(database) = Database::open(&settings).await else { return };
 
-    let tally = Tally::requiring(&[&PROCESS_FAULTS[..], &COMMIT_FAULTS].concat());
+    let tally =
+        Tally::requiring(&[&PROCESS_FAULTS[..], &COMMIT_FAULTS, workers::required_faults(&database.target)].concat());
     let proxy = Proxy::start(database.target.address(), tally.clone()).await;
-    let cluster = start(layout, &database.target.url_at(proxy.address())).await;
+    let cluster = start(layout, &database, &database.url_behind(&proxy).await).await;
     let bank = Bank::new(cluster.context(), 1);
     let mut nemesis = Nemesis::new(cluster, layout.members, tally.clone());
 
     let mut seeds = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
-    let [load, processes, network] = [(); 3].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
+    let [load, processes, network, crashes] = [(); 4].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
     let end = Instant::now() + settings.duration;
     let has_faults_ended = Cell::new(false);
     let faults = async {
@@ -71,7 +72,12 @@ async fn bank_stays_consistent_under_faults() {
         has_faults_ended.set(true);
     };
     let is_over = || has_faults_ended.get();
-    let (calls, (), ()) = tokio::join!(bank.run(load, is_over), faults, proxy.inject(PROXY_PLAN, network, is_over));
+    let (calls, (), (), ()) = tokio::join!(
+        bank.run(load, is_over),
+        faults,
+        proxy.inject(PROXY_PLAN, network, is_over),
+        workers::inject(&database.target, &tally, crashes, is_over),
+    );
     let history = bank.close(calls).await;
 
     let count = |is_counted: fn(&Outcome) -> bool| history.calls.iter().filter(|it| is_counted(&it.outcome)).count();
@@ -98,7 +104,7 @@ async fn both_checkers_find_a_planted_defect() {
     let layout = Layout { members: 2, has_witness: false, add_storage: with_split_commits };
     let _running = members::begin_run(layout).await;
     let Some(database) = Database::open(&Settings::from_environment()).await else { return };
-    let cluster = start(layout, &database.target.url).await;
+    let cluster = start(layout, &database, &database.target.url).await;
 
     let correct = run_briefly(&Bank::new(cluster.context(), 1)).await;
     assert_eq!((totals::check(&correct), cycles::check(&correct)), (Ok(()), Ok(())));
@@ -122,10 +128,10 @@ async fn both_checkers_find_a_planted_defect() {
     database.target.remove().await;
 }
 
-async fn start(layout: Layout, url: &str) -> gristmill_testkit::ProcessCluster {
+async fn start(layout: Layout, database: &Database, url: &str) -> gristmill_testkit::ProcessCluster {
     std::fs::create_dir_all(members::directory()).unwrap();
     trace::clear();
-    members::start(layout, url).await
+    members::start(layout, url, database.target.is_distributed).await
 }
 
 async fn run_briefly(bank: &Bank) -> History {

@@ -7,6 +7,7 @@ use gristmill_support::postgres::Server;
 use gristmill_support::target::Target;
 
 use crate::grains::TABLES;
+use crate::proxy::Proxy;
 use crate::settings::Settings;
 
 pub(crate) struct Database {
@@ -32,6 +33,14 @@ impl Database {
             storage.execute_batch("SELECT create_distributed_table('counters', 'name')").await.unwrap();
         }
         Some(Self { storage, target })
+    }
+
+    /// Returns the URL for the members. On the stand-in for Citus, their connections to the worker pass the proxy too.
+    pub(crate) async fn url_behind(&self, proxy: &Proxy) -> String {
+        if self.target.is_distributed && !self.target.is_given() {
+            self.target.set_stand_in_address(proxy.address()).await;
+        }
+        self.target.url_at(proxy.address())
     }
 
     pub(crate) async fn has_roster(&self) -> bool {

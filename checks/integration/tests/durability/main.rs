@@ -88,7 +88,7 @@ async fn run(settings: Settings) {
 
     let tally = Tally::new(&database, &settings);
     let proxy = Proxy::start(database.target.address(), tally.clone()).await;
-    let cluster = members::start(layout, &database.target.url_at(proxy.address())).await;
+    let cluster = members::start(layout, &database.url_behind(&proxy).await, database.target.is_distributed).await;
     assert_eq!(database.has_roster().await, settings.has_witness);
     let client = cluster.context().clone();
     let mut nemesis = Nemesis::new(cluster, settings.members, tally.clone());
@@ -111,7 +111,7 @@ async fn run(settings: Settings) {
             workload::run_diaries(&client, &names, settings.rate, writes, is_over),
             nemesis.run(&proxy, processes, is_over),
             proxy.inject(proxy::Plan { subjects: &Subject::MIXED, pause: 200..900 }, network, is_over),
-            workers::crash(&database.target, &tally, crashes, is_over),
+            workers::inject(&database.target, &tally, crashes, is_over),
             Backup::run(&database, &tally, length, round % 2 == rounds % 2),
         );
         let snapshot = Snapshot::when_drained(&database, &client, &names, backup).await;

@@ -1,6 +1,7 @@
 //! The member processes, and the directory through which they get the database URL and return their log.
 
 use std::fs::{self, File};
+use std::io::{Seek as _, Write as _};
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use crate::wallet::Wallet;
 use crate::{diary, grains};
 
 const URL_FILE: &str = "url";
+/// Exists on Citus. Each member that starts appends a byte.
+const STARTS_FILE: &str = "starts";
 const LOG_FILE: &str = "members.log";
 
 /// [`ProcessCluster`] runs the test again in each member process, with this variable set. Its first line is the
@@ -48,8 +51,12 @@ pub(crate) async fn begin_run(layout: Layout) -> MutexGuard<'static, ()> {
     RUNNING.lock().await
 }
 
-pub(crate) async fn start(layout: Layout, url: &str) -> ProcessCluster {
+/// On Citus, every other member that starts connects to the workers.
+pub(crate) async fn start(layout: Layout, url: &str, is_distributed: bool) -> ProcessCluster {
     fs::create_dir_all(directory()).unwrap();
+    if is_distributed {
+        File::create(directory().join(STARTS_FILE)).unwrap();
+    }
     fs::write(directory().join(URL_FILE), url).unwrap();
     truncate_log();
     cluster(layout).await
@@ -82,6 +89,12 @@ fn is_member() -> bool {
     env::var_os(MEMBER_VARIABLE).is_some()
 }
 
+fn is_direct() -> bool {
+    let Ok(mut starts) = File::options().append(true).open(directory().join(STARTS_FILE)) else { return false };
+    starts.write_all(b".").unwrap();
+    starts.stream_position().unwrap() % 2 == 1
+}
+
 async fn cluster(layout: Layout) -> ProcessCluster {
     let configure = async |mut config: ClusterConfigBuilder, _: &Path| {
         log_to_file();
@@ -89,7 +102,8 @@ async fn cluster(layout: Layout) -> ProcessCluster {
         // The proxy tells the members apart by this name.
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}application_name={}", address());
-        let storage = PostgresStorage::connect(&url).await.unwrap();
+        let builder = PostgresStorage::builder(&url);
+        let storage = if is_direct() { builder.citus_direct() } else { builder }.connect().await.unwrap();
         if layout.has_witness {
             // As in the guide: no seeds, and the default timing.
             config = config.witness().seeds([""]).timing(Timing::lan());

@@ -11,6 +11,7 @@ use crate::messages::Effect;
 use crate::oracle::Verdict;
 use crate::settings::Settings;
 use crate::snapshot::Snapshot;
+use crate::workers;
 
 /// A run in which one of these counts is zero has not exercised all checks.
 const REQUIRED_WORK: &[&str] = &[
@@ -101,6 +102,11 @@ pub(crate) enum Fault {
     WorkerCrash,
     /// A commit that has taken place, but that such a worker has only prepared when it is back.
     HiddenCommit,
+    WorkerPause,
+    /// A move of the shards of one slot to another worker.
+    ShardMove,
+    /// A worker joins the cluster and gets shards, after it was drained and removed.
+    WorkerAdded,
 }
 
 /// Whose data a commit changes.
@@ -148,7 +154,8 @@ impl Tally {
             required_work.push("blocked_connections");
         }
         required_faults.extend(database.is_single_postgres().then_some(Fault::KillDuringBackup));
-        required_faults.extend(database.target.may_crash_workers().then_some(Fault::HiddenCommit));
+        required_faults.extend(workers::required_faults(&database.target));
+        required_work.extend(database.target.may_crash_workers().then_some("direct_sessions"));
         // Another engine may not have the column `xmin`, by which they are counted.
         let has_xmin = database.is_single_postgres() || database.target.is_distributed;
         required_work.extend(has_xmin.then_some("shared_transactions"));

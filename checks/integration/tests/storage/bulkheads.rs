@@ -283,14 +283,6 @@ async fn hung_worker_of_a_stand_in_stalls_no_other() {
 
 #[tokio::test]
 async fn hung_worker_of_citus_stalls_no_other() {
-    // The server stops its own processes for 25 s, including the one that accepts connections.
-    const PAUSE: &str = "DO $$ DECLARE
-        pids TEXT := split_part(pg_read_file('postmaster.pid'), E'\\n', 1)
-            || (SELECT string_agg(' ' || pid, '') FROM pg_stat_activity WHERE pid <> pg_backend_pid());
-    BEGIN
-        EXECUTE format('COPY (SELECT WHERE FALSE) TO PROGRAM %L',
-            format('kill -STOP %s; (sleep 25; kill -CONT %1$s) > /dev/null 2>&1 &', pids));
-    END $$";
     const ON_FIRST: &str = "SELECT groupid = (SELECT min(groupid) FROM pg_dist_node WHERE groupid > 0)
         FROM pg_dist_placement WHERE shardid = get_shard_id_for_distribution_column('gristmill_rows', $1::int)";
     let Some(target) = Target::given_citus().await else { return };
@@ -299,7 +291,7 @@ async fn hung_worker_of_citus_stalls_no_other() {
         let admin = target.session().await;
         let is_hung = join_all(PARTS.map(async |part| admin.query_one(ON_FIRST, &[&part]).await.unwrap().get(0))).await;
         join_all((0..100).map(async |_| storage.commit(&create(new_grain())).await.unwrap())).await;
-        target.workers().await[0].session().await.batch_execute(PAUSE).await.unwrap();
+        target.workers().await[0].pause(Duration::from_secs(25)).await;
         assert_eq!(other_workers_stay_available(&storage, is_hung.try_into().unwrap()).await, Ok(()));
         RECOVERY.until_ok("grains can be listed", async || storage.grains(None, 1).await).await;
     }

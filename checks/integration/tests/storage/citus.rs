@@ -1,6 +1,7 @@
 //! Distributed tables: on the user's Citus cluster if there is one, and otherwise on a stand-in.
 
 mod concurrency;
+mod direct;
 mod workers;
 
 use std::sync::Arc;
@@ -17,10 +18,11 @@ use gristmill_core::transaction::{IndexScan, StoredAnswer};
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
 use gristmill_support::target::Target;
+use gristmill_support::wait::eventually;
 use gristmill_testkit::storage::check_commits;
 use prost::Message as _;
 
-use crate::{record, reminder, suite_without_atomic_calls};
+use crate::{patiently, record, reminder, suite};
 
 async fn target(name: &str) -> Option<Target> {
     match Target::given_citus().await {
@@ -39,6 +41,10 @@ fn account(number: usize) -> ClusterIdentity {
 
 fn create(grain: &ClusterIdentity) -> Option<StateChange> {
     Some(StateChange { grain: grain.clone(), old: None, new: NewState::Record(record(1, b"new")) })
+}
+
+fn update(grain: &ClusterIdentity) -> Option<StateChange> {
+    Some(StateChange { grain: grain.clone(), old: Some(1), new: NewState::Version(2) })
 }
 
 fn send(to: &ClusterIdentity, message: &'static str) -> (Bytes, RowChange) {
@@ -69,8 +75,7 @@ async fn distributed_tables_pass_the_suite() {
         .try_into()
         .unwrap();
     assert_eq!(first.clone().without_durability_warnings().check_configuration().await, Ok(vec![]));
-    assert_eq!(first.commit_all(&[Commit::default(), Commit::default()]).await, Err(StorageError::NoAtomicCalls));
-    suite_without_atomic_calls(Arc::new(first)).await;
+    suite(Arc::new(first)).await;
     // The option is needed only to create the tables.
     check_commits(Arc::new(PostgresStorage::connect(&target.url).await.unwrap())).await;
     target.remove().await;

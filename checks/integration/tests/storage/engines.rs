@@ -7,7 +7,7 @@ use gristmill_support::postgres::Server;
 use gristmill_support::target::Target;
 use gristmill_testkit::storage::check_commits;
 
-use crate::{suite, suite_without_atomic_calls};
+use crate::suite;
 
 const YUGABYTE: &str = "PostgreSQL 15.2-YB-2.25.0.0-b0 on x86_64-pc-linux-gnu, compiled by clang 17.0.6, 64-bit";
 
@@ -20,11 +20,7 @@ async fn given_database_passes_the_suite() {
     for warning in storage.check_configuration().await.unwrap() {
         println!("warning: {warning}");
     }
-    if target.is_distributed {
-        suite_without_atomic_calls(Arc::new(storage)).await;
-    } else {
-        suite(Arc::new(storage)).await;
-    }
+    suite(Arc::new(storage)).await;
     check_commits(Arc::new(target.connect().await)).await;
     target.remove().await;
 }

@@ -61,14 +61,10 @@ async fn patiently<T>(operation: impl Future<Output = T>) -> T {
 
 /// The contract of a backend with all features.
 async fn suite(storage: Arc<dyn GrainStorage>) {
-    suite_without_atomic_calls(Arc::clone(&storage)).await;
-    check_commit_all(storage).await;
-}
-
-async fn suite_without_atomic_calls(storage: Arc<dyn GrainStorage>) {
     states_and_reminders(Arc::clone(&storage)).await;
     check_commits(Arc::clone(&storage)).await;
-    check_listing(storage).await;
+    check_listing(Arc::clone(&storage)).await;
+    check_commit_all(storage).await;
 }
 
 /// The contract of a backend without transactions.

@@ -14,7 +14,7 @@ pub(super) mod sql_commit;
 mod text_array;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -27,6 +27,7 @@ use super::failure::{Failure, Fault};
 use super::pool::bulkhead::Demand;
 use super::pool::{Lease, RECONNECT_BACKOFF};
 use super::statement::{Access, Session, Work};
+use super::worker_pool::WorkerPool;
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
@@ -50,6 +51,12 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
         Compartment::default()
     }
 
+    /// Returns the worker of Citus that should get the request, if the member connects to the workers. A request that
+    /// runs outside of a queue, for example after a failure, goes to the coordinator.
+    fn worker(&self, _: &Self::Request) -> Option<Arc<WorkerPool>> {
+        None
+    }
+
     /// Returns whether the request has SQL that has been fast, so that it may be batched with other such SQL.
     fn has_fast_sql(&self, _: &Self::Request) -> bool {
         false
@@ -71,13 +78,22 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
 pub(super) struct Batcher<B: Batching> {
     pub(super) batching: Arc<B>,
     database: Arc<Database>,
-    compartments: Mutex<BTreeMap<Compartment, Arc<CompartmentBatcher<B>>>>,
+    compartments: Mutex<BTreeMap<QueueKey, Arc<CompartmentBatcher<B>>>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct QueueKey {
+    compartment: Compartment,
+    /// The address of the worker's pool, which is not reused while the queue refers to it.
+    worker: usize,
 }
 
 struct CompartmentBatcher<B: Batching> {
     batching: Arc<B>,
     database: Arc<Database>,
     compartment: Compartment,
+    /// Empty if all batches go to `database`.
+    worker: Weak<WorkerPool>,
     queue: Mutex<BatchQueue<Waiting<B>>>,
 }
 
@@ -164,8 +180,10 @@ impl<B: Batching> Batcher<B> {
         if self.batching.has_fast_sql(request) {
             compartment.sql = Some(Fingerprint::FAST);
         }
+        let worker = self.batching.worker(request).as_ref().map(Arc::downgrade).unwrap_or_default();
+        let key = QueueKey { compartment, worker: worker.as_ptr().addr() };
         let mut compartments = lock(&self.compartments);
-        if let Some(batcher) = compartments.get(&compartment) {
+        if let Some(batcher) = compartments.get(&key) {
             return Arc::clone(batcher);
         }
         if compartments.len() >= MAX_IDLE_COMPARTMENTS {
@@ -176,9 +194,10 @@ impl<B: Batching> Batcher<B> {
             batching: Arc::clone(&self.batching),
             database: Arc::clone(&self.database),
             compartment,
+            worker,
             queue: Mutex::default(),
         });
-        compartments.insert(compartment, Arc::clone(&batcher));
+        compartments.insert(key, Arc::clone(&batcher));
         batcher
     }
 }
@@ -213,12 +232,19 @@ impl<B: Batching> CompartmentBatcher<B> {
         }
     }
 
-    async fn connect(&self) -> Result<Lease, ConnectError> {
+    /// Returns a connection, and the server that it leads to.
+    async fn connect(&self) -> Result<(Lease, Arc<Database>), ConnectError> {
+        let demand = Demand { access: B::ACCESS, compartment: self.compartment, background: None };
+        if let Some(worker) = self.worker.upgrade()
+            && let Some(lease) = Box::pin(worker.try_get(demand)).await
+        {
+            return Ok((lease, Arc::clone(&worker.database)));
+        }
         let connections = &self.database.connections;
         if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
             connections.bulkhead.expect_commits();
         }
-        connections.try_get(Demand { access: B::ACCESS, compartment: self.compartment, background: None }).await
+        Ok((connections.try_get(demand).await?, Arc::clone(&self.database)))
     }
 
     /// Takes the next batch, without the requests that were cancelled or have turned out to be slow.
@@ -233,7 +259,7 @@ impl<B: Batching> CompartmentBatcher<B> {
         batch
     }
 
-    async fn send(&self, lease: Lease, batch: Vec<Queued<Waiting<B>>>) {
+    async fn send(&self, lease: Lease, server: &Arc<Database>, batch: Vec<Queued<Waiting<B>>>) {
         let mut requests = Vec::with_capacity(batch.len());
         let mut callers = Vec::with_capacity(batch.len());
         for Queued { item, weight, budget, background } in batch {
@@ -243,16 +269,20 @@ impl<B: Batching> CompartmentBatcher<B> {
 
         let batch = Batch { batching: Arc::clone(&self.batching), requests };
         let sent = Instant::now();
-        let error = match self.database.send(lease, &batch).await {
+        let is_worker = lease.session().is_worker;
+        let error = match server.send(lease, &batch).await {
             Ok(responses) => {
-                self.record_response(sent);
+                self.record_response(server, sent);
                 for (caller, response) in callers.into_iter().zip(responses) {
                     let _ = caller.item.send(BatchOutcome::Done(Ok(response)));
                 }
                 return;
             }
             Err(Fault::UnknownOutcome(error)) if B::ACCESS == Access::Write => StorageError::Failed(error),
-            Err(Fault::Rejected(error)) if callers.len() == 1 => error,
+            // What only a worker rejects, for example after it was removed, succeeds through the coordinator.
+            Err(Fault::Rejected(error)) if callers.len() == 1 && (!is_worker || error == StorageError::StaleWriter) => {
+                error
+            }
             Err(_) => {
                 self.retry(batch.requests, callers);
                 return;
@@ -263,9 +293,9 @@ impl<B: Batching> CompartmentBatcher<B> {
         }
     }
 
-    fn record_response(&self, sent: Instant) {
+    fn record_response(&self, server: &Database, sent: Instant) {
         let now = Instant::now();
-        let round_trip = lock(&self.database.round_trip).record(now - sent, now);
+        let round_trip = lock(&server.round_trip).record(now - sent, now);
         // Reads could take the connections that commits need, and the user's statements may lock the same rows.
         if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
             self.lock().set_round_trip(round_trip);
@@ -303,9 +333,9 @@ impl<B: Batching> SenderTask<B> {
                 sleep(linger).await;
             }
             match batcher.connect().await {
-                Ok(lease) => {
+                Ok((lease, server)) => {
                     let batch = batcher.take(*id);
-                    if batch.is_empty() { lease.release() } else { batcher.send(lease, batch).await }
+                    if batch.is_empty() { lease.release() } else { batcher.send(lease, &server, batch).await }
                 }
                 Err(ConnectError { kind, text }) => {
                     fail(batcher.lock().remove(|budget| !kind.is_retried(budget)), &text);

@@ -17,11 +17,19 @@
 //! - A commit with statements of the application passes the barrier too, since those read the application's tables.
 //!
 //! All locks are taken in one order, before any row is changed, so they cannot deadlock.
+//!
+//! # Statements on a worker
+//!
+//! A member may send the library's commits, loads and scans to a [worker](direct), which then coordinates them. The
+//! rules above still hold. The locks are on the worker that stores the part, whichever node asks for them. A worker
+//! commits its own changes without preparing them, but only once all others are prepared, so the barrier finds those.
 
 mod barrier;
 mod commit;
 mod dialect;
+mod direct;
 mod layout;
+mod numbers;
 mod placement;
 mod read;
 pub(super) mod setup;
@@ -36,19 +44,22 @@ use gristmill_messages::ClusterIdentity;
 use self::barrier::Barrier;
 use self::commit::Commits;
 use self::dialect::CITUS;
+use self::direct::Direct;
 use self::layout::{Part, PerPart, Place};
 use self::placement::Placement;
 pub(super) use self::read::load_without_lock;
-use self::read::{Loads, Scans};
+use self::read::{Answers, Loads, Scans};
+use super::batch::changes::CommitGroup;
 use super::batch::scan;
 use super::batch::sql_commit::SqlCommits;
 use super::batch::{Batcher, Batching as _};
+use super::connect::Connector;
 use super::database::Database;
 use super::failure::Failure;
 use super::sequence::Sequence;
 use super::sharing::SqlTransactions;
 use super::statement::Session;
-use super::{index, key_and_value, user_sql};
+use super::{index, schema, user_sql};
 use crate::backend::listing::{COUNT_ROWS, counted};
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
@@ -64,15 +75,32 @@ pub(super) struct Citus {
     locking_loads: PerPart<Arc<Batcher<Loads<true>>>>,
     ascending: PerPart<Arc<Batcher<Scans>>>,
     descending: PerPart<Arc<Batcher<Scans>>>,
+    answers: PerPart<Arc<Batcher<Answers>>>,
     barrier: Arc<Batcher<Barrier>>,
     placement: Arc<Placement>,
 }
 
 impl Citus {
-    pub(super) async fn open(database: &Arc<Database>, sequence: &Arc<Sequence>) -> Result<Self, StorageError> {
-        let placement = Arc::<Placement>::default();
+    /// With a connector for the `workers`, most statements bypass the coordinator.
+    pub(super) async fn open(
+        database: &Arc<Database>,
+        sequence: &Arc<Sequence>,
+        workers: Option<Connector>,
+    ) -> Result<Self, StorageError> {
+        let direct = match workers {
+            Some(connector) => {
+                let schema = schema::in_use(database).await?.unwrap_or_default();
+                Some(Direct::start(database, connector, schema).await?)
+            }
+            None => None,
+        };
+        let placement = Arc::new(Placement::new(direct));
         placement.refresh(database).await?;
-        let commits = || Commits { sequence: Arc::clone(sequence), placement: Arc::clone(&placement) };
+        let commits = || Commits {
+            coordinator: Arc::clone(database),
+            sequence: Arc::clone(sequence),
+            placement: Arc::clone(&placement),
+        };
         let scans = |part, order| Scans { part, order, placement: Arc::clone(&placement) };
         Ok(Self {
             database: Arc::clone(database),
@@ -85,6 +113,7 @@ impl Citus {
             }),
             ascending: PerPart::new(|part| Batcher::new(scans(part, Order::Ascending), database)),
             descending: PerPart::new(|part| Batcher::new(scans(part, Order::Descending), database)),
+            answers: PerPart::new(|part| Batcher::new(Answers { part, placement: Arc::clone(&placement) }, database)),
             barrier: Batcher::new(Barrier, database),
             placement,
         })
@@ -92,6 +121,11 @@ impl Citus {
 
     pub(super) async fn refresh_placement(&self) -> Result<(), StorageError> {
         self.placement.refresh(&self.database).await
+    }
+
+    /// Returns warnings about the workers that this member should connect to.
+    pub(super) fn worker_warnings(&self) -> Vec<String> {
+        self.placement.direct.as_deref().map(Direct::warnings).unwrap_or_default()
     }
 
     pub(super) async fn load(&self, grain: &ClusterIdentity) -> Result<Option<Record>, StorageError> {
@@ -106,13 +140,13 @@ impl Citus {
 
     pub(super) async fn commit(
         &self,
-        commit: Commit,
+        commit: CommitGroup,
         sql_transactions: SqlTransactions,
     ) -> Result<Vec<Appended>, StorageError> {
         if let Some(part) = commit::only_part(&commit) {
             return self.local_commits.get(part).run(commit).await;
         }
-        if commit.sql.is_empty() {
+        if commit.sql().is_empty() {
             return self.commits.run(commit).await;
         }
         match sql_transactions {
@@ -123,7 +157,7 @@ impl Citus {
 
     /// Runs a commit without SQL statements on a given connection.
     pub(super) async fn commit_on(&self, commit: &Commit, session: Session<'_>) -> Result<(), Failure> {
-        self.commits.batching.run(std::slice::from_ref(commit), session).await.map(drop)
+        self.commits.batching.run(&[commit.clone().into()], session).await.map(drop)
     }
 
     pub(super) async fn scan(&self, keys: Range<&[u8]>, order: Order, limit: usize) -> Result<Rows, StorageError> {
@@ -140,7 +174,7 @@ impl Citus {
     pub(super) async fn scan_index(&self, scan: &IndexScan) -> Result<Option<Rows>, StorageError> {
         let IndexScan::Answers { slot, times, limit } = scan else { return Ok(None) };
         let statement = index::answers_of_part(Part::of_slot(*slot).value(), *slot, times, *limit);
-        Ok(Some(self.database.run(statement).await?.rows.iter().map(key_and_value).collect()))
+        self.answers.get(Part::of_slot(*slot)).run(statement).await.map(Some)
     }
 
     pub(super) async fn count_rows(&self, keys: Range<&[u8]>) -> Result<u64, StorageError> {

@@ -37,7 +37,9 @@ use crate::caller::budget::Budget;
 
 /// Finds the primary among the hosts of an address. The primary changes with a failover.
 pub(super) struct Connector {
-    address: Address,
+    address: Arc<Address>,
+    /// Replaces the hosts of the address.
+    worker: Option<Endpoint>,
     /// Overrides the password of the address.
     password: Option<Arc<PasswordSource>>,
     /// The runtime that created the backend.
@@ -140,8 +142,36 @@ impl ConnectError {
 impl Connector {
     /// Parses a connection string and completes it from the environment of the process.
     pub(super) fn new(address: &str, password: Option<Arc<PasswordSource>>) -> Result<Self, String> {
-        let address = Address::read(address, &Environment::from_process())?;
-        Ok(Self { address, password, application: Handle::current(), last: AtomicUsize::new(0), fallback: Once::new() })
+        Ok(Self {
+            address: Arc::new(Address::read(address, &Environment::from_process())?),
+            worker: None,
+            password,
+            application: Handle::current(),
+            last: AtomicUsize::new(0),
+            fallback: Once::new(),
+        })
+    }
+
+    /// Returns a connector with the same settings for a worker of Citus.
+    pub(super) fn for_worker(&self, host: &str, port: u16) -> Self {
+        let worker = Endpoint { route: Route::Name(host.into()), port, host: host.into(), password_host: host.into() };
+        Self { worker: Some(worker), ..self.duplicate() }
+    }
+
+    /// Returns a connector with the same settings, which has not connected yet.
+    pub(super) fn duplicate(&self) -> Self {
+        Self {
+            address: Arc::clone(&self.address),
+            worker: None,
+            password: self.password.clone(),
+            application: self.application.clone(),
+            last: AtomicUsize::new(0),
+            fallback: Once::new(),
+        }
+    }
+
+    pub(super) const fn is_worker(&self) -> bool {
+        self.worker.is_some()
     }
 
     /// Tries each server in turn. Unlike in libpq, a standby that rejects the client does not hide the primary.
@@ -150,7 +180,8 @@ impl Connector {
             Some(source) => Some(source.password(&self.application).await.map_err(ConnectError::rejected)?),
             None => None,
         };
-        let mut endpoints: Vec<_> = self.address.endpoints.iter().enumerate().collect();
+        let endpoints = if self.is_worker() { self.worker.as_slice() } else { &self.address.endpoints };
+        let mut endpoints: Vec<_> = endpoints.iter().enumerate().collect();
         endpoints.rotate_left(self.last.load(Ordering::Relaxed));
         if self.address.shuffle {
             endpoints.shuffle(&mut rand::rng());

@@ -134,7 +134,7 @@ impl Control {
                     single.commit(commit.into(), SqlTransactions::Separate).await.map(|_| None)
                 }
                 (Tables::Citus(citus), Operation::Commit(commit)) => {
-                    citus.commit(commit, SqlTransactions::Separate).await.map(|_| None)
+                    citus.commit(commit.into(), SqlTransactions::Separate).await.map(|_| None)
                 }
             }
         });

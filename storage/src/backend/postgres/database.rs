@@ -35,6 +35,10 @@ pub(super) struct Database {
 }
 
 impl Database {
+    pub(super) fn new(connections: ConnectionPool) -> Arc<Self> {
+        Arc::new(Self { connections, check_requested: Arc::default(), round_trip: Mutex::default() })
+    }
+
     /// Waits for the permit that background work must hold while it uses a connection. Other work needs no permit.
     async fn admit(
         &self,

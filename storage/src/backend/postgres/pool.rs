@@ -45,6 +45,9 @@ const CLUSTER_CONNECTIONS: usize = 80;
 /// The limits of one member's share.
 const DEFAULT_SIZE: RangeInclusive<usize> = 4..=10;
 
+/// Two connections for writes, and one for reads. With few, the batches are larger, and cost a busy worker less.
+const MIN_PER_WORKER: usize = 3;
+
 pub(super) struct ConnectionPool {
     source: PoolSource,
     /// Without one, the limit follows the number of members.
@@ -165,6 +168,11 @@ impl ConnectionPool {
         self.configured_limit.unwrap_or_else(|| share.clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end()))
     }
 
+    /// Returns the limit for each worker of Citus, if this is the pool of its coordinator.
+    pub(super) fn limit_per_worker(&self) -> usize {
+        self.configured_limit.map_or(MIN_PER_WORKER, |limit| (limit / 3).max(MIN_PER_WORKER).min(limit))
+    }
+
     /// Returns whether the pool has shrunk below the number of connections in use.
     pub(super) fn is_over_limit(&self) -> bool {
         let size = self.slots.size();
@@ -183,6 +191,11 @@ impl ConnectionPool {
 
     pub(super) fn are_logins_failing(&self) -> bool {
         self.with_logins(|logins, _| logins.are_failing())
+    }
+
+    /// Returns whether work can expect to get a connection.
+    pub(super) fn is_reachable(&self) -> bool {
+        self.with_logins(|logins, open| !logins.are_failing() || logins.can_wait(open, Instant::now()))
     }
 
     /// Returns whether work has just used an open connection.
@@ -333,12 +346,16 @@ fn limits(size: usize) -> Limits {
 
 impl Lease {
     pub(super) fn session(&self) -> Session<'_> {
+        let external = |client, comment| Session { client, comment, cache: None, is_worker: false };
         match &self.connection {
-            PooledConnection::BuiltIn(it, _) => {
-                Session { client: &it.open.client, comment: &it.tag.comment, cache: Some(&it.statements) }
-            }
-            PooledConnection::External(it, _) => Session { client: &it.client, comment: &it.tag.comment, cache: None },
-            PooledConnection::Detached(it, _) => Session { client: &it.client, comment: &it.tag.comment, cache: None },
+            PooledConnection::BuiltIn(it, pool) => Session {
+                client: &it.open.client,
+                comment: &it.tag.comment,
+                cache: Some(&it.statements),
+                is_worker: pool.is_worker(),
+            },
+            PooledConnection::External(it, _) => external(&it.client, &it.tag.comment),
+            PooledConnection::Detached(it, _) => external(&it.client, &it.tag.comment),
         }
     }
 

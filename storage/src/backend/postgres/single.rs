@@ -12,7 +12,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio_postgres::types::Type;
 
 use self::contended::compare_and_set;
-use super::batch::changes::{CommitContents as _, CommitGroup};
+use super::batch::changes::CommitGroup;
 use super::batch::commit::Commits;
 use super::batch::index_scan::IndexScans;
 use super::batch::load::{self, Load, Loads, record};

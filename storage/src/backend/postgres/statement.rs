@@ -55,6 +55,8 @@ pub(super) struct Session<'a> {
     pub(super) comment: &'a str,
     /// `None` for a connection of the application's pool, which may reset it at any time.
     pub(super) cache: Option<&'a StatementCache>,
+    /// The server is a worker of Citus, which has only the distributed tables.
+    pub(super) is_worker: bool,
 }
 
 /// The prepared statements of a connection.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
@@ -52,6 +52,9 @@ const MIN_PREPARED: usize = 3;
 pub(super) struct Dialect {
     pub(super) begin_write: &'static str,
     pub(super) write_settings: &'static str,
+    /// The server forwards the whole request that has the settings. So the `BEGIN` needs a request of its own, or each
+    /// worker would log a warning for it.
+    pub(super) forwards_settings: bool,
     /// Classifies the error of one of the library's statements, after which the transaction was rolled back.
     pub(super) own_failure: fn(Error) -> Failure,
     /// The same for an application statement.
@@ -63,6 +66,7 @@ pub(super) struct Dialect {
 pub(super) const POSTGRES: Dialect = Dialect {
     begin_write: "BEGIN",
     write_settings: WRITE_SETTINGS,
+    forwards_settings: false,
     own_failure: Failure::from,
     user_failure,
     commit_failure,
@@ -98,6 +102,19 @@ pub(super) async fn select(
     database.run(Select { dialect, sql: sql.clone(), deadline: Budget::current().deadline }).await
 }
 
+impl Dialect {
+    /// Returns the requests that begin a write whose client waits this long for each response.
+    fn begin_requests(&self, limit: Duration) -> Vec<String> {
+        let Self { begin_write, write_settings, .. } = *self;
+        let settings = format!("{}; {write_settings}", transaction_settings(limit));
+        if self.forwards_settings {
+            vec![begin_write.into(), settings]
+        } else {
+            vec![format!("{begin_write}; {settings}")]
+        }
+    }
+}
+
 impl Transaction<'_> {
     /// Returns the rows of the first of its own statements. Adds the time of each application statement to `times`, up
     /// to and including one that fails.
@@ -106,9 +123,8 @@ impl Transaction<'_> {
         let limit = Statement::timeout(self.size());
         // The text of a cached statement cannot declare a longer timeout.
         let prepared_first = first.prepare(session).await?.filter(|_| limit == Statement::timeout(0));
-        let Dialect { begin_write, write_settings, .. } = self.dialect;
-        let begin_text = format!("{begin_write}; {}; {write_settings}", transaction_settings(limit));
-        let begun = begin(self.changes_session, session, &begin_text);
+        let begin_requests = self.dialect.begin_requests(limit);
+        let begun = begin(self.changes_session, session, &begin_requests);
 
         let client = session.client;
         let comment = &declare_timeout(session.comment, limit);
@@ -225,8 +241,7 @@ impl Work for Select {
 
         let timeout = remaining.min(TRANSFER_TIMEOUT / 2);
         let settings = query_settings(limit.min(LINK_TIMEOUT), timeout);
-        let begin_text = format!("{BEGIN_READ}; {settings}");
-        let reset = begin(self.changes_session(), session, &begin_text).await?;
+        let reset = begin(self.changes_session(), session, &[format!("{BEGIN_READ}; {settings}")]).await?;
 
         let QueryText { declare, fetch } = QueryText::new(comment, &self.sql);
         let mut found = Vec::new();
@@ -272,11 +287,12 @@ fn rows_of(messages: &[SimpleQueryMessage]) -> Vec<SqlRow> {
 async fn begin(
     changes_session: bool,
     Session { client, comment, .. }: Session<'_>,
-    text: &str,
+    requests: &[String],
 ) -> Result<String, Failure> {
     let reset = if changes_session { session::reset(client, comment).await? } else { String::new() };
     // See `declare_timeout` for the semicolon.
-    let begun = with_timeout(Statement::timeout(0), client.batch_execute(&format!("{comment}; {text}"))).await;
+    let send = async |text| client.batch_execute(&format!("{comment}; {text}")).await;
+    let begun = with_timeout(Statement::timeout(0), try_join_all(requests.iter().map(send))).await;
     begun.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
     Ok(reset)
 }

@@ -23,6 +23,29 @@ async fn clearing_a_row_waits_for_its_insert() {
     target.remove().await;
 }
 
+/// A topic clears such a row. Its own version does not show whether the insert is visible on another worker.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clearing_a_row_of_another_grain_waits_for_its_insert() {
+    let Some(target) = stand_in("citus_foreign").await else { return };
+    let storage = target.connect().await;
+    let other = target.session().await;
+    let topic = ClusterIdentity::new("gristmill/topic", "typed/news");
+    let key = keys::collection(&ClusterIdentity::new("account", "alice"), "");
+    storage.commit(&Commit::new(create(&topic), Vec::new())).await.unwrap();
+    other.batch_execute("BEGIN").await.unwrap();
+    other.execute("INSERT INTO gristmill_rows VALUES ($1, '', 52)", &[&&key[..]]).await.unwrap();
+
+    let clear = Commit::new(update(&topic), vec![(key.clone(), RowChange::Clear)]);
+    let insert = async {
+        let admin = target.session().await;
+        let waiting = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+        eventually("the commit waits", async || !admin.query(waiting, &[]).await.unwrap().is_empty()).await;
+        other.batch_execute("COMMIT").await.unwrap();
+    };
+    assert_eq!(tokio::join!(patiently(storage.commit(&clear)), insert).0, Ok(()));
+    assert_eq!(values(&storage, keys::only(key)).await, Ok(vec![]));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long"]
 async fn statements_wait_for_prepared_transactions() {

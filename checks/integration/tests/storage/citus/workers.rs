@@ -1,5 +1,6 @@
 //! What only a real Citus cluster can show.
 
+mod direct;
 mod failures;
 
 use std::collections::BTreeSet;
@@ -30,6 +31,29 @@ async fn shard_with(session: &Client, table: &str, value: i32) -> (i64, String) 
     );
     let row = session.query_one(&shard, &[]).await.unwrap();
     (row.get(0), row.get(1))
+}
+
+/// The value of the distribution column for each slot.
+const PARTS: [i32; 16] = [1, 24, 10, 5, 4, 16, 0, 3, 52, 28, 6, 13, 2, 41, 9, 11];
+
+/// One grain of each slot, with the address of its worker.
+async fn grains_by_slot(session: &Client) -> Vec<(ClusterIdentity, String)> {
+    let mut grains = Vec::new();
+    for (slot, part) in (0..).zip(PARTS) {
+        let grain = (0..1_000).map(account).find(|grain| keys::slot(grain) == slot).unwrap();
+        grains.push((grain, shard_with(session, "gristmill_state", part).await.1));
+    }
+    grains
+}
+
+async fn crashable() -> Option<Target> {
+    let target = given().await?;
+    if target.may_crash_workers() {
+        return Some(target);
+    }
+    println!("skipped: GRISTMILL_TEST_CRASH_WORKERS is not set");
+    target.remove().await;
+    None
 }
 
 async fn create_accounts(storage: &PostgresStorage) {

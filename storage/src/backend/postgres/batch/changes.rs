@@ -5,13 +5,6 @@ use bytes::Bytes;
 use crate::commit::{Commit, RowChange, StateChange};
 use crate::sql::Sql;
 
-/// What one request changes.
-pub(in crate::backend::postgres) trait CommitContents {
-    fn states(&self) -> impl Iterator<Item = &StateChange>;
-    fn rows(&self) -> &[(Bytes, RowChange)];
-    fn sql(&self) -> &[Sql];
-}
-
 /// One commit, or all those of an atomic call.
 pub(in crate::backend::postgres) struct CommitGroup {
     /// Separate from the others, so that a single commit needs no allocation.
@@ -32,6 +25,18 @@ impl CommitGroup {
         }
     }
 
+    pub(in crate::backend::postgres) fn states(&self) -> impl Iterator<Item = &StateChange> {
+        self.first_state.iter().chain(&self.other_states)
+    }
+
+    pub(in crate::backend::postgres) fn rows(&self) -> &[(Bytes, RowChange)] {
+        &self.rows
+    }
+
+    pub(in crate::backend::postgres) fn sql(&self) -> &[Sql] {
+        &self.sql
+    }
+
     /// `None` unless it changes exactly one record.
     pub(super) fn only_state(&self) -> Option<&StateChange> {
         self.first_state.as_ref().filter(|_| self.other_states.is_empty())
@@ -41,33 +46,5 @@ impl CommitGroup {
 impl From<Commit> for CommitGroup {
     fn from(Commit { state, rows, sql }: Commit) -> Self {
         Self { first_state: state, other_states: Vec::new(), rows, sql }
-    }
-}
-
-impl CommitContents for CommitGroup {
-    fn states(&self) -> impl Iterator<Item = &StateChange> {
-        self.first_state.iter().chain(&self.other_states)
-    }
-
-    fn rows(&self) -> &[(Bytes, RowChange)] {
-        &self.rows
-    }
-
-    fn sql(&self) -> &[Sql] {
-        &self.sql
-    }
-}
-
-impl CommitContents for Commit {
-    fn states(&self) -> impl Iterator<Item = &StateChange> {
-        self.state.iter()
-    }
-
-    fn rows(&self) -> &[(Bytes, RowChange)] {
-        &self.rows
-    }
-
-    fn sql(&self) -> &[Sql] {
-        &self.sql
     }
 }

@@ -9,7 +9,7 @@ use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
-use super::changes::{CommitContents, CommitGroup};
+use super::changes::CommitGroup;
 use super::sql_commit::CommitStatements;
 use super::text_array::TextArray;
 use super::{Batching, share};
@@ -23,7 +23,7 @@ use crate::commit::{NewState, Record, RowChange, StateChange};
 
 /// Larger batches would save little, and leave this process idle while the database works on them.
 const MAX_COMMITS: usize = 64;
-const MAX_BYTES: usize = 1 << 20;
+pub(in crate::backend::postgres) const MAX_BYTES: usize = 1 << 20;
 
 /// What a row counts in addition to its key and value, since the time of a commit depends mostly on their number.
 const ROW_BYTES: usize = 256;
@@ -69,7 +69,7 @@ impl Batching for Commits {
     const ACCESS: Access = Access::Write;
 
     fn weight(&self, commit: &CommitGroup) -> usize {
-        weight(commit)
+        share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
     }
 
     async fn run(&self, commits: &[CommitGroup], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
@@ -107,7 +107,7 @@ impl Commits {
         }
 
         check_overlap(commits)?;
-        let mut values = states(commits.iter().flat_map(CommitContents::states), commits.len());
+        let mut values = states(commits.iter().flat_map(CommitGroup::states), commits.len());
         let columns = RowColumns::of(commits);
         let prefixes = &columns.prefixes;
         let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
@@ -184,7 +184,7 @@ struct RowColumns {
 impl RowColumns {
     fn of(commits: &[CommitGroup]) -> Self {
         let mut columns = Self::default();
-        for (key, change) in commits.iter().flat_map(CommitContents::rows) {
+        for (key, change) in commits.iter().flat_map(CommitGroup::rows) {
             let key = Bytea(key.clone());
             match change {
                 RowChange::Remove => columns.removed.push(key),
@@ -227,11 +227,7 @@ fn positions(commits: &[CommitGroup], rows: &[Row]) -> Vec<Vec<Appended>> {
     commits.iter().map(|commit| positions.by_ref().take(appends(commit)).collect()).collect()
 }
 
-pub(in crate::backend::postgres) fn weight(commit: &impl CommitContents) -> usize {
-    share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
-}
-
-pub(in crate::backend::postgres) fn size(commit: &impl CommitContents) -> usize {
+pub(in crate::backend::postgres) fn size(commit: &CommitGroup) -> usize {
     let rows = commit.rows().iter().map(|(key, change)| ROW_BYTES + key.len() + change.value_len());
     let records = commit.states().filter_map(|state| parts(&state.new).1).map(|record| record.data.len());
     records.sum::<usize>() + rows.sum::<usize>()
@@ -247,14 +243,14 @@ fn occur_once(prefixes: &[Bytea]) -> Vec<bool> {
 }
 
 /// Fails if two commits change the same record or row, so that they have to be sent separately.
-pub(in crate::backend::postgres) fn check_overlap(commits: &[impl CommitContents]) -> Result<(), Failure> {
+pub(in crate::backend::postgres) fn check_overlap(commits: &[CommitGroup]) -> Result<(), Failure> {
     if commits.len() < 2 {
         return Ok(());
     }
     let mut grains = HashSet::with_capacity(commits.len());
     let mut keys = HashSet::with_capacity(2 * commits.len());
-    let mut rows = commits.iter().flat_map(CommitContents::rows);
-    let repeats_grain = commits.iter().flat_map(CommitContents::states).any(|state| !grains.insert(&state.grain));
+    let mut rows = commits.iter().flat_map(CommitGroup::rows);
+    let repeats_grain = commits.iter().flat_map(CommitGroup::states).any(|state| !grains.insert(&state.grain));
     if repeats_grain || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key)) {
         let fault = Fault::Retryable("two commits of a batch change the same row".into());
         return Err(Failure { fault, closes_connection: false });

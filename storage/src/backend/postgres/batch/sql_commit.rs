@@ -11,7 +11,7 @@ use std::time::Duration;
 use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 
-use super::changes::CommitContents;
+use super::changes::CommitGroup;
 use super::queue::BATCH_WEIGHT;
 use super::{Batching, share};
 use crate::backend::postgres::compartment::{Compartment, Fingerprint};
@@ -45,19 +45,19 @@ const MAX_STATEMENTS: usize = 4_096;
 
 /// Batches commits, and can leave its statements to a transaction that has others too.
 pub(in crate::backend::postgres) trait CommitStatements:
-    Batching<Request: CommitContents>
+    Batching<Request = CommitGroup>
 {
     const DIALECT: &'static Dialect;
 
     /// Returns the first and the further statements for everything but the application's SQL.
     fn statements(
         &self,
-        commits: &[Self::Request],
+        commits: &[CommitGroup],
         session: Session<'_>,
     ) -> impl Future<Output = Result<(Statement, Vec<Statement>), Failure>> + Send;
 
     /// Returns the result of each commit, given the rows of the first statement.
-    fn positions(&self, commits: &[Self::Request], rows: &[Row]) -> Vec<Vec<Appended>>;
+    fn positions(&self, commits: &[CommitGroup], rows: &[Row]) -> Vec<Vec<Appended>>;
 }
 
 pub(in crate::backend::postgres) struct SqlCommits<C> {
@@ -101,12 +101,12 @@ impl<C> SqlCommits<C> {
 }
 
 impl<C: CommitStatements> Batching for SqlCommits<C> {
-    type Request = C::Request;
+    type Request = CommitGroup;
     type Response = Vec<Appended>;
 
     const ACCESS: Access = Access::Write;
 
-    fn weight(&self, commit: &Self::Request) -> usize {
+    fn weight(&self, commit: &CommitGroup) -> usize {
         if commit.sql().iter().any(|sql| session::outlasts_transaction(sql) || self.sharing.runs_alone(sql)) {
             return BATCH_WEIGHT;
         }
@@ -117,21 +117,21 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
         self.commits.weight(commit).max(share(cost, MAX_COST)).max(share(bytes, MAX_BYTES))
     }
 
-    fn compartment(&self, commit: &Self::Request) -> Compartment {
+    fn compartment(&self, commit: &CommitGroup) -> Compartment {
         Compartment { sql: Some(Fingerprint::of_all(commit.sql())), ..self.commits.compartment(commit) }
     }
 
-    fn has_fast_sql(&self, commit: &Self::Request) -> bool {
+    fn has_fast_sql(&self, commit: &CommitGroup) -> bool {
         commit.sql().iter().map(Fingerprint::of).all(|sql| lock(&self.costs).get(&sql).is_some_and(|cost| cost.is_fast))
     }
 
-    fn changes_session(commits: &[Self::Request]) -> bool {
+    fn changes_session(commits: &[CommitGroup]) -> bool {
         // Such a commit is never part of a larger batch.
         matches!(commits, [commit] if commit.sql().iter().any(session::outlasts_transaction))
     }
 
-    async fn run(&self, commits: &[Self::Request], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
-        let statements: Vec<_> = commits.iter().flat_map(CommitContents::sql).collect();
+    async fn run(&self, commits: &[CommitGroup], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
+        let statements: Vec<_> = commits.iter().flat_map(CommitGroup::sql).collect();
         let schema_check = if commits.len() > 1 { Some(self.sharing.admit(&statements, session).await?) } else { None };
         let (first, rest) = self.commits.statements(commits, session).await?;
         let transaction = user_sql::Transaction {

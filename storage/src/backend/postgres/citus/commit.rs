@@ -13,17 +13,24 @@ use tokio_postgres::types::Type;
 
 use super::barrier::await_user_tables;
 use super::dialect::{CITUS, WITHOUT_SQL};
-use super::layout::{Part, Place, lock_with, on_worker_of};
+use super::layout::{Part, Place, lock_with};
+use super::numbers;
 use super::placement::Placement;
-use crate::backend::postgres::batch::Batching;
-use crate::backend::postgres::batch::commit::{Bytea, check_overlap, size, states, weight};
+use crate::backend::postgres::batch::changes::CommitGroup;
+use crate::backend::postgres::batch::commit::{Bytea, MAX_BYTES, check_overlap, size, states};
 use crate::backend::postgres::batch::sql_commit::CommitStatements;
+use crate::backend::postgres::batch::{Batching, share};
 use crate::backend::postgres::compartment::Compartment;
+use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::{Failure, Fault};
-use crate::backend::postgres::sequence::{Sequence, unless_behind};
-use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
+use crate::backend::postgres::sequence::Sequence;
+use crate::backend::postgres::statement::{Access, Session, Statement, Values};
 use crate::backend::postgres::user_sql::{Dialect, Transaction};
-use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
+use crate::backend::postgres::worker_pool::WorkerPool;
+use crate::commit::{NewState, Record, RowChange, StateChange};
+
+/// More than on a single server, because Citus plans each statement anew.
+const MAX_COMMITS: usize = 256;
 
 /// The number of rows in one `INSERT`, whose number of values is limited.
 const ROWS_PER_INSERT: usize = 1_024;
@@ -34,16 +41,12 @@ const ROWS_PER_STEP: usize = 32;
 /// The `statement_timeout` with which a transaction begins.
 const TIMEOUT_SECONDS: usize = 2;
 
-/// A commit of one phase does not flush the coordinator's WAL, and neither does a `nextval` that another session has
-/// logged in advance. The message does, so that the numbers are not drawn again after a crash.
-const NUMBERS: &str = concat!(
-    "SELECT nextval('gristmill_appended')
-    FROM pg_logical_emit_message(TRUE, 'gristmill', ''), generate_series(1, $1)",
-    unless_behind!("$2"),
-    " ORDER BY 1"
+/// The `DELETE` of no row routes the statement. It also keeps the shard from moving away from its locks, which a
+/// `SELECT` would not.
+const LOCK: &str = concat!(
+    "WITH pinned AS (DELETE FROM gristmill_rows WHERE part = $2 AND key IS NULL) ",
+    lock_with!("pg_advisory_xact_lock_shared")
 );
-
-const LOCK: &str = lock_with!("pg_advisory_xact_lock_shared");
 
 /// Left to itself, Citus commits each server separately if the only other change is to an ordinary table, or is on a
 /// worker on which the transaction has read another shard before. An insert that it cannot route, even of no rows,
@@ -77,6 +80,7 @@ const AWAIT_INSERT: &str = " ON CONFLICT DO NOTHING";
 
 /// Batches commits. It ignores their SQL statements.
 pub(super) struct Commits {
+    pub(super) coordinator: Arc<Database>,
     pub(super) sequence: Arc<Sequence>,
     pub(super) placement: Arc<Placement>,
 }
@@ -108,21 +112,26 @@ struct Stages {
 }
 
 impl Batching for Commits {
-    type Request = Commit;
+    type Request = CommitGroup;
     type Response = Vec<Appended>;
 
     const ACCESS: Access = Access::Write;
 
-    fn weight(&self, commit: &Commit) -> usize {
-        weight(commit)
+    fn weight(&self, commit: &CommitGroup) -> usize {
+        share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
     }
 
-    fn compartment(&self, commit: &Commit) -> Compartment {
-        let user_tables = (!commit.sql.is_empty()).then(|| self.placement.of_user_tables());
+    fn compartment(&self, commit: &CommitGroup) -> Compartment {
+        let user_tables = (!commit.sql().is_empty()).then(|| self.placement.of_user_tables());
         Compartment::on(parts(commit).map(|part| self.placement.of_part(part)).chain(user_tables).collect())
     }
 
-    async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
+    /// That of the grain, if there is one.
+    fn worker(&self, commit: &CommitGroup) -> Option<Arc<WorkerPool>> {
+        self.placement.pool_of(parts(commit).next()?)
+    }
+
+    async fn run(&self, commits: &[CommitGroup], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
         let (first, rest) = self.statements(commits, session).await?;
         let transaction = Transaction {
             dialect: &WITHOUT_SQL,
@@ -141,17 +150,17 @@ impl CommitStatements for Commits {
 
     async fn statements(
         &self,
-        commits: &[Commit],
+        commits: &[CommitGroup],
         session: Session<'_>,
     ) -> Result<(Statement, Vec<Statement>), Failure> {
         check_overlap(commits)?;
-        if commits.iter().any(|commit| !commit.sql.is_empty()) {
+        if commits.iter().any(|commit| !commit.sql().is_empty()) {
             await_user_tables(session).await.map_err(before_commit)?;
         }
-        let rows = commits.iter().flat_map(|commit| &commit.rows);
+        let rows = commits.iter().flat_map(CommitGroup::rows);
         let numbers = match rows.filter(|(_, change)| matches!(change, RowChange::Append(_))).count() {
             0 => Vec::new(),
-            count => numbers(&self.sequence, count, session).await?,
+            count => numbers::draw(count, &self.sequence, &self.coordinator, session).await.map_err(before_commit)?,
         };
         let mut statements = encode(commits, numbers).into_iter();
         // A commit may be empty.
@@ -161,29 +170,21 @@ impl CommitStatements for Commits {
     }
 
     /// Returns no positions, so that a receiver always reads its inbox, under its lock.
-    fn positions(&self, commits: &[Commit], _: &[Row]) -> Vec<Vec<Appended>> {
+    fn positions(&self, commits: &[CommitGroup], _: &[Row]) -> Vec<Vec<Appended>> {
         vec![Vec::new(); commits.len()]
     }
 }
 
 /// Returns the part of a commit that changes nothing else.
-pub(super) fn only_part(commit: &Commit) -> Option<Part> {
+pub(super) fn only_part(commit: &CommitGroup) -> Option<Part> {
     let mut parts = parts(commit);
     let first = parts.next().unwrap_or_default();
-    (commit.sql.is_empty() && parts.all(|part| part == first)).then_some(first)
+    (commit.sql().is_empty() && parts.all(|part| part == first)).then_some(first)
 }
 
-fn parts(commit: &Commit) -> impl Iterator<Item = Part> {
-    let states = commit.state.iter().map(|state| Place::of_grain(&state.grain).part);
-    states.chain(commit.rows.iter().map(|(key, _)| Place::of_key(key).part))
-}
-
-async fn numbers(sequence: &Sequence, count: usize, session: Session<'_>) -> Result<Vec<i64>, Failure> {
-    let statement = Statement::read(NUMBERS, vec![(Box::new(count as i64), Type::INT8), sequence.expected(count)]);
-    let drawn = statement.run(session).await.map_err(before_commit)?;
-    let numbers: Vec<i64> = drawn.rows.iter().map(|row| row.get(0)).collect();
-    sequence.record(numbers.last().map_or(0, |last| last.unsigned_abs()));
-    Ok(numbers)
+fn parts(commit: &CommitGroup) -> impl Iterator<Item = Part> {
+    let states = commit.states().map(|state| Place::of_grain(&state.grain).part);
+    states.chain(commit.rows().iter().map(|(key, _)| Place::of_key(key).part))
 }
 
 /// Reclassifies the failure of a statement that precedes the transaction.
@@ -195,9 +196,9 @@ fn before_commit(failure: Failure) -> Failure {
 }
 
 /// `numbers` are those of the appended rows.
-fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
+fn encode(commits: &[CommitGroup], numbers: Vec<i64>) -> Vec<Statement> {
     let parts = changes_by_part(commits, numbers);
-    let has_two_phases = parts.len() > 1 || commits.iter().any(|commit| !commit.sql.is_empty());
+    let has_two_phases = parts.len() > 1 || commits.iter().any(|commit| !commit.sql().is_empty());
     let mut stages = Stages::default();
     for (part, changes) in parts {
         changes.encode(part, &mut stages);
@@ -225,28 +226,32 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
     statements
 }
 
-fn changes_by_part(commits: &[Commit], numbers: Vec<i64>) -> BTreeMap<Part, Changes<'_>> {
+fn changes_by_part(commits: &[CommitGroup], numbers: Vec<i64>) -> BTreeMap<Part, Changes<'_>> {
     let mut parts = BTreeMap::<Part, Changes<'_>>::new();
-    for state in commits.iter().filter_map(|commit| commit.state.as_ref()) {
-        let Place { part, lock } = Place::of_grain(&state.grain);
-        parts.entry(part).or_default().add_state(state, lock);
-    }
-
     let mut numbers = numbers.into_iter();
     for commit in commits {
-        // A hidden commit of a grain also hides its version, so that the next one fails. Its indexes are elsewhere.
-        let is_versioned = commit.state.as_ref().is_some_and(|state| state.old.is_some());
-        for (key, change) in &commit.rows {
+        for state in commit.states() {
+            let Place { part, lock } = Place::of_grain(&state.grain);
+            parts.entry(part).or_default().add_state(state, lock);
+        }
+        for (key, change) in commit.rows() {
             let key: Bytes = match change {
                 RowChange::Append(_) => [key, &numbers.next().unwrap_or_default().to_be_bytes()[..]].concat().into(),
                 _ => key.clone(),
             };
-            let Place { part, lock } = Place::of_key(&key);
-            let is_fenced = is_versioned && !key.starts_with(b"I");
-            parts.entry(part).or_default().add_row(key, change, lock, is_fenced);
+            let place = Place::of_key(&key);
+            let awaits_insert = *change == RowChange::Clear && !is_fenced(&key, place, commit);
+            parts.entry(place.part).or_default().add_row(key, change, place.lock, awaits_insert);
         }
     }
     parts
+}
+
+/// Returns whether the commit fails anyway if the insert of this row is hidden, because the version of the row's grain
+/// is then hidden too. That does not hold for an index, or for a row that a topic writes for its subscriber.
+fn is_fenced(key: &[u8], row: Place, commit: &CommitGroup) -> bool {
+    let mut grains = commit.states().filter(|state| state.old.is_some()).map(|state| Place::of_grain(&state.grain));
+    !key.starts_with(b"I") && grains.any(|grain| grain == row || row == Place { lock: None, ..grain })
 }
 
 impl<'a> Changes<'a> {
@@ -272,7 +277,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn add_row(&mut self, key: Bytes, change: &RowChange, lock: Option<i32>, is_fenced: bool) {
+    fn add_row(&mut self, key: Bytes, change: &RowChange, lock: Option<i32>, awaits_insert: bool) {
         self.locks.extend(lock);
         let row = |key, value: &Bytes| -> Values {
             vec![(Box::new(Bytea(key)), Type::BYTEA), (Box::new(Bytea(value.clone())), Type::BYTEA)]
@@ -280,7 +285,7 @@ impl<'a> Changes<'a> {
         match change {
             RowChange::Remove => self.removed.push(Bytea(key)),
             RowChange::Clear => {
-                if !is_fenced {
+                if awaits_insert {
                     self.awaited.push(row(key.clone(), &Bytes::new()));
                 }
                 self.cleared.push(Bytea(key));

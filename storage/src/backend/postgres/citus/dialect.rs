@@ -9,12 +9,18 @@ use crate::error::StorageError;
 
 /// The timeouts are as for a single server, and also reach the workers. In the sequential mode, a transaction has one
 /// connection to each worker, so that its locks and its changes there are prepared together.
-const WRITE_SETTINGS: &str = "SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms';
-    SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL citus.multi_shard_modify_mode = 'sequential';
-    SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3";
+const WRITE_SETTINGS: &str = "SET LOCAL citus.select_opens_transaction_block = on;
+    SET LOCAL citus.multi_shard_modify_mode = 'sequential'; SET LOCAL citus.propagate_set_commands = 'local';
+    SET LOCAL lock_timeout = '200ms'; SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3";
 
-pub(super) const CITUS: Dialect =
-    Dialect { begin_write: "BEGIN", write_settings: WRITE_SETTINGS, own_failure, user_failure, commit_failure };
+pub(super) const CITUS: Dialect = Dialect {
+    begin_write: "BEGIN",
+    write_settings: WRITE_SETTINGS,
+    forwards_settings: true,
+    own_failure,
+    user_failure,
+    commit_failure,
+};
 
 /// For commits without statements of the application. They may have one phase, in which a serialization failure would
 /// leave the outcome unknown.

@@ -23,10 +23,10 @@ macro_rules! on_worker_of {
 }
 pub(super) use on_worker_of;
 
-/// A statement that takes the locks `$1` on the worker of the part `$2`. Their first key is "gris" in ASCII.
+/// A query that takes the locks `$1` on the server that runs it. Their first key is "gris" in ASCII.
 macro_rules! lock_with {
     ($function:literal) => {
-        concat!("SELECT ", $function, "(1735551347, id) FROM unnest($1) AS id WHERE ", on_worker_of!("$2"))
+        concat!("SELECT ", $function, "(1735551347, id) FROM unnest($1) AS id")
     };
 }
 pub(super) use lock_with;

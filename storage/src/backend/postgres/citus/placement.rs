@@ -1,13 +1,16 @@
-//! Caches which worker stores each part. It only assigns compartments, so it may be outdated after a shard has moved.
+//! Caches which worker stores each part. It only assigns compartments and connections, so it may be outdated after a
+//! shard has moved.
 
 use std::sync::{Arc, Mutex};
 
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
+use super::direct::Direct;
 use super::layout::{Part, PerPart, VALUES};
 use crate::backend::postgres::compartment::Workers;
 use crate::backend::postgres::database::Database;
+use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::error::StorageError;
 use crate::sync::lock;
 
@@ -17,13 +20,22 @@ const PLACEMENTS: &str = "SELECT part, groupid, groupid IN (
     ) AS has_user_tables FROM unnest($1) AS part
     JOIN pg_dist_placement ON shardid = get_shard_id_for_distribution_column('gristmill_rows', part) ORDER BY groupid";
 
-#[derive(Default)]
 pub(super) struct Placement {
     parts: Mutex<PerPart<Workers>>,
     user_tables: Mutex<Workers>,
+    /// Set if this member connects to the workers.
+    pub(super) direct: Option<Arc<Direct>>,
 }
 
 impl Placement {
+    pub(super) fn new(direct: Option<Arc<Direct>>) -> Self {
+        Self { parts: Mutex::default(), user_tables: Mutex::default(), direct }
+    }
+
+    pub(super) fn pool_of(&self, part: Part) -> Option<Arc<WorkerPool>> {
+        self.direct.as_ref()?.pool_of(part)
+    }
+
     pub(super) fn of_part(&self, part: Part) -> Workers {
         *lock(&self.parts).get(part)
     }

@@ -15,17 +15,19 @@ use crate::backend::postgres::batch::scan::{self, MAX_SCANS, Scan};
 use crate::backend::postgres::batch::{Batching, share};
 use crate::backend::postgres::compartment::Compartment;
 use crate::backend::postgres::failure::{Failure, with_timeout};
+use crate::backend::postgres::key_and_value;
 use crate::backend::postgres::silence::{declare_locks, transaction_settings};
 use crate::backend::postgres::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work as _};
+use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::commit::{Order, Record};
 
 /// The read needs a snapshot from after the lock, so it is a statement of its own, at this isolation level.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
-const SETTINGS: &str = "SET LOCAL citus.propagate_set_commands = 'local';
-    SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL lock_timeout = '200ms'; SET LOCAL jit = off";
+const SETTINGS: &str = "SET LOCAL citus.select_opens_transaction_block = on;
+    SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms'; SET LOCAL jit = off";
 
-const LOCK: &str = lock_with!("pg_advisory_xact_lock");
+const LOCK: &str = concat!(lock_with!("pg_advisory_xact_lock"), " WHERE ", on_worker_of!("$2"));
 
 const LOAD: &str = "SELECT version, schema_version, data, number
     FROM unnest($1, $2) WITH ORDINALITY AS asked (k, i, number),
@@ -58,6 +60,12 @@ pub(super) struct Scans {
     pub(super) placement: Arc<Placement>,
 }
 
+/// Scans of the stored replies by time. One that is hidden is found later, so they take no lock.
+pub(super) struct Answers {
+    pub(super) part: Part,
+    pub(super) placement: Arc<Placement>,
+}
+
 impl<const LOCKS_ROWS: bool> Batching for Loads<LOCKS_ROWS> {
     type Request = ClusterIdentity;
     type Response = Option<Record>;
@@ -70,6 +78,10 @@ impl<const LOCKS_ROWS: bool> Batching for Loads<LOCKS_ROWS> {
 
     fn compartment(&self, _: &ClusterIdentity) -> Compartment {
         Compartment::on(self.placement.of_part(self.part))
+    }
+
+    fn worker(&self, _: &ClusterIdentity) -> Option<Arc<WorkerPool>> {
+        self.placement.pool_of(self.part)
     }
 
     async fn run(&self, grains: &[ClusterIdentity], session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
@@ -93,6 +105,10 @@ impl Batching for Scans {
         Compartment::on(self.placement.of_part(self.part))
     }
 
+    fn worker(&self, _: &Scan) -> Option<Arc<WorkerPool>> {
+        self.placement.pool_of(self.part)
+    }
+
     async fn run(&self, scans: &[Scan], session: Session<'_>) -> Result<Vec<Rows>, Failure> {
         let Self { part, order, .. } = *self;
         let statement =
@@ -104,6 +120,34 @@ impl Batching for Scans {
             for page in &mut pages {
                 page.reverse();
             }
+        }
+        Ok(pages)
+    }
+}
+
+impl Batching for Answers {
+    type Request = Statement;
+    type Response = Rows;
+
+    const ACCESS: Access = Access::Read;
+
+    /// Each has a statement of its own.
+    fn weight(&self, _: &Statement) -> usize {
+        share(1, 2)
+    }
+
+    fn compartment(&self, _: &Statement) -> Compartment {
+        Compartment::on(self.placement.of_part(self.part))
+    }
+
+    fn worker(&self, _: &Statement) -> Option<Arc<WorkerPool>> {
+        self.placement.pool_of(self.part)
+    }
+
+    async fn run(&self, scans: &[Statement], session: Session<'_>) -> Result<Vec<Rows>, Failure> {
+        let mut pages = Vec::new();
+        for scan in scans {
+            pages.push(scan.run(session).await?.rows.iter().map(key_and_value).collect());
         }
         Ok(pages)
     }
@@ -136,7 +180,7 @@ async fn read(
     let lock = Statement::read(LOCK, vec![(Box::new(Vec::from_iter(locks)), Type::INT4_ARRAY), part.parameter()]);
     let comment = &declare_locks(session.comment);
     let session = Session { comment, ..session };
-    let begin = format!("{BEGIN}; {}; {SETTINGS}", transaction_settings(Statement::timeout(0)));
+    let settings = format!("{}; {SETTINGS}", transaction_settings(Statement::timeout(0)));
     let execute = async |text: &str| {
         let done = session.client.batch_execute(&format!("{}{text}", session.comment)).await;
         done.map_err(Failure::without_changes)
@@ -147,6 +191,7 @@ async fn read(
         let (locked, output) = tokio::join!(biased; lock.run(session), read.run(session));
         locked.and(output)
     };
-    let ((), output, ()) = tokio::try_join!(biased; execute(&begin), locked_read, end)?;
+    // See `Dialect::forwards_settings`.
+    let ((), (), output, ()) = tokio::try_join!(biased; execute(BEGIN), execute(&settings), locked_read, end)?;
     Ok(output.rows)
 }

@@ -143,18 +143,7 @@ pub(in crate::backend::postgres) async fn check(database: &Arc<Database>) -> Res
                        shard_replication_factor of 1, and streaming replication";
         return Err(StorageError::Invalid(problem.into()));
     }
-    let remedy = "set citus.recover_2pc_interval to 5s on the coordinator";
-    match cluster.get("recovery_ms") {
-        Some(..=0) => {
-            let problem = format!("Citus never completes the commits that a failure interrupts: {remedy}");
-            return Err(StorageError::Invalid(problem));
-        }
-        Some(time) if time > MAX_RECOVERY_MS => {
-            warnings
-                .push(format!("after a worker has failed, calls may wait for another {} s: {remedy}", time / 1_000));
-        }
-        _ => {}
-    }
+    warnings.extend(check_recovery(cluster.get("recovery_ms"), "the coordinator").map_err(StorageError::Invalid)?);
     if let Some(workers) = cluster.get::<_, Option<&str>>("unwatched") {
         warnings.push(format!(
             "queries may return stale rows after a failure of {workers}, which has distributed tables but no shard of \
@@ -162,6 +151,21 @@ pub(in crate::backend::postgres) async fn check(database: &Arc<Database>) -> Res
         ));
     }
     Ok(warnings)
+}
+
+/// Checks the interval at which a server completes the commits that it has coordinated. Returns a warning if it is long.
+///
+/// # Errors
+/// Fails if the server never does.
+pub(super) fn check_recovery(milliseconds: Option<i32>, server: &str) -> Result<Option<String>, String> {
+    let remedy = format!("set citus.recover_2pc_interval to 5s on {server}");
+    match milliseconds {
+        Some(..=0) => Err(format!("Citus never completes the commits that a failure interrupts: {remedy}")),
+        Some(time) if time > MAX_RECOVERY_MS => {
+            Ok(Some(format!("after a worker has failed, calls may wait for another {} s: {remedy}", time / 1_000)))
+        }
+        _ => Ok(None),
+    }
 }
 
 pub(in crate::backend::postgres) async fn check_version(

@@ -101,6 +101,10 @@ impl BuiltInPool {
         Arc::weak_count(&self.connections)
     }
 
+    pub(super) const fn is_worker(&self) -> bool {
+        self.connector.is_worker()
+    }
+
     pub(super) fn idle(&self) -> usize {
         lock(&self.state).idle.len()
     }

@@ -2,23 +2,6 @@
 
 use super::*;
 
-/// The value of the distribution column for each slot.
-const PARTS: [i32; 16] = [1, 24, 10, 5, 4, 16, 0, 3, 52, 28, 6, 13, 2, 41, 9, 11];
-
-/// One grain of each slot, with the address of its worker.
-async fn grains_by_slot(session: &Client) -> Vec<(ClusterIdentity, String)> {
-    let mut grains = Vec::new();
-    for (slot, part) in (0..).zip(PARTS) {
-        let grain = (0..1_000).map(account).find(|grain| keys::slot(grain) == slot).unwrap();
-        grains.push((grain, shard_with(session, "gristmill_state", part).await.1));
-    }
-    grains
-}
-
-fn update(grain: &ClusterIdentity) -> Option<StateChange> {
-    Some(StateChange { grain: grain.clone(), old: Some(1), new: NewState::Version(2) })
-}
-
 /// Tries `second` while `first` is hidden on the victim, and again after the recovery if it was not stored.
 async fn follow_hidden(
     target: &Target,
@@ -38,16 +21,6 @@ async fn follow_hidden(
         Err(StorageError::Unavailable(_)) => storage.commit(&second).await.map(drop),
         outcome => outcome.map(drop),
     }
-}
-
-async fn crashable() -> Option<Target> {
-    let target = given().await?;
-    if target.may_crash_workers() {
-        return Some(target);
-    }
-    println!("skipped: GRISTMILL_TEST_CRASH_WORKERS is not set");
-    target.remove().await;
-    None
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,7 +67,8 @@ async fn next_turn_updates_a_hidden_row() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn part_without_a_lock_keeps_the_two_phases() {
     let Some(target) = given().await else { return };
-    let storage = target.connect().await;
+    // The coordinator has no part of its own, whose change would make it use two phases anyway.
+    let storage = PostgresStorage::builder(&target.url).citus().connect().await.unwrap();
     let admin = target.session().await;
     let grains = grains_by_slot(&admin).await;
     let (here, there): (Vec<_>, Vec<_>) = grains.iter().partition(|(_, worker)| *worker == grains[0].1);

@@ -1,0 +1,216 @@
+//! Connections to the workers, on the stand-in. Its worker is the same server again, behind a relay.
+
+use std::sync::Mutex;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use super::*;
+
+/// Forwards connections to a server until it is dropped, and records their requests.
+struct Relay {
+    address: String,
+    requests: Arc<Mutex<Vec<u8>>>,
+    _task: JoinSet<()>,
+}
+
+impl Relay {
+    async fn to(server: &str) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let requests = Arc::<Mutex<Vec<u8>>>::default();
+        let server = server.to_owned();
+        let recorded = Arc::clone(&requests);
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((client, _)) = listener.accept().await {
+                connections.spawn(forward(client, server.clone(), Arc::clone(&recorded)));
+            }
+        });
+        Self { address, requests, _task: task }
+    }
+
+    /// Makes a relay the worker of the stand-in.
+    async fn as_worker(target: &Target) -> Self {
+        let relay = Self::to(target.address()).await;
+        target.set_stand_in_address(&relay.address).await;
+        relay
+    }
+
+    fn has_seen(&self, text: &str) -> bool {
+        String::from_utf8_lossy(&self.requests.lock().unwrap()).contains(text)
+    }
+}
+
+async fn forward(mut client: TcpStream, server: String, requests: Arc<Mutex<Vec<u8>>>) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(server).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
+    let record = async {
+        let mut request = Vec::with_capacity(1 << 16);
+        while from_client.read_buf(&mut request).await? > 0 {
+            requests.lock().unwrap().extend(&request);
+            to_server.write_all(&request).await?;
+            request.clear();
+        }
+        Ok(())
+    };
+    tokio::select! {
+        ended = record => ended,
+        ended = copy(&mut from_server, &mut to_client) => ended.map(drop),
+    }
+}
+
+async fn connect(url: &str) -> PostgresStorage {
+    PostgresStorage::builder(url).citus_direct().connect().await.unwrap().without_durability_warnings()
+}
+
+async fn warnings(storage: &PostgresStorage) -> String {
+    storage.check_configuration().await.unwrap().concat()
+}
+
+/// Stores and loads a new grain, and returns its name, by which a relay recognises the requests.
+async fn use_new_grain(storage: &PostgresStorage) -> String {
+    let grain = account(rand::random::<u32>() as usize | 1 << 31);
+    storage.commit(&Commit::new(create(&grain), Vec::new())).await.unwrap();
+    assert_eq!(storage.load(&grain).await, Ok(Some(record(1, b"new"))));
+    grain.identity
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn direct_connections_pass_the_suite() {
+    let Some(target) = stand_in("direct_suite").await else { return };
+    let worker = Relay::as_worker(&target).await;
+    suite(Arc::new(connect(&target.url).await)).await;
+    assert!(worker.has_seen("UPDATE gristmill_state"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn given_workers_pass_the_suite() {
+    let Some(target) = Target::given_citus().await else { return };
+    let storage = connect(&target.url).await;
+    let warnings = warnings(&storage).await;
+    assert!(!warnings.contains("go through the coordinator"), "{warnings}");
+    suite(Arc::new(storage)).await;
+    target.remove().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_numbers_and_sql_go_to_the_coordinator() {
+    let Some(target) = stand_in("direct_routes").await else { return };
+    let worker = Relay::as_worker(&target).await;
+    let coordinator = Relay::to(target.address()).await;
+    let storage = connect(&target.url_at(&coordinator.address)).await;
+    assert_eq!(warnings(&storage).await, "");
+    let goes_to = |text: &str| [&coordinator, &worker].map(|server| server.has_seen(text));
+
+    assert_eq!(goes_to(&use_new_grain(&storage).await), [false, true]);
+    let receiver = ClusterIdentity::new("account", "receiver");
+    storage.commit(&Commit::new(create(&account(0)), vec![send(&receiver, "a call")])).await.unwrap();
+    assert_eq!(values(&storage, Table::Inbox.of_grain(&receiver)).await, Ok(vec!["a call".into()]));
+    assert_eq!(goes_to("receiver"), [false, true]);
+    assert_eq!(goes_to("nextval"), [true, false]);
+    storage.scan_index(&IndexScan::Answers { slot: 0, times: 0..1, limit: 1 }).await.unwrap();
+    assert_eq!(goes_to("SELECT key, substr(value, 1, 7)"), [false, true]);
+
+    // The application's ordinary tables exist only on the coordinator.
+    storage.commit(&with_sql(Commit::new(update(&account(0)), Vec::new()), [Sql::new("SELECT 'turn'")])).await.unwrap();
+    storage.select(&Sql::new("SELECT 'query'")).await.unwrap();
+    assert_eq!([goes_to("'turn'"), goes_to("'query'")], [[true, false]; 2]);
+}
+
+/// Citus forwards such a request as a whole, and each worker would log a warning for the `BEGIN`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forwarded_settings_have_a_request_of_their_own() {
+    let Some(target) = stand_in("citus_forwarded").await else { return };
+    let coordinator = Relay::to(target.address()).await;
+    let storage = PostgresStorage::builder(&target.url_at(&coordinator.address)).citus().connect().await.unwrap();
+    use_new_grain(&storage).await;
+    let requests = String::from_utf8_lossy(&coordinator.requests.lock().unwrap()).into_owned();
+    let forwarded = requests.split('\0').filter(|request| request.contains("propagate_set_commands"));
+    assert_eq!(Vec::from_iter(forwarded.map(|request| request.contains("BEGIN"))), [false; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unfit_worker_is_reported_and_bypassed() {
+    let Some(target) = stand_in("direct_unfit").await else { return };
+    let Some(other) = Server::start("direct_other").await else { return };
+    other.create("direct_unfit", "").await;
+    let admin = target.session().await;
+    let is_bypassed = async |worker: &Relay, why: &str| {
+        let storage = connect(&target.url).await;
+        let warning = warnings(&storage).await;
+        assert!(warning.contains(&worker.address) && warning.contains(why), "{warning}");
+        assert!(!worker.has_seen(&use_new_grain(&storage).await));
+    };
+
+    let stranger = Relay::to(&format!("127.0.0.1:{}", other.port)).await;
+    target.set_stand_in_address(&stranger.address).await;
+    is_bypassed(&stranger, "another server").await;
+    drop(other);
+    is_bypassed(&stranger, "firewall").await;
+
+    let worker = Relay::as_worker(&target).await;
+    admin.batch_execute("UPDATE pg_dist_node SET metadatasynced = FALSE").await.unwrap();
+    is_bypassed(&worker, "not in sync").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn work_continues_when_only_the_worker_is_unreachable() {
+    let Some(target) = stand_in("direct_lost").await else { return };
+    let worker = Relay::as_worker(&target).await;
+    let storage = connect(&target.url).await;
+    assert!(worker.has_seen(&use_new_grain(&storage).await));
+    let address = worker.address.clone();
+    drop(worker);
+    eventually("the relay has closed", async || TcpStream::connect(&address).await.is_err()).await;
+    // A commit on a connection that has just closed would have an unknown outcome.
+    assert_eq!(storage.load(&account(0)).await, Ok(None));
+    use_new_grain(&storage).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_worker_rejects_goes_to_the_coordinator() {
+    const REJECT: &str = "CREATE FUNCTION reject() RETURNS TRIGGER LANGUAGE plpgsql AS $$ BEGIN
+            IF nextval('attempts') = 1 THEN RAISE undefined_table; END IF;
+            RETURN NEW;
+        END $$;
+        CREATE SEQUENCE attempts;
+        CREATE TRIGGER reject BEFORE INSERT ON gristmill_state FOR EACH ROW EXECUTE FUNCTION reject()";
+    let Some(target) = stand_in("direct_rejected").await else { return };
+    let worker = Relay::as_worker(&target).await;
+    let coordinator = Relay::to(target.address()).await;
+    let storage = connect(&target.url_at(&coordinator.address)).await;
+    storage.execute_batch(REJECT).await.unwrap();
+    let grain = use_new_grain(&storage).await;
+    assert!(worker.has_seen(&grain) && coordinator.has_seen(&grain));
+}
+
+/// A server that was replaced keeps its metadata, and would go on serving its old shards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn member_follows_a_worker_to_its_new_address() {
+    let Some(target) = stand_in("direct_replaced").await else { return };
+    let old = Relay::as_worker(&target).await;
+    let storage = connect(&target.url).await;
+    assert!(old.has_seen(&use_new_grain(&storage).await));
+    let new = Relay::as_worker(&target).await;
+    eventually("the new address is used", async || new.has_seen(&use_new_grain(&storage).await)).await;
+    assert!(!old.has_seen(&use_new_grain(&storage).await));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn worker_that_the_coordinator_does_not_confirm_expires() {
+    let Some(target) = stand_in("direct_expired").await else { return };
+    let worker = Relay::as_worker(&target).await;
+    let storage = connect(&target.url).await;
+    assert!(worker.has_seen(&use_new_grain(&storage).await));
+    target.session().await.batch_execute("ALTER TABLE pg_dist_node DROP metadatasynced").await.unwrap();
+    eventually("the worker is not used", async || !worker.has_seen(&use_new_grain(&storage).await)).await;
+}

@@ -1,0 +1,128 @@
+//! What a worker has to fulfil before it gets statements from this member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
+
+use super::Worker;
+use crate::backend::postgres::citus::layout::on_worker_of;
+use crate::backend::postgres::citus::setup::check_recovery;
+use crate::backend::postgres::database::Database;
+use crate::backend::postgres::failure::{Failure, Fault};
+use crate::backend::postgres::recovery::terminate_silent_sessions;
+use crate::backend::postgres::schema;
+use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work};
+use crate::caller::Caller;
+use crate::error::StorageError;
+
+/// How long a check waits for connections. It gets another second for the responses.
+const DEADLINE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Differs even between a server and a copy of it.
+macro_rules! identity {
+    () => {
+        "SELECT extract(epoch FROM pg_postmaster_start_time()) || ' ' || current_database() AS identity"
+    };
+}
+
+const OWN_IDENTITY: &str = concat!(
+    identity!(),
+    ", (SELECT setting::int FROM pg_settings WHERE name = 'citus.recover_2pc_interval') AS recovery_ms"
+);
+
+const IDENTITY_OF_PART: &str = concat!(identity!(), " WHERE ", on_worker_of!("$1"));
+
+/// Why a worker has failed a check. The text continues a sentence after "because".
+pub(super) enum Unfit {
+    /// Statements on it would fail, or the check has taken too long.
+    Unavailable(String),
+    /// Statements on it could succeed, and break a guarantee.
+    Unsafe(String),
+}
+
+/// Runs a statement for each of these parts on one connection.
+struct Reach(Vec<i32>);
+
+/// Checks that the address of the worker leads this member to the same server and tables as the coordinator. Returns a
+/// warning about its settings.
+///
+/// It also ends the silent sessions there. No other task would, because their locks may block only other workers.
+pub(super) async fn check_identity(
+    worker: &Worker,
+    coordinator: &Arc<Database>,
+    schema: &str,
+) -> Result<Option<String>, Unfit> {
+    if !worker.has_metadata {
+        return Err(Unfit::Unsafe("its metadata is not in sync: run start_metadata_sync_to_all_nodes()".into()));
+    }
+    let database = &worker.pool.database;
+    let read = async {
+        let own = database.read(OWN_IDENTITY, Vec::new()).await?.pop();
+        let (schema, ()) = tokio::join!(biased; schema::in_use(database), terminate_silent_sessions(database));
+        Ok((own, schema?))
+    };
+    let (own, own_schema) = briefly(read).await.map_err(|error| {
+        Unfit::Unavailable(format!("this member cannot use it: check its state, firewall and pg_hba.conf ({error})"))
+    })?;
+    let expected = briefly(coordinator.read(IDENTITY_OF_PART, part_of(worker))).await;
+    let expected =
+        expected.map_err(|error| Unfit::Unavailable(format!("the coordinator cannot reach it ({error})")))?;
+
+    let identity = |row: &Row| row.get::<_, String>("identity");
+    let Some(own) = own.filter(|own| Some(identity(own)) == expected.first().map(identity)) else {
+        let problem = "that address leads this member to another server or database: register the worker under a name \
+                       that all hosts resolve alike";
+        return Err(Unfit::Unsafe(problem.into()));
+    };
+    if own_schema.as_deref() != Some(schema) {
+        return Err(Unfit::Unsafe(format!("its search_path does not find the tables in the schema {schema}: set it")));
+    }
+    check_recovery(own.get("recovery_ms"), &format!("the worker {}", worker.address)).map_err(Unfit::Unsafe)
+}
+
+/// Checks that the worker can forward statements to each of the `others`.
+pub(super) async fn check_reach(worker: &Worker, others: &[&Worker]) -> Result<(), Unfit> {
+    let parts = others.iter().filter_map(|other| other.parts.first().copied()).collect();
+    briefly(worker.pool.database.run(Reach(parts))).await.map_err(|error| {
+        Unfit::Unavailable(format!("it cannot query all shards: let the workers log in to each other ({error})"))
+    })
+}
+
+impl Work for Reach {
+    type Response = ();
+
+    fn access(&self) -> Access {
+        Access::Read
+    }
+
+    async fn run(&self, session: Session<'_>) -> Result<(), Failure> {
+        for part in &self.0 {
+            let statement = Statement::read(IDENTITY_OF_PART, vec![(Box::new(*part), Type::INT4)]);
+            statement.run(session).await.map_err(|failure| match failure.fault {
+                // A retry would replace this error by that of the deadline.
+                Fault::Retryable(text) => StorageError::Unavailable(text).into(),
+                _ => failure,
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn part_of(worker: &Worker) -> Values {
+    vec![(Box::new(worker.parts.first().copied()), Type::INT4)]
+}
+
+/// Limits the time of a check, and returns the text of its error.
+async fn briefly<T>(check: impl Future<Output = Result<T, StorageError>>) -> Result<T, String> {
+    let caller = Caller { deadline: Some(Instant::now() + DEADLINE), ..Caller::default() };
+    match timeout(TIMEOUT, caller.scope(check)).await {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(StorageError::Unavailable(text) | StorageError::Failed(text))) => Err(text),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!("no response within {TIMEOUT:?}")),
+    }
+}
