@@ -221,6 +221,10 @@ impl<B: Batching> CompartmentBatcher<B> {
 
     /// One connection is left for other kinds of work.
     fn max_senders(&self) -> usize {
+        // More would only wait in the worker's small pool, ahead of the other queues.
+        if let Some(worker) = self.worker.upgrade() {
+            return worker.database.connections.max_writers();
+        }
         let connections = &self.database.connections;
         let limit = if B::ACCESS == Access::Read { connections.max_size() } else { connections.max_writers() };
         limit.saturating_sub(1).max(1)

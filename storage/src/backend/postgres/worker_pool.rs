@@ -3,6 +3,7 @@
 //! They are only a shortcut, because the coordinator can run the same statements. Whenever they are in doubt, work
 //! therefore uses the coordinator, whose pool has the bulkhead and decides what is an outage.
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,23 +13,38 @@ use super::connect::Connector;
 use super::database::Database;
 use super::pool::bulkhead::Demand;
 use super::pool::{ConnectionPool, Lease};
+use super::statement::Access;
 use crate::sync::lock;
 
-/// How long work waits for a connection to the worker. They may all be waiting for another worker that hangs.
-const MAX_WAIT: Duration = Duration::from_secs(1);
+/// The time without progress after which work stops waiting for a connection. They may all be waiting for another
+/// worker that hangs. A long queue that moves is no reason to leave, because the coordinator would only add to the load.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often waiting work checks whether it should use the coordinator instead.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct WorkerPool {
     pub(super) database: Arc<Database>,
     coordinator: Arc<Database>,
     /// Until when the last check of the worker holds.
     verified_until: Mutex<Option<Instant>>,
+    /// When a read last got a connection.
+    last_read: Mutex<Instant>,
+    /// The same for writes, which leave one connection to reads.
+    last_write: Mutex<Instant>,
 }
 
 impl WorkerPool {
     /// The pool is not used before the worker is verified.
     pub(super) fn new(connector: Connector, coordinator: &Arc<Database>) -> Self {
         let connections = ConnectionPool::new(connector, Some(coordinator.connections.limit_per_worker()));
-        Self { database: Database::new(connections), coordinator: Arc::clone(coordinator), verified_until: None.into() }
+        Self {
+            database: Database::new(connections),
+            coordinator: Arc::clone(coordinator),
+            verified_until: Mutex::default(),
+            last_read: Mutex::new(Instant::now()),
+            last_write: Mutex::new(Instant::now()),
+        }
     }
 
     pub(super) fn set_verified_until(&self, end: Option<Instant>) {
@@ -41,12 +57,22 @@ impl WorkerPool {
 
     /// Returns `None` if the work should use the coordinator.
     pub(super) async fn try_get(&self, demand: Demand<'_>) -> Option<Lease> {
+        let began = Instant::now();
+        let last_lease = if demand.access == Access::Read { &self.last_read } else { &self.last_write };
+        let mut lease = pin!(self.database.connections.try_get(demand));
+        while self.is_usable() && began.max(*lock(last_lease)).elapsed() < STALL_TIMEOUT {
+            if let Ok(lease) = timeout(POLL_INTERVAL, &mut lease).await {
+                *lock(last_lease) = Instant::now();
+                return lease.ok();
+            }
+        }
+        None
+    }
+
+    fn is_usable(&self) -> bool {
         let connections = &self.database.connections;
         // A commit may need numbers from the coordinator.
         let is_reachable = connections.is_reachable() && self.coordinator.connections.is_reachable();
-        if !self.is_verified() || !is_reachable || !connections.abandoned.is_empty() {
-            return None;
-        }
-        timeout(MAX_WAIT, connections.try_get(demand)).await.ok()?.ok()
+        self.is_verified() && is_reachable && connections.abandoned.is_empty()
     }
 }
