@@ -13,7 +13,7 @@ use std::sync::Arc;
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
 use gristmill::PostgresStorage;
 
-pub use self::worker::{RECOVERY, Worker};
+pub use self::worker::{Override, RECOVERY, Worker};
 use crate::postgres::Server;
 
 /// What the backend reads of Citus's catalog, for a cluster in which this server is the only worker. The tables stay

@@ -370,7 +370,7 @@ impl PostgresBuilder {
     ///
     /// Commits and reads are batched, and usually need two or three connections. More help if your own statements or
     /// queries are slow. Each connection is a server process, and the total for all members must fit within the
-    /// server's `max_connections`.
+    /// server's `max_connections`. With [`citus_direct`](Self::citus_direct), those to the workers come in addition.
     ///
     /// Writes leave one connection free for reads. With a limit of 1, a second connection is opened while a commit is
     /// stalled. With 3 or more, one is reserved for the witness and the storage ownership.
@@ -452,8 +452,8 @@ impl PostgresBuilder {
     }
 
     /// Does the same as [`citus`](Self::citus), and sends commits and loads straight to the worker that stores their
-    /// grain, so that the throughput grows with the number of workers. Turns with SQL statements, and queries, still
-    /// use the coordinator. Members with and without this option can run together.
+    /// grain, so that the throughput grows with the number of workers. SQL statements and SQL queries still use the
+    /// coordinator. Members with and without this option can run together.
     ///
     /// The backend connects to the host and port in `pg_dist_node`, with all other settings of the address. It opens
     /// up to 3 connections to each worker, or a third of [`connections`](Self::connections) if that is more. A worker

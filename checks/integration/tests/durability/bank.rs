@@ -92,6 +92,7 @@ async fn bank_stays_consistent_under_faults() {
     assert_eq!(totals::check(&history), Ok(()), "{}", context());
     assert_eq!(cycles::check(&history), Ok(()), "{}", context());
     assert_eq!(tally.missing_faults(), [""; 0]);
+    assert!(!database.target.may_crash_workers() || tally.count(workers::DIRECT_COMMITS) > 0);
     assert!(history.audits().count() > 1 && count(|outcome| matches!(outcome, Outcome::Refused)) > 0);
     drop(nemesis);
     members::remove_directory();

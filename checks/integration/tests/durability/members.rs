@@ -89,7 +89,7 @@ fn is_member() -> bool {
     env::var_os(MEMBER_VARIABLE).is_some()
 }
 
-fn is_direct() -> bool {
+fn next_member_is_direct() -> bool {
     let Ok(mut starts) = File::options().append(true).open(directory().join(STARTS_FILE)) else { return false };
     starts.write_all(b".").unwrap();
     starts.stream_position().unwrap() % 2 == 1
@@ -103,7 +103,7 @@ async fn cluster(layout: Layout) -> ProcessCluster {
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}application_name={}", address());
         let builder = PostgresStorage::builder(&url);
-        let storage = if is_direct() { builder.citus_direct() } else { builder }.connect().await.unwrap();
+        let storage = if next_member_is_direct() { builder.citus_direct() } else { builder }.connect().await.unwrap();
         if layout.has_witness {
             // As in the guide: no seeds, and the default timing.
             config = config.witness().seeds([""]).timing(Timing::lan());

@@ -155,7 +155,7 @@ impl Tally {
         }
         required_faults.extend(database.is_single_postgres().then_some(Fault::KillDuringBackup));
         required_faults.extend(workers::required_faults(&database.target));
-        required_work.extend(database.target.may_crash_workers().then_some("direct_sessions"));
+        required_work.extend(database.target.may_crash_workers().then_some(workers::DIRECT_COMMITS));
         // Another engine may not have the column `xmin`, by which they are counted.
         let has_xmin = database.is_single_postgres() || database.target.is_distributed;
         required_work.extend(has_xmin.then_some("shared_transactions"));
@@ -214,6 +214,10 @@ impl Tally {
 
     pub(crate) fn add(&self, name: &'static str, count: usize) {
         *self.0.lock().unwrap().work.entry(name).or_default() += count;
+    }
+
+    pub(crate) fn count(&self, name: &str) -> usize {
+        self.0.lock().unwrap().work.get(name).copied().unwrap_or_default()
     }
 
     pub(crate) fn add_round(&self, history: &History, snapshot: &Snapshot, verdict: &Verdict) {

@@ -25,6 +25,10 @@ const EXTRA_CRASHES: usize = 3;
 /// The node that coordinates a commit has this row once it has decided.
 const IS_COMMITTED: &str = "SELECT FROM pg_dist_transaction WHERE gid = ANY ($1)";
 
+/// A sample of the commits with two phases that workers have coordinated.
+pub(crate) const DIRECT_COMMITS: &str = "direct_commits";
+const DECISIONS: &str = "SELECT FROM pg_dist_transaction";
+
 /// Members use their address as the name of the application.
 const DIRECT_SESSIONS: &str = "SELECT FROM pg_stat_activity WHERE application_name LIKE '127.%:%'";
 
@@ -44,11 +48,11 @@ pub(crate) async fn inject(target: &Target, tally: &Tally, mut random: impl Rng,
     }
     let workers = target.workers().await;
     assert!(workers.len() > 1, "the faults of workers need at least two of them");
-    let mut direct_sessions = 0;
+    tally.add(DIRECT_COMMITS, 0);
     for fault in CYCLE.into_iter().cycle() {
         sleep(Duration::from_millis(random.random_range(2_000..6_000))).await;
         let worker = workers.choose(&mut random).unwrap();
-        direct_sessions += worker.session().await.query(DIRECT_SESSIONS, &[]).await.unwrap().len();
+        tally.add(DIRECT_COMMITS, worker.session().await.query(DECISIONS, &[]).await.unwrap().len());
         if is_over() {
             break;
         }
@@ -66,17 +70,15 @@ pub(crate) async fn inject(target: &Target, tally: &Tally, mut random: impl Rng,
             }
             Fault::ShardMove => {
                 await_recovery(&workers).await;
-                move_shards(target, worker, &mut random).await;
+                if !move_shards(target, worker, &mut random).await {
+                    continue;
+                }
             }
-            _ => {
-                await_recovery(&workers).await;
-                worker.remove().await;
-                worker.add().await;
-            }
+            Fault::WorkerAdded => replace(target, worker, &workers).await,
+            other => unreachable!("{other:?}"),
         }
         tally.fault(fault, &worker.address);
     }
-    tally.add("direct_sessions", direct_sessions);
 }
 
 async fn crash(target: &Target, victim: &Worker, workers: &[Worker], tally: &Tally) {
@@ -93,20 +95,35 @@ async fn crash(target: &Target, victim: &Worker, workers: &[Worker], tally: &Tal
     }
 }
 
-/// Moves the shards of a part that is elsewhere.
-async fn move_shards(target: &Target, to: &Worker, random: &mut impl Rng) {
+/// Removes a worker and adds it again, as the documentation describes.
+async fn replace(target: &Target, worker: &Worker, workers: &[Worker]) {
+    await_recovery(workers).await;
+    worker.drain().await;
+    let session = worker.session().await;
+    RECOVERY.until("no member uses it", async || session.query(DIRECT_SESSIONS, &[]).await.unwrap().is_empty()).await;
+    await_recovery(workers).await;
+    worker.remove().await;
+    worker.add(&transfer_mode(target).await).await;
+}
+
+async fn transfer_mode(target: &Target) -> String {
+    target.session().await.query_one(TRANSFER_MODE, &[]).await.unwrap().get(0)
+}
+
+/// Moves the shards of a part that is elsewhere. Returns `false` if there is none.
+async fn move_shards(target: &Target, to: &Worker, random: &mut impl Rng) -> bool {
     const ELSEWHERE: &str = "SELECT part FROM generate_series(0, 99) AS part JOIN pg_dist_shard_placement
         ON shardid = get_shard_id_for_distribution_column('gristmill_rows', part)
         WHERE nodename || ':' || nodeport <> $1";
     let coordinator = target.session().await;
     let parts = coordinator.query(ELSEWHERE, &[&to.address]).await.unwrap();
-    let Some(part) = parts.choose(random) else { return };
-    let mode: String = coordinator.query_one(TRANSFER_MODE, &[]).await.unwrap().get(0);
-    let statement = to.move_here(part.get(0), &mode);
+    let Some(part) = parts.choose(random) else { return false };
+    let statement = to.move_here(part.get(0), &transfer_mode(target).await);
     RECOVERY.until_ok("the shards move", async || session(&target.url).await?.batch_execute(&statement).await).await;
+    true
 }
 
-/// Citus would copy a shard without the commits that are only prepared there, so the documentation asks for this.
+/// Citus may copy a shard without the commits that are only prepared there.
 async fn await_recovery(workers: &[Worker]) {
     for worker in workers {
         let prepared = worker.prepared().await;

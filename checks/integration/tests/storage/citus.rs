@@ -294,3 +294,22 @@ async fn risky_settings_of_citus_are_reported() {
         "{checks:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commit_that_nobody_recovers_is_reported() {
+    let Some(target) = stand_in("citus_overdue").await else { return };
+    let admin = target.session().await;
+    // The function below hides the server's own.
+    admin.batch_execute("ALTER DATABASE citus_overdue SET search_path = public, pg_catalog").await.unwrap();
+    let mut warnings = Vec::new();
+    for age in ["1 s", "1 min"] {
+        let prepared = format!(
+            "CREATE OR REPLACE FUNCTION public.pg_prepared_xact() RETURNS TABLE (gid TEXT, prepared TIMESTAMPTZ)
+            LANGUAGE SQL AS $$ SELECT 'citus_3_1_2_0', now() - interval '{age}' $$"
+        );
+        admin.batch_execute(&prepared).await.unwrap();
+        warnings.push(target.connect().await.check_configuration().await.unwrap().concat());
+    }
+    assert!(!warnings[0].contains("citus_3_1_2_0"), "{warnings:?}");
+    assert!(warnings[1].contains("citus_3_1_2_0 blocks reads") && warnings[1].contains("groupid 3"), "{warnings:?}");
+}

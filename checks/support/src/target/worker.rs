@@ -36,6 +36,15 @@ pub struct Worker {
     coordinator_url: String,
 }
 
+/// A setting that a test has changed.
+#[must_use = "the setting has to be restored"]
+pub struct Override<'a> {
+    worker: &'a Worker,
+    setting: &'static str,
+    /// Its value from an earlier `ALTER SYSTEM`.
+    earlier: Option<String>,
+}
+
 impl Worker {
     pub(super) fn new(target: &Target, address: String) -> Self {
         Self { url: target.url_at(&address), coordinator_url: target.url.clone(), address }
@@ -68,15 +77,13 @@ impl Worker {
         self.session().await.batch_execute(&pause).await.unwrap();
     }
 
-    /// Overrides a setting in the worker's configuration, or with `DEFAULT` removes the override.
-    pub async fn configure(&self, setting: &str, value: &str) {
-        let session = self.session().await;
-        session.batch_execute(&format!("ALTER SYSTEM SET {setting} = {value}")).await.unwrap();
-        let loaded =
-            async || -> String { session.query_one("SELECT pg_conf_load_time()::text", &[]).await.unwrap().get(0) };
-        let before = loaded().await;
-        session.batch_execute("SELECT pg_reload_conf()").await.unwrap();
-        RECOVERY.until("the worker has reloaded", async || loaded().await != before).await;
+    /// Overrides a setting in the worker's configuration.
+    pub async fn configure(&self, setting: &'static str, value: &str) -> Override<'_> {
+        const EARLIER: &str =
+            "SELECT setting FROM pg_file_settings WHERE name = $1 AND sourcefile LIKE '%postgresql.auto.conf'";
+        let earlier = self.session().await.query_opt(EARLIER, &[&setting]).await.unwrap().map(|row| row.get(0));
+        self.alter_system(setting, Some(value)).await;
+        Override { worker: self, setting, earlier }
     }
 
     /// The ids of its prepared transactions.
@@ -97,18 +104,32 @@ impl Worker {
         )
     }
 
-    /// Moves all shards to the other workers, and removes this one from the cluster.
+    /// Moves all shards to the other workers.
+    pub async fn drain(&self) {
+        self.change_cluster(&format!("citus_drain_node({}, 'block_writes')", self.arguments())).await;
+    }
+
     pub async fn remove(&self) {
-        let node = self.arguments();
-        self.change_cluster(&format!("citus_drain_node({node}, 'block_writes')")).await;
-        self.change_cluster(&format!("citus_remove_node({node})")).await;
+        self.change_cluster(&format!("citus_remove_node({})", self.arguments())).await;
     }
 
     /// Adds the worker to the cluster, and gives it a share of the shards.
-    pub async fn add(&self) {
+    pub async fn add(&self, mode: &str) {
         self.change_cluster(&format!("citus_add_node({})", self.arguments())).await;
-        let options = "shard_transfer_mode => 'block_writes', rebalance_strategy => 'by_shard_count'";
+        let options = format!("rebalance_strategy => 'by_shard_count', shard_transfer_mode => '{mode}'");
         self.change_cluster(&format!("rebalance_table_shards({options})")).await;
+    }
+
+    /// `None` removes the override.
+    async fn alter_system(&self, setting: &str, value: Option<&str>) {
+        let session = self.session().await;
+        let value = value.map_or("DEFAULT".into(), |value| format!("'{}'", value.replace('\'', "''")));
+        session.batch_execute(&format!("ALTER SYSTEM SET {setting} = {value}")).await.unwrap();
+        let loaded =
+            async || -> String { session.query_one("SELECT pg_conf_load_time()::text", &[]).await.unwrap().get(0) };
+        let before = loaded().await;
+        session.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+        RECOVERY.until("the worker has reloaded", async || loaded().await != before).await;
     }
 
     /// Retries, because Citus may choose this side of a deadlock as the victim.
@@ -125,5 +146,11 @@ impl Worker {
     fn arguments(&self) -> String {
         let (host, port) = self.address.rsplit_once(':').unwrap();
         format!("'{host}', {port}")
+    }
+}
+
+impl Override<'_> {
+    pub async fn restore(self) {
+        self.worker.alter_system(self.setting, self.earlier.as_deref()).await;
     }
 }

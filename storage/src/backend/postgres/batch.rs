@@ -27,7 +27,7 @@ use super::failure::{Failure, Fault};
 use super::pool::bulkhead::Demand;
 use super::pool::{Lease, RECONNECT_BACKOFF};
 use super::statement::{Access, Session, Work};
-use super::worker_pool::WorkerPool;
+use super::worker_pool::{WorkerPool, WorkerPoolId};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
@@ -84,16 +84,15 @@ pub(super) struct Batcher<B: Batching> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct QueueKey {
     compartment: Compartment,
-    /// The address of the worker's pool, which is not reused while the queue refers to it.
-    worker: usize,
+    worker: Option<WorkerPoolId>,
 }
 
 struct CompartmentBatcher<B: Batching> {
     batching: Arc<B>,
     database: Arc<Database>,
     compartment: Compartment,
-    /// Empty if all batches go to `database`.
-    worker: Weak<WorkerPool>,
+    /// `None` if all batches go to `database`. A queue must not keep the pool of a removed worker alive.
+    worker: Option<Weak<WorkerPool>>,
     queue: Mutex<BatchQueue<Waiting<B>>>,
 }
 
@@ -180,8 +179,8 @@ impl<B: Batching> Batcher<B> {
         if self.batching.has_fast_sql(request) {
             compartment.sql = Some(Fingerprint::FAST);
         }
-        let worker = self.batching.worker(request).as_ref().map(Arc::downgrade).unwrap_or_default();
-        let key = QueueKey { compartment, worker: worker.as_ptr().addr() };
+        let worker = self.batching.worker(request);
+        let key = QueueKey { compartment, worker: worker.as_ref().map(|worker| worker.id) };
         let mut compartments = lock(&self.compartments);
         if let Some(batcher) = compartments.get(&key) {
             return Arc::clone(batcher);
@@ -194,7 +193,7 @@ impl<B: Batching> Batcher<B> {
             batching: Arc::clone(&self.batching),
             database: Arc::clone(&self.database),
             compartment,
-            worker,
+            worker: worker.as_ref().map(Arc::downgrade),
             queue: Mutex::default(),
         });
         compartments.insert(key, Arc::clone(&batcher));
@@ -219,12 +218,17 @@ impl<B: Batching> CompartmentBatcher<B> {
         self.spawn_sender(sender);
     }
 
-    /// One connection is left for other kinds of work.
+    /// Returns the worker that should get the batches now.
+    fn worker(&self) -> Option<Arc<WorkerPool>> {
+        self.worker.as_ref()?.upgrade().filter(|worker| worker.is_usable())
+    }
+
     fn max_senders(&self) -> usize {
         // More would only wait in the worker's small pool, ahead of the other queues.
-        if let Some(worker) = self.worker.upgrade() {
+        if let Some(worker) = self.worker() {
             return worker.database.connections.max_writers();
         }
+        // One connection is left for other kinds of work.
         let connections = &self.database.connections;
         let limit = if B::ACCESS == Access::Read { connections.max_size() } else { connections.max_writers() };
         limit.saturating_sub(1).max(1)
@@ -238,15 +242,16 @@ impl<B: Batching> CompartmentBatcher<B> {
 
     /// Returns a connection, and the server that it leads to.
     async fn connect(&self) -> Result<(Lease, Arc<Database>), ConnectError> {
+        let connections = &self.database.connections;
+        // A commit on a worker may need a connection to the coordinator too, for its numbers.
+        if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
+            connections.bulkhead.expect_commits();
+        }
         let demand = Demand { access: B::ACCESS, compartment: self.compartment, background: None };
-        if let Some(worker) = self.worker.upgrade()
+        if let Some(worker) = self.worker()
             && let Some(lease) = Box::pin(worker.try_get(demand)).await
         {
             return Ok((lease, Arc::clone(&worker.database)));
-        }
-        let connections = &self.database.connections;
-        if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
-            connections.bulkhead.expect_commits();
         }
         Ok((connections.try_get(demand).await?, Arc::clone(&self.database)))
     }

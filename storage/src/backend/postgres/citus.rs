@@ -22,7 +22,8 @@
 //!
 //! A member may send the library's commits, loads and scans to a [worker](direct), which then coordinates them. The
 //! rules above still hold. The locks are on the worker that stores the part, whichever node asks for them. A worker
-//! commits its own changes without preparing them, but only once all others are prepared, so the barrier finds those.
+//! commits its own changes without preparing them, and so needs no locks for them. It does so only once all others are
+//! prepared, so the barrier finds those.
 
 mod barrier;
 mod commit;
@@ -125,7 +126,7 @@ impl Citus {
 
     /// Returns warnings about the workers that this member should connect to.
     pub(super) fn worker_warnings(&self) -> Vec<String> {
-        self.placement.direct.as_deref().map(Direct::warnings).unwrap_or_default()
+        self.placement.worker_warnings()
     }
 
     pub(super) async fn load(&self, grain: &ClusterIdentity) -> Result<Option<Record>, StorageError> {

@@ -1,7 +1,7 @@
 //! The connections to one worker of Citus.
 //!
-//! They are only a shortcut, because the coordinator can run the same statements. Whenever they are in doubt, work
-//! therefore uses the coordinator, whose pool has the bulkhead and decides what is an outage.
+//! They are optional, because the coordinator can run the same statements. While the worker is unverified, unreachable
+//! or stalled, work therefore uses the coordinator, whose pool has the bulkhead and decides what is an outage.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -17,13 +17,17 @@ use super::statement::Access;
 use crate::sync::lock;
 
 /// The time without progress after which work stops waiting for a connection. They may all be waiting for another
-/// worker that hangs. A long queue that moves is no reason to leave, because the coordinator would only add to the load.
+/// worker that hangs. Work stays in a long queue that moves, because the coordinator would only add to the load.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often waiting work checks whether it should use the coordinator instead.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WorkerPoolId(u64);
+
 pub(super) struct WorkerPool {
+    pub(super) id: WorkerPoolId,
     pub(super) database: Arc<Database>,
     coordinator: Arc<Database>,
     /// Until when the last check of the worker holds.
@@ -39,6 +43,7 @@ impl WorkerPool {
     pub(super) fn new(connector: Connector, coordinator: &Arc<Database>) -> Self {
         let connections = ConnectionPool::new(connector, Some(coordinator.connections.limit_per_worker()));
         Self {
+            id: WorkerPoolId(rand::random()),
             database: Database::new(connections),
             coordinator: Arc::clone(coordinator),
             verified_until: Mutex::default(),
@@ -69,7 +74,7 @@ impl WorkerPool {
         None
     }
 
-    fn is_usable(&self) -> bool {
+    pub(super) fn is_usable(&self) -> bool {
         let connections = &self.database.connections;
         // A commit may need numbers from the coordinator.
         let is_reachable = connections.is_reachable() && self.coordinator.connections.is_reachable();

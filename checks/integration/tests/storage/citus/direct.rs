@@ -2,6 +2,8 @@
 
 use std::sync::Mutex;
 
+use futures_util::future::join_all;
+use gristmill_support::standby;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -101,7 +103,7 @@ async fn given_workers_pass_the_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_numbers_and_sql_go_to_the_coordinator() {
+async fn numbers_and_sql_go_to_the_coordinator() {
     let Some(target) = stand_in("direct_routes").await else { return };
     let worker = Relay::as_worker(&target).await;
     let coordinator = Relay::to(target.address()).await;
@@ -142,11 +144,13 @@ async fn unfit_worker_is_reported_and_bypassed() {
     let Some(other) = Server::start("direct_other").await else { return };
     other.create("direct_unfit", "").await;
     let admin = target.session().await;
+    let coordinator = Relay::to(target.address()).await;
     let is_bypassed = async |worker: &Relay, why: &str| {
-        let storage = connect(&target.url).await;
+        let storage = connect(&target.url_at(&coordinator.address)).await;
         let warning = warnings(&storage).await;
         assert!(warning.contains(&worker.address) && warning.contains(why), "{warning}");
-        assert!(!worker.has_seen(&use_new_grain(&storage).await));
+        let grain = use_new_grain(&storage).await;
+        assert!(coordinator.has_seen(&grain) && !worker.has_seen(&grain));
     };
 
     let stranger = Relay::to(&format!("127.0.0.1:{}", other.port)).await;
@@ -191,6 +195,61 @@ async fn what_a_worker_rejects_goes_to_the_coordinator() {
     assert!(worker.has_seen(&grain) && coordinator.has_seen(&grain));
 }
 
+/// That is how a worker looks whose connections all wait for another one that hangs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "drill"]
+async fn commits_leave_a_worker_whose_connections_are_stuck() {
+    const HANG: &str = "CREATE TABLE hung (); INSERT INTO hung DEFAULT VALUES;
+        CREATE FUNCTION hang() RETURNS TRIGGER LANGUAGE plpgsql AS $$ BEGIN
+            WHILE EXISTS (SELECT FROM hung) LOOP
+                BEGIN PERFORM pg_sleep(0.1); EXCEPTION WHEN query_canceled THEN END;
+            END LOOP;
+            RETURN NEW;
+        END $$;
+        CREATE TRIGGER hang BEFORE INSERT ON gristmill_state FOR EACH ROW WHEN (length(NEW.identity) = 1)
+            EXECUTE FUNCTION hang()";
+    let Some(target) = stand_in("direct_stuck").await else { return };
+    let worker = Relay::as_worker(&target).await;
+    let storage = connect(&target.url).await;
+    storage.execute_batch(HANG).await.unwrap();
+    let admin = target.session().await;
+    let stuck = [0, 1].map(|number| Commit::new(create(&account(number)), Vec::new()));
+    let others = async {
+        let sleeping = "pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+        eventually("both commits hang", async || standby::count(&admin, sleeping).await == 2).await;
+        let grain = account(1_000);
+        let outcome = patiently(storage.commit(&Commit::new(create(&grain), vec![send(&grain, "bypass")]))).await;
+        admin.batch_execute("DELETE FROM hung").await.unwrap();
+        outcome
+    };
+    let (_, _, outcome) = tokio::join!(storage.commit(&stuck[0]), storage.commit(&stuck[1]), others);
+    assert_eq!((outcome, worker.has_seen("bypass")), (Ok(()), false));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_sql_leaves_a_connection_for_numbers() {
+    let Some(target) = stand_in("direct_slow").await else { return };
+    let _worker = Relay::as_worker(&target).await;
+    let storage = PostgresStorage::builder(&target.url).citus_direct().connections(4).connect().await.unwrap();
+    let admin = target.session().await;
+    let call = Commit::new(None, vec![send(&account(0), "call")]);
+    storage.commit(&call).await.unwrap();
+
+    // Each has a transaction of its own, and ends by the statement timeout.
+    let storage = storage.without_shared_transactions();
+    let slow = with_sql(Commit::default(), [Sql::new("SELECT pg_sleep(60)")]);
+    let sleeping = "pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    let meanwhile = async {
+        eventually("the statements run", async || standby::count(&admin, sleeping).await >= 2).await;
+        storage.commit(&call).await.unwrap();
+        standby::count(&admin, sleeping).await
+    };
+    tokio::select! {
+        _ = join_all((0..10).map(|_| patiently(storage.commit(&slow)))) => panic!("the statements have ended"),
+        running = meanwhile => assert!(running <= 2, "{running} statements hold all write permits"),
+    }
+}
+
 /// A server that was replaced keeps its metadata, and would go on serving its old shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "drill"]
@@ -213,4 +272,5 @@ async fn worker_that_the_coordinator_does_not_confirm_expires() {
     assert!(worker.has_seen(&use_new_grain(&storage).await));
     target.session().await.batch_execute("ALTER TABLE pg_dist_node DROP metadatasynced").await.unwrap();
     eventually("the worker is not used", async || !worker.has_seen(&use_new_grain(&storage).await)).await;
+    eventually("that is reported", async || warnings(&storage).await.contains("has not listed its workers")).await;
 }

@@ -1,7 +1,7 @@
 //! Waits until the transactions that are prepared on any worker have ended.
 //!
-//! A commit is prepared on all its workers before it is visible on any. So a read that begins after the barrier sees
-//! all of each commit that anyone has seen before it.
+//! Before a commit is visible on one worker, it is prepared on all its other workers. So a read that begins after the
+//! barrier sees all of each commit that anyone has seen before it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,9 +78,10 @@ async fn pass(workers: Statement, session: Session<'_>) -> Result<(), Failure> {
         };
         let mut awaited = prepared().await?;
         let deadline = Instant::now() + TIMEOUT;
-        while !awaited.is_empty() {
+        while let Some(id) = awaited.first() {
             if Instant::now() > deadline {
-                let text = format!("the worker {worker} has a prepared transaction that Citus has not recovered");
+                let text =
+                    format!("the worker {worker} has the prepared transaction {id}, which Citus has not recovered");
                 return Err(Failure { fault: Fault::Retryable(text), closes_connection: false });
             }
             sleep(POLL_INTERVAL).await;

@@ -13,7 +13,7 @@ use tokio_postgres::types::Type;
 
 use super::barrier::await_user_tables;
 use super::dialect::{CITUS, WITHOUT_SQL};
-use super::layout::{Part, Place, lock_with};
+use super::layout::{Part, Place, lock_with, with_pinned_shard};
 use super::numbers;
 use super::placement::Placement;
 use crate::backend::postgres::batch::changes::CommitGroup;
@@ -41,11 +41,16 @@ const ROWS_PER_STEP: usize = 32;
 /// The `statement_timeout` with which a transaction begins.
 const TIMEOUT_SECONDS: usize = 2;
 
-/// The `DELETE` of no row routes the statement. It also keeps the shard from moving away from its locks, which a
-/// `SELECT` would not.
-const LOCK: &str = concat!(
-    "WITH pinned AS (DELETE FROM gristmill_rows WHERE part = $2 AND key IS NULL) ",
-    lock_with!("pg_advisory_xact_lock_shared")
+/// The shard must not move away from its locks.
+const LOCK: &str = concat!(with_pinned_shard!(), lock_with!("pg_advisory_xact_lock_shared"));
+
+/// A worker that coordinates a commit never hides its own changes, and would keep their locks for as long as another
+/// worker hangs. So this locks only in a session that Citus has opened. The name of the setting is a column, or the
+/// coordinating worker would evaluate the condition.
+const LOCK_IF_FORWARDED: &str = concat!(
+    with_pinned_shard!(),
+    lock_with!("pg_advisory_xact_lock_shared"),
+    ", unnest('{application_name}'::text[]) AS setting WHERE starts_with(current_setting(setting), 'citus')"
 );
 
 /// Left to itself, Citus commits each server separately if the only other change is to an ordinary table, or is on a
@@ -126,7 +131,7 @@ impl Batching for Commits {
         Compartment::on(parts(commit).map(|part| self.placement.of_part(part)).chain(user_tables).collect())
     }
 
-    /// That of the grain, if there is one.
+    /// The worker of the first record, or else of the first row.
     fn worker(&self, commit: &CommitGroup) -> Option<Arc<WorkerPool>> {
         self.placement.pool_of(parts(commit).next()?)
     }
@@ -162,7 +167,8 @@ impl CommitStatements for Commits {
             0 => Vec::new(),
             count => numbers::draw(count, &self.sequence, &self.coordinator, session).await.map_err(before_commit)?,
         };
-        let mut statements = encode(commits, numbers).into_iter();
+        let lock = if session.is_worker { LOCK_IF_FORWARDED } else { LOCK };
+        let mut statements = encode(commits, numbers, lock).into_iter();
         // A commit may be empty.
         let mut first = statements.next().unwrap_or_else(|| Statement::write("SELECT", Vec::new(), 0));
         first.size = commits.iter().map(size).sum();
@@ -195,13 +201,13 @@ fn before_commit(failure: Failure) -> Failure {
     }
 }
 
-/// `numbers` are those of the appended rows.
-fn encode(commits: &[CommitGroup], numbers: Vec<i64>) -> Vec<Statement> {
+/// `numbers` are those of the appended rows, and `lock` is the statement that takes the locks of a part.
+fn encode(commits: &[CommitGroup], numbers: Vec<i64>, lock: &'static str) -> Vec<Statement> {
     let parts = changes_by_part(commits, numbers);
     let has_two_phases = parts.len() > 1 || commits.iter().any(|commit| !commit.sql().is_empty());
     let mut stages = Stages::default();
     for (part, changes) in parts {
-        changes.encode(part, &mut stages);
+        changes.encode(part, lock, &mut stages);
     }
 
     // The timeout of a large commit grows like that of its response, except for the application's statements.
@@ -240,18 +246,19 @@ fn changes_by_part(commits: &[CommitGroup], numbers: Vec<i64>) -> BTreeMap<Part,
                 _ => key.clone(),
             };
             let place = Place::of_key(&key);
-            let awaits_insert = *change == RowChange::Clear && !is_fenced(&key, place, commit);
+            let awaits_insert = *change == RowChange::Clear && !is_fenced(&key, place.part, commit);
             parts.entry(place.part).or_default().add_row(key, change, place.lock, awaits_insert);
         }
     }
     parts
 }
 
-/// Returns whether the commit fails anyway if the insert of this row is hidden, because the version of the row's grain
-/// is then hidden too. That does not hold for an index, or for a row that a topic writes for its subscriber.
-fn is_fenced(key: &[u8], row: Place, commit: &CommitGroup) -> bool {
-    let mut grains = commit.states().filter(|state| state.old.is_some()).map(|state| Place::of_grain(&state.grain));
-    !key.starts_with(b"I") && grains.any(|grain| grain == row || row == Place { lock: None, ..grain })
+/// Returns whether the commit fails anyway if its grain has inserted this row in a hidden commit. That is so if the
+/// grain's version is in the same part, and therefore hidden too. It is not so for an index, or for a row that a topic
+/// writes for its subscriber.
+fn is_fenced(key: &[u8], part: Part, commit: &CommitGroup) -> bool {
+    let mut versioned = commit.states().filter(|state| state.old.is_some());
+    !key.starts_with(b"I") && versioned.any(|state| Place::of_grain(&state.grain).part == part)
 }
 
 impl<'a> Changes<'a> {
@@ -295,13 +302,13 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn encode(self, part: Part, Stages { locks, records, rows }: &mut Stages) {
+    fn encode(self, part: Part, lock: &'static str, Stages { locks, records, rows }: &mut Stages) {
         let statement = |text, mut values: Values| {
             values.push(part.parameter());
             Statement::write(text, values, 0)
         };
         if !self.locks.is_empty() {
-            locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
+            locks.push(statement(lock, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
         }
 
         for (text, changes) in [(UPDATE_STATES, self.updated), (DELETE_STATES, self.deleted)] {

@@ -8,7 +8,8 @@ use crate::backend::postgres::user_sql::{Dialect, errors};
 use crate::error::StorageError;
 
 /// The timeouts are as for a single server, and also reach the workers. In the sequential mode, a transaction has one
-/// connection to each worker, so that its locks and its changes there are prepared together.
+/// connection to each worker, so that its locks and its changes there are prepared together. Citus forwards the
+/// whole text once for each setting after `propagate_set_commands`, so only those that need it are there.
 const WRITE_SETTINGS: &str = "SET LOCAL citus.select_opens_transaction_block = on;
     SET LOCAL citus.multi_shard_modify_mode = 'sequential'; SET LOCAL citus.propagate_set_commands = 'local';
     SET LOCAL lock_timeout = '200ms'; SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3";

@@ -2,7 +2,8 @@
 //!
 //! Any node of Citus routes a statement to its shard, so the choice of a node affects only the cost. That holds as long
 //! as the node belongs to the cluster: one that was removed or replaced keeps its old metadata. So a worker is used
-//! only for a short time after the coordinator has named it.
+//! only for a short time after the coordinator has named it. That needs a task of its own: the
+//! [placement](super::placement) is refreshed only when a member checks its configuration.
 
 mod checks;
 
@@ -13,21 +14,22 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use gristmill_messages::logging;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use self::checks::{Unfit, check_identity, check_reach};
+use self::checks::{CHECK_TIMEOUT, Unfit, check_identity, check_reach};
 use super::layout::{Part, PerPart, VALUES};
 use crate::backend::postgres::connect::Connector;
 use crate::backend::postgres::database::Database;
+use crate::backend::postgres::recovery::terminate_silent_sessions;
 use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::error::StorageError;
 use crate::sync::lock;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a worker is used after the coordinator has named it. One check may fail meanwhile.
+/// How long a worker is used after the coordinator has named it. It outlasts one check that times out.
 const LIFETIME: Duration = Duration::from_secs(20);
 
 /// The coordinator may store shards too.
@@ -92,19 +94,45 @@ impl Direct {
 
         let identify = |worker| check_identity(worker, &self.coordinator, &self.schema);
         let identities = join_all(workers.iter().map(identify)).await;
-        // A worker that is down must not disqualify the others.
-        let running = workers.iter().zip(&identities).filter(|(_, identity)| identity.is_ok());
-        let running = Vec::from_iter(running.map(|(worker, _)| worker));
-        let complete = async |(worker, identity): (&Worker, Result<_, _>)| {
-            let warning = identity?;
-            check_reach(worker, &running).await.map(|()| warning)
-        };
-        let outcomes = join_all(workers.iter().zip(identities).map(complete)).await;
+        let mut warnings = Vec::new();
+        let mut running = Vec::new();
+        for (worker, identity) in workers.iter().zip(identities) {
+            match identity {
+                Ok(warning) => {
+                    warnings.extend(warning);
+                    running.push(worker);
+                }
+                Err(unfit) => warnings.push(worker.record_failure(unfit)),
+            }
+        }
 
-        let warnings = workers.iter().zip(outcomes).filter_map(|(worker, outcome)| worker.apply(outcome, expiry));
-        let warnings = warnings.collect();
+        // A worker that is down must not disqualify the others.
+        let reaches = join_all(running.iter().map(|worker| check_reach(worker, &running))).await;
+        for (worker, reach) in running.iter().zip(reaches) {
+            match reach {
+                Ok(()) => worker.record_success(expiry),
+                Err(unfit) => warnings.push(worker.record_failure(unfit)),
+            }
+        }
         lock(&self.state).warnings = warnings;
+
+        // A silent session may block only other workers, so a failure on its own worker cannot trigger this.
+        let terminate = |worker: &&Worker| {
+            let database = Arc::clone(&worker.pool.database);
+            timeout(CHECK_TIMEOUT, async move { terminate_silent_sessions(&database).await })
+        };
+        join_all(running.iter().map(terminate)).await;
         Ok(())
+    }
+
+    fn record_failure(&self, error: &StorageError) {
+        logging::debug!(%error, "failed to list the workers of Citus; will retry");
+        let mut state = lock(&self.state);
+        if !state.pools.values().any(|pool| pool.is_verified()) {
+            let warning =
+                format!("all statements go through the coordinator, because it has not listed its workers: {error}");
+            state.warnings = vec![warning];
+        }
     }
 
     /// Replaces the routes, and keeps the pools of the workers that remain.
@@ -132,19 +160,24 @@ impl Direct {
 }
 
 impl Worker {
-    /// Records the outcome of the checks, and returns a warning if there is one.
-    fn apply(&self, outcome: Result<Option<String>, Unfit>, expiry: Instant) -> Option<String> {
-        let problem = match outcome {
-            Ok(warning) => {
-                self.pool.set_verified_until(Some(expiry));
-                return warning;
-            }
+    fn record_success(&self, expiry: Instant) {
+        if !self.pool.is_verified() {
+            logging::info!(worker = self.address, "sending statements directly to a worker of Citus");
+        }
+        self.pool.set_verified_until(Some(expiry));
+    }
+
+    /// Returns the warning.
+    fn record_failure(&self, unfit: Unfit) -> String {
+        let problem = match unfit {
             // Sending its load to the coordinator would not help a worker that is only busy.
-            Err(Unfit::Unavailable(_)) if self.pool.is_verified() => return None,
-            Err(Unfit::Unavailable(problem) | Unfit::Unsafe(problem)) => problem,
+            Unfit::Unavailable(problem) if self.pool.is_verified() => {
+                return format!("the worker {} has failed a check, because {problem}", self.address);
+            }
+            Unfit::Unavailable(problem) | Unfit::Unsafe(problem) => problem,
         };
         self.pool.set_verified_until(None);
-        Some(format!("statements for the worker {} go through the coordinator, because {problem}", self.address))
+        format!("statements for the worker {} go through the coordinator, because {problem}", self.address)
     }
 }
 
@@ -152,9 +185,8 @@ async fn keep_refreshing(direct: Weak<Direct>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(direct) = direct.upgrade() else { return };
-        // Members report an outage of the coordinator.
         if let Err(error) = direct.refresh().await {
-            logging::debug!(%error, "failed to list the workers of Citus; will retry");
+            direct.record_failure(&error);
         }
     }
 }

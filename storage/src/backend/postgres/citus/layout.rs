@@ -31,6 +31,15 @@ macro_rules! lock_with {
 }
 pub(super) use lock_with;
 
+/// The start of a query that runs on the worker of the part `$2`. The `DELETE` finds no row. But as a change, it waits
+/// for a move of the shard, and delays the next one until the transaction ends.
+macro_rules! with_pinned_shard {
+    () => {
+        "WITH pinned AS (DELETE FROM gristmill_rows WHERE part = $2 AND key IS NULL) "
+    };
+}
+pub(super) use with_pinned_shard;
+
 /// The data of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part(u8);

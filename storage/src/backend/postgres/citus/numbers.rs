@@ -10,7 +10,7 @@ use tokio_postgres::types::Type;
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::sequence::{Sequence, unless_behind};
-use crate::backend::postgres::statement::{Access, Session, Statement, Work as _};
+use crate::backend::postgres::statement::{Session, Statement, Values, Work as _};
 use crate::caller::Caller;
 use crate::error::StorageError;
 
@@ -30,16 +30,15 @@ pub(super) async fn draw(
     coordinator: &Arc<Database>,
     session: Session<'_>,
 ) -> Result<Vec<i64>, Failure> {
-    let mut statement = Statement::read(DRAW, vec![(Box::new(count as i64), Type::INT8), sequence.expected(count)]);
-    let drawn = if session.is_worker {
-        statement.access = Access::IdempotentWrite;
+    let values: Values = vec![(Box::new(count as i64), Type::INT8), sequence.expected(count)];
+    let rows = if session.is_worker {
         // Meanwhile the batch holds a connection, and the deadlines of its requests are not enforced.
         let caller = Caller { deadline: Some(Instant::now() + Statement::timeout(0)), ..Caller::default() };
-        caller.scope(coordinator.run(statement)).await.map_err(as_unavailable)?
+        caller.scope(coordinator.read_and_lock(DRAW, values)).await.map_err(as_unavailable)?
     } else {
-        statement.run(session).await?
+        Statement::read(DRAW, values).run(session).await?.rows
     };
-    let numbers: Vec<i64> = drawn.rows.iter().map(|row| row.get(0)).collect();
+    let numbers: Vec<i64> = rows.iter().map(|row| row.get(0)).collect();
     sequence.record(numbers.last().map_or(0, |last| last.unsigned_abs()));
     Ok(numbers)
 }

@@ -24,7 +24,7 @@ pub(super) struct Placement {
     parts: Mutex<PerPart<Workers>>,
     user_tables: Mutex<Workers>,
     /// Set if this member connects to the workers.
-    pub(super) direct: Option<Arc<Direct>>,
+    direct: Option<Arc<Direct>>,
 }
 
 impl Placement {
@@ -34,6 +34,10 @@ impl Placement {
 
     pub(super) fn pool_of(&self, part: Part) -> Option<Arc<WorkerPool>> {
         self.direct.as_ref()?.pool_of(part)
+    }
+
+    pub(super) fn worker_warnings(&self) -> Vec<String> {
+        self.direct.as_deref().map(Direct::warnings).unwrap_or_default()
     }
 
     pub(super) fn of_part(&self, part: Part) -> Workers {

@@ -8,7 +8,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::layout::{Part, Place, lock_with, on_worker_of};
+use super::layout::{Part, Place, lock_with, on_worker_of, with_pinned_shard};
 use super::placement::Placement;
 use crate::backend::postgres::batch::load::{self, MAX_LOADS};
 use crate::backend::postgres::batch::scan::{self, MAX_SCANS, Scan};
@@ -24,10 +24,15 @@ use crate::commit::{Order, Record};
 /// The read needs a snapshot from after the lock, so it is a statement of its own, at this isolation level.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
+/// Citus forwards the whole text once for each setting after `propagate_set_commands`.
 const SETTINGS: &str = "SET LOCAL citus.select_opens_transaction_block = on;
     SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms'; SET LOCAL jit = off";
 
 const LOCK: &str = concat!(lock_with!("pg_advisory_xact_lock"), " WHERE ", on_worker_of!("$2"));
+
+/// A worker learns of a shard move in a second phase, and would read the old copy until then. The coordinator is never
+/// behind. It does not pin, so that it can read while a move blocks writes.
+const PIN_AND_LOCK: &str = concat!(with_pinned_shard!(), lock_with!("pg_advisory_xact_lock"));
 
 const LOAD: &str = "SELECT version, schema_version, data, number
     FROM unnest($1, $2) WITH ORDINALITY AS asked (k, i, number),
@@ -60,7 +65,7 @@ pub(super) struct Scans {
     pub(super) placement: Arc<Placement>,
 }
 
-/// Scans of the stored replies by time. One that is hidden is found later, so they take no lock.
+/// Scans of the stored replies by time. A later scan finds what one misses, so they take no lock.
 pub(super) struct Answers {
     pub(super) part: Part,
     pub(super) placement: Arc<Placement>,
@@ -131,7 +136,7 @@ impl Batching for Answers {
 
     const ACCESS: Access = Access::Read;
 
-    /// Each has a statement of its own.
+    /// The largest weight that is still queued, and so reaches the worker.
     fn weight(&self, _: &Statement) -> usize {
         share(1, 2)
     }
@@ -173,11 +178,12 @@ async fn read(
     session: Session<'_>,
 ) -> Result<Vec<Row>, Failure> {
     read.values.push(part.parameter());
-    if locks.is_empty() {
+    if locks.is_empty() && !session.is_worker {
         return Ok(read.run(session).await?.rows);
     }
 
-    let lock = Statement::read(LOCK, vec![(Box::new(Vec::from_iter(locks)), Type::INT4_ARRAY), part.parameter()]);
+    let lock = if session.is_worker { PIN_AND_LOCK } else { LOCK };
+    let lock = Statement::read(lock, vec![(Box::new(Vec::from_iter(locks)), Type::INT4_ARRAY), part.parameter()]);
     let comment = &declare_locks(session.comment);
     let session = Session { comment, ..session };
     let settings = format!("{}; {SETTINGS}", transaction_settings(Statement::timeout(0)));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
+use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::barrier::workers;
@@ -62,9 +63,15 @@ const CLUSTER: &str = "SELECT (SELECT groupid = 0 FROM pg_dist_local_group) AS i
     ) AS unwatched,
     (SELECT setting::int FROM pg_settings WHERE name = 'citus.recover_2pc_interval') AS recovery_ms";
 
-const UNSAFE_SETTINGS: &str = concat!(
-    "SELECT name FROM unnest(ARRAY['fsync', 'full_page_writes', 'synchronous_commit']) AS name
-    WHERE current_setting(name) = 'off' AND ",
+/// The age is twice [`MAX_RECOVERY_MS`].
+const WORKER: &str = concat!(
+    "SELECT ARRAY(
+        SELECT name FROM unnest(ARRAY['fsync', 'full_page_writes', 'synchronous_commit']) AS name
+        WHERE current_setting(name) = 'off'
+    ) AS unsafe_settings, (
+        SELECT gid FROM pg_prepared_xact() WHERE starts_with(gid, 'citus_') AND prepared < now() - interval '20 s'
+        ORDER BY prepared LIMIT 1
+    ) AS overdue WHERE ",
     on_worker_of!("$1")
 );
 
@@ -153,7 +160,7 @@ pub(in crate::backend::postgres) async fn check(database: &Arc<Database>) -> Res
     Ok(warnings)
 }
 
-/// Checks the interval at which a server completes the commits that it has coordinated. Returns a warning if it is long.
+/// Checks the interval at which a server completes the commits that it has coordinated, and warns if it is long.
 ///
 /// # Errors
 /// Fails if the server never does.
@@ -191,17 +198,34 @@ pub(in crate::backend::postgres) async fn check_ordinary(
     Ok(has_workers.then(|| warning.into()))
 }
 
-/// Returns a warning for each setting under which a worker can lose commits, and for each worker that is down.
+/// Returns a warning for each setting under which a worker can lose commits, for each worker that is down, and for
+/// each that has a commit which Citus does not recover.
 pub(in crate::backend::postgres) async fn check_workers(database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
     let check = async |(part, worker): (i32, String)| {
-        let settings = database.read(UNSAFE_SETTINGS, vec![(Box::new(part), Type::INT4)]);
-        let warning = |setting: &str| {
-            format!("the worker {worker} can lose confirmed commits in a crash, since {setting} is off: turn it on")
-        };
-        match timeout(WORKER_TIMEOUT, settings).await {
-            Ok(Ok(rows)) => rows.iter().map(|row| warning(row.get(0))).collect(),
-            Ok(Err(_)) | Err(_) => vec![format!("the worker {worker} does not respond: check that it is running")],
+        let rows = database.read(WORKER, vec![(Box::new(part), Type::INT4)]);
+        match timeout(WORKER_TIMEOUT, rows).await {
+            Ok(Ok(rows)) => rows.iter().flat_map(|row| worker_warnings(&worker, row)).collect(),
+            Ok(Err(_)) | Err(_) => vec![format!(
+                "the worker {worker} does not respond: check that it is running, and has connections left"
+            )],
         }
     };
     Ok(join_all(workers(database).await?.into_iter().map(check)).await.concat())
+}
+
+fn worker_warnings(worker: &str, row: &Row) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for setting in row.get::<_, Vec<&str>>("unsafe_settings") {
+        warnings.push(format!(
+            "the worker {worker} can lose confirmed commits in a crash, since {setting} is off: turn it on"
+        ));
+    }
+    if let Some(id) = row.get::<_, Option<&str>>("overdue") {
+        let group = id.split('_').nth(1).unwrap_or_default();
+        warnings.push(format!(
+            "the prepared transaction {id} blocks reads on the worker {worker}. Only the node with the groupid {group} \
+             can complete it: check that it is running, and that the owner of the extension can log in from there"
+        ));
+    }
+    warnings
 }

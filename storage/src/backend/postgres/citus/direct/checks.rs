@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::Worker;
@@ -12,15 +11,15 @@ use crate::backend::postgres::citus::layout::on_worker_of;
 use crate::backend::postgres::citus::setup::check_recovery;
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::{Failure, Fault};
-use crate::backend::postgres::recovery::terminate_silent_sessions;
 use crate::backend::postgres::schema;
-use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work};
+use crate::backend::postgres::statement::{Access, Session, Statement, Work};
 use crate::caller::Caller;
 use crate::error::StorageError;
 
-/// How long a check waits for connections. It gets another second for the responses.
-const DEADLINE: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Shorter, so that a check can report why it got no connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Differs even between a server and a copy of it.
 macro_rules! identity {
@@ -44,13 +43,12 @@ pub(super) enum Unfit {
     Unsafe(String),
 }
 
-/// Runs a statement for each of these parts on one connection.
-struct Reach(Vec<i32>);
+/// Asks for the identity of the worker of each of these parts. It bypasses the bulkhead, so that the statements for a
+/// worker that hangs do not delay the checks of the others.
+struct Identities(Vec<i32>);
 
 /// Checks that the address of the worker leads this member to the same server and tables as the coordinator. Returns a
 /// warning about its settings.
-///
-/// It also ends the silent sessions there. No other task would, because their locks may block only other workers.
 pub(super) async fn check_identity(
     worker: &Worker,
     coordinator: &Arc<Database>,
@@ -62,18 +60,16 @@ pub(super) async fn check_identity(
     let database = &worker.pool.database;
     let read = async {
         let own = database.read(OWN_IDENTITY, Vec::new()).await?.pop();
-        let (schema, ()) = tokio::join!(biased; schema::in_use(database), terminate_silent_sessions(database));
-        Ok((own, schema?))
+        Ok((own, schema::in_use(database).await?))
     };
-    let (own, own_schema) = briefly(read).await.map_err(|error| {
+    let (own, own_schema) = with_check_timeout(read).await.map_err(|error| {
         Unfit::Unavailable(format!("this member cannot use it: check its state, firewall and pg_hba.conf ({error})"))
     })?;
-    let expected = briefly(coordinator.read(IDENTITY_OF_PART, part_of(worker))).await;
+    let expected = with_check_timeout(coordinator.run(Identities::of(&[worker]))).await;
     let expected =
         expected.map_err(|error| Unfit::Unavailable(format!("the coordinator cannot reach it ({error})")))?;
 
-    let identity = |row: &Row| row.get::<_, String>("identity");
-    let Some(own) = own.filter(|own| Some(identity(own)) == expected.first().map(identity)) else {
+    let Some(own) = own.filter(|own| expected == [own.get::<_, &str>("identity")]) else {
         let problem = "that address leads this member to another server or database: register the worker under a name \
                        that all hosts resolve alike";
         return Err(Unfit::Unsafe(problem.into()));
@@ -86,43 +82,50 @@ pub(super) async fn check_identity(
 
 /// Checks that the worker can forward statements to each of the `others`.
 pub(super) async fn check_reach(worker: &Worker, others: &[&Worker]) -> Result<(), Unfit> {
-    let parts = others.iter().filter_map(|other| other.parts.first().copied()).collect();
-    briefly(worker.pool.database.run(Reach(parts))).await.map_err(|error| {
-        Unfit::Unavailable(format!("it cannot query all shards: let the workers log in to each other ({error})"))
+    with_check_timeout(worker.pool.database.run(Identities::of(others))).await.map(drop).map_err(|error| {
+        Unfit::Unavailable(format!(
+            "it cannot query all shards: let it log in to the others, for example with pg_dist_authinfo ({error})"
+        ))
     })
 }
 
-impl Work for Reach {
-    type Response = ();
+impl Identities {
+    fn of(workers: &[&Worker]) -> Self {
+        Self(workers.iter().filter_map(|worker| worker.parts.first().copied()).collect())
+    }
+}
+
+impl Work for Identities {
+    type Response = Vec<String>;
 
     fn access(&self) -> Access {
         Access::Read
     }
 
-    async fn run(&self, session: Session<'_>) -> Result<(), Failure> {
+    async fn run(&self, session: Session<'_>) -> Result<Vec<String>, Failure> {
+        let mut identities = Vec::new();
         for part in &self.0 {
             let statement = Statement::read(IDENTITY_OF_PART, vec![(Box::new(*part), Type::INT4)]);
-            statement.run(session).await.map_err(|failure| match failure.fault {
-                // A retry would replace this error by that of the deadline.
-                Fault::Retryable(text) => StorageError::Unavailable(text).into(),
+            let output = statement.run(session).await.map_err(|failure| match failure.fault {
+                // The next check is the retry.
+                Fault::Retryable(text) => {
+                    Failure { fault: Fault::Rejected(StorageError::Unavailable(text)), ..failure }
+                }
                 _ => failure,
             })?;
+            identities.extend(output.rows.iter().map(|row| row.get::<_, String>("identity")));
         }
-        Ok(())
+        Ok(identities)
     }
 }
 
-fn part_of(worker: &Worker) -> Values {
-    vec![(Box::new(worker.parts.first().copied()), Type::INT4)]
-}
-
 /// Limits the time of a check, and returns the text of its error.
-async fn briefly<T>(check: impl Future<Output = Result<T, StorageError>>) -> Result<T, String> {
-    let caller = Caller { deadline: Some(Instant::now() + DEADLINE), ..Caller::default() };
-    match timeout(TIMEOUT, caller.scope(check)).await {
+async fn with_check_timeout<T>(check: impl Future<Output = Result<T, StorageError>>) -> Result<T, String> {
+    let caller = Caller { deadline: Some(Instant::now() + CONNECTION_TIMEOUT), ..Caller::default() };
+    match timeout(CHECK_TIMEOUT, caller.scope(check)).await {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(StorageError::Unavailable(text) | StorageError::Failed(text))) => Err(text),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no response within {TIMEOUT:?}")),
+        Err(_) => Err(format!("no response within {CHECK_TIMEOUT:?}")),
     }
 }

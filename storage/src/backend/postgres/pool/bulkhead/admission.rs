@@ -3,7 +3,7 @@
 //! - The application's SQL leaves one connection for the library's reads. While there is such work, it also leaves one
 //!   for commits without SQL, and one for SQL that is much faster.
 //! - The transactions that need one worker leave connections for the other workers. Under load, a healthy worker may
-//!   look stalled. Whichever does, no worker gets the last connection or the last write permit.
+//!   look stalled. Even then, no worker gets the last connection or the last write permit of a pool of 6 or more.
 //! - A free connection goes to the compartment that has the fewest.
 
 #[cfg(test)]
@@ -148,15 +148,8 @@ impl<T> Admission<T> {
         // A transaction that needs several workers would starve if later ones could take each of them.
         let mut awaited = Workers::default();
         for head in heads {
-            let compartment = head.class.compartment;
-            let workers = compartment.workers;
-            // It shows whether its worker is stalled. Once one is, a write must not keep taking the last write permit.
-            let is_probe = compartment.is_one_worker() && self.in_flight(compartment) == 0;
-            let may_overtake = is_probe && (stalled.is_empty() || !head.class.writes);
-            let has_room = |worker| {
-                (is_probe || self.has_room_on(worker, stalled)) && (!head.class.writes || self.may_write_on(worker))
-            };
-            if (may_overtake || !workers.intersects(awaited)) && workers.each().all(has_room) {
+            let workers = head.class.compartment.workers;
+            if self.may_begin(head.class, stalled, awaited) {
                 return Some(head);
             }
             if !workers.intersects(stalled) {
@@ -164,6 +157,17 @@ impl<T> Admission<T> {
             }
         }
         None
+    }
+
+    /// `awaited` are the workers that earlier transactions wait for.
+    fn may_begin(&self, Class { compartment, writes, .. }: Class, stalled: Workers, awaited: Workers) -> bool {
+        // Each worker has a spare connection for one transaction that needs nothing else, and so shows if it stalls.
+        let takes_spare = compartment.is_one_worker() && self.in_flight(compartment) == 0;
+        // Once a worker has stalled, the others share one write permit, which the spare must not keep taking.
+        let may_overtake = takes_spare && (stalled.is_empty() || !writes);
+        let has_room =
+            |worker| (takes_spare || self.has_room_on(worker, stalled)) && (!writes || self.may_write_on(worker));
+        (may_overtake || !compartment.workers.intersects(awaited)) && compartment.workers.each().all(has_room)
     }
 
     fn has_room_for_sql(&self, class: Class, now: Instant) -> bool {
@@ -197,10 +201,11 @@ impl<T> Admission<T> {
     fn has_room_on(&self, worker: Workers, stalled: Workers) -> bool {
         let users = || self.running_on(worker).map(|it| it.compartment);
         let own = users().filter(|it| worker.intersects(stalled) || !it.workers.intersects(stalled)).count();
-        let probes = usize::from(users().any(Compartment::is_one_worker));
-        own < self.max_per_worker() && users().count() - probes <= self.max_per_worker()
+        let spare = usize::from(users().any(Compartment::is_one_worker));
+        own < self.max_per_worker() && users().count() - spare <= self.max_per_worker()
     }
 
+    /// Writes may exceed the limit of a worker by one, whether through its spare connection or an exemption.
     fn may_write_on(&self, worker: Workers) -> bool {
         self.running_on(worker).filter(|it| it.writes).count() <= self.max_per_worker()
     }
