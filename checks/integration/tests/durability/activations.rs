@@ -17,6 +17,9 @@ pub(crate) struct Activation<'a> {
     /// A status by which its process must have counted what it lost. `None` if the process was killed too early.
     pub(crate) after: Option<&'a Status>,
     pub(crate) end: End,
+    /// It has moved, and another member was cut off before the grain's next turn. That member may have held the changes
+    /// that could not be stored.
+    pub(crate) is_receiver_cut_off: bool,
     /// The trace from its first turn on.
     later: &'a [Record],
 }
@@ -50,8 +53,16 @@ pub(crate) fn of(trace: &[Record]) -> Vec<Activation<'_>> {
         }
         let before = &record.status;
         let later = &trace[index..];
-        let mut activation =
-            Activation { grain, epoch: line.epoch, turns: vec![turn], before, after: None, end: End::Pending, later };
+        let mut activation = Activation {
+            grain,
+            epoch: line.epoch,
+            turns: vec![turn],
+            before,
+            after: None,
+            end: End::Pending,
+            is_receiver_cut_off: false,
+            later,
+        };
         activation.find_end();
         activations.push(activation);
     }
@@ -86,6 +97,22 @@ impl<'a> Activation<'a> {
         processes.into_values()
     }
 
+    /// Whether another member that ran at this record of `later` was killed, or left, before the grain's next turn.
+    fn loses_other_member(&self, index: usize) -> bool {
+        let (before, after) = self.later.split_at(index);
+        let is_turn = |it: &Record| matches!(&it.event, Event::Turn { grain, .. } if grain == self.grain);
+        let from_next_turn = &after[after.iter().position(is_turn).unwrap_or(after.len())..];
+        let is_gone_in = |records: &[Record], other: &Status| {
+            let is_replaced = |it: &Status| it.has_left || it.member != other.member;
+            records.iter().any(|it| it.status.address == other.address && is_replaced(&it.status))
+        };
+        let latest = BTreeMap::from_iter(before.iter().map(|it| (&it.status.address, &it.status)));
+        latest.into_values().filter(|other| other.process != self.before.process && !other.has_left).any(|other| {
+            let runs_on = from_next_turn.iter().any(|it| it.status.member == other.member && !it.status.has_left);
+            !runs_on && is_gone_in(after, other)
+        })
+    }
+
     fn find_end(&mut self) {
         let later = self.later;
         let Status { address, process, member, .. } = self.before;
@@ -95,7 +122,7 @@ impl<'a> Activation<'a> {
         let rejoined = statuses.clone().rfind(|it| it.process == *process && it.member != *member && !it.has_left);
         let has_left = rejoined.is_some() || statuses.clone().any(|it| it.member == *member && it.has_left);
 
-        for Record { event, status } in later {
+        for (index, Record { event, status }) in later.iter().enumerate() {
             let is_own = status.member == *member;
             match event {
                 Event::Ended { grain, epoch, reason }
@@ -103,6 +130,7 @@ impl<'a> Activation<'a> {
                 {
                     self.end = End::Reported(*reason);
                     self.after = Some(status);
+                    self.is_receiver_cut_off = *reason == Reason::Moved && self.loses_other_member(index);
                     return;
                 }
                 // The grain has moved, and a stalled member may end its activation before it learns why.

@@ -41,6 +41,7 @@ pub(crate) enum Event {
 pub(crate) enum Reason {
     Forced,
     Discarded,
+    Moved,
     Other,
 }
 
@@ -97,6 +98,7 @@ async fn observe(cluster: ClusterContext, mut events: EventStream) {
                 let reason = match reason {
                     DeactivationReason::Unresponsive => Reason::Forced,
                     DeactivationReason::Discarded => Reason::Discarded,
+                    DeactivationReason::OwnershipMoved => Reason::Moved,
                     _ => Reason::Other,
                 };
                 record(&cluster, Event::Ended { grain: identity.identity.clone(), epoch: epoch.get(), reason });

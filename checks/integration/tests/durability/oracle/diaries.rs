@@ -1,7 +1,7 @@
 //! Checks write-behind changes and hooks, by docs/semantics/state.md and docs/semantics/activations.md.
 //!
 //! No rule uses a time. A fault excuses a loss only if it has hit the process or the member of that activation, before
-//! the activation ended.
+//! the activation ended, or the member that it has moved to, before the grain's next turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -37,10 +37,12 @@ pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdic
             if diary.may_be_overtaken(activation) {
                 overtaken.push(activation);
             }
-            if diary.check_loss(activation, verdict) {
+            // What a receiver has lost, only it could count.
+            let must_count = !activation.is_receiver_cut_off;
+            if diary.check_loss(activation, verdict) && must_count {
                 lost_states.push(activation);
             }
-            if activation.has_started() && diary.check_deactivation(activation, verdict) {
+            if activation.has_started() && diary.check_deactivation(activation, verdict) && must_count {
                 failed_deactivations.push(activation);
             }
         }
@@ -113,7 +115,7 @@ impl<'a> Evidence<'a> {
     /// Returns whether the activation has lost acknowledged changes.
     fn check_loss(&self, activation: &Activation<'_>, verdict: &mut Verdict) -> bool {
         let Some(lost) = activation.lines().find(|line| self.is_lost(line)) else { return false };
-        if !activation.is_cut_off() && !self.may_be_overtaken(activation) {
+        if !activation.is_cut_off() && !activation.is_receiver_cut_off && !self.may_be_overtaken(activation) {
             verdict.report(Check::Loss, self.name, format!("{lost:?} is lost without a cause: {activation}"));
         }
         true

@@ -166,6 +166,21 @@ fn correct_diary_passes() {
 }
 
 #[test]
+fn moved_changes_are_lost_only_with_their_receiver() {
+    let ended = |reason| {
+        let mut play = Play::new(QUIET);
+        play.elsewhere(|other| other).turn(Source::OnDeactivate).end(reason);
+        play
+    };
+    ended(Reason::Moved).elsewhere(Play::kill).activate().deactivate().passes();
+    ended(Reason::Moved).elsewhere(Play::leave).activate().deactivate().passes();
+    ended(Reason::Moved).activate().deactivate().fails(&[Loss, Counted]);
+    ended(Reason::Other).elsewhere(Play::kill).activate().deactivate().fails(&[Loss, Counted]);
+    let mut late = ended(Reason::Moved);
+    late.activate().deactivate().elsewhere(|other| other).elsewhere(Play::kill).fails(&[Loss, Counted]);
+}
+
+#[test]
 fn loss_needs_a_listed_cause() {
     Play::new(QUIET).kill().passes();
     Play::new(QUIET).leave().lose().rejoin().passes();
