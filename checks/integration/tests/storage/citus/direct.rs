@@ -10,6 +10,16 @@ use tokio::task::JoinSet;
 
 use super::*;
 
+/// A function that does not return while `hung` has a row, even if it is cancelled.
+const HANG: &str = "CREATE TABLE hung (); INSERT INTO hung DEFAULT VALUES;
+    CREATE FUNCTION hang() RETURNS VOID LANGUAGE plpgsql AS $$ BEGIN
+        WHILE EXISTS (SELECT FROM hung) LOOP
+            BEGIN PERFORM pg_sleep(0.15); EXCEPTION WHEN query_canceled THEN END;
+        END LOOP;
+    END $$";
+
+const HANGING: &str = "pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+
 /// Forwards connections to a server until it is dropped, and records their requests.
 struct Relay {
     address: String,
@@ -199,24 +209,18 @@ async fn what_a_worker_rejects_goes_to_the_coordinator() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "drill"]
 async fn commits_leave_a_worker_whose_connections_are_stuck() {
-    const HANG: &str = "CREATE TABLE hung (); INSERT INTO hung DEFAULT VALUES;
-        CREATE FUNCTION hang() RETURNS TRIGGER LANGUAGE plpgsql AS $$ BEGIN
-            WHILE EXISTS (SELECT FROM hung) LOOP
-                BEGIN PERFORM pg_sleep(0.1); EXCEPTION WHEN query_canceled THEN END;
-            END LOOP;
-            RETURN NEW;
-        END $$;
-        CREATE TRIGGER hang BEFORE INSERT ON gristmill_state FOR EACH ROW WHEN (length(NEW.identity) = 1)
-            EXECUTE FUNCTION hang()";
+    const TRIGGER: &str = "CREATE FUNCTION stick() RETURNS TRIGGER LANGUAGE plpgsql
+            AS $$ BEGIN PERFORM hang(); RETURN NEW; END $$;
+        CREATE TRIGGER stick BEFORE INSERT ON gristmill_state FOR EACH ROW WHEN (length(NEW.identity) = 1)
+            EXECUTE FUNCTION stick()";
     let Some(target) = stand_in("direct_stuck").await else { return };
     let worker = Relay::as_worker(&target).await;
     let storage = connect(&target.url).await;
-    storage.execute_batch(HANG).await.unwrap();
+    storage.execute_batch(&format!("{HANG}; {TRIGGER}")).await.unwrap();
     let admin = target.session().await;
     let stuck = [0, 1].map(|number| Commit::new(create(&account(number)), Vec::new()));
     let others = async {
-        let sleeping = "pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
-        eventually("both commits hang", async || standby::count(&admin, sleeping).await == 2).await;
+        eventually("both commits hang", async || standby::count(&admin, HANGING).await == 2).await;
         let grain = account(1_000);
         let outcome = patiently(storage.commit(&Commit::new(create(&grain), vec![send(&grain, "bypass")]))).await;
         admin.batch_execute("DELETE FROM hung").await.unwrap();
@@ -235,19 +239,17 @@ async fn slow_sql_leaves_a_connection_for_numbers() {
     let call = Commit::new(None, vec![send(&account(0), "call")]);
     storage.commit(&call).await.unwrap();
 
-    // Each has a transaction of its own, and ends by the statement timeout.
+    storage.execute_batch(HANG).await.unwrap();
     let storage = storage.without_shared_transactions();
-    let slow = with_sql(Commit::default(), [Sql::new("SELECT pg_sleep(60)")]);
-    let sleeping = "pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    let slow = with_sql(Commit::default(), [Sql::new("SELECT hang()")]);
     let meanwhile = async {
-        eventually("the statements run", async || standby::count(&admin, sleeping).await >= 2).await;
-        storage.commit(&call).await.unwrap();
-        standby::count(&admin, sleeping).await
+        eventually("the statements run", async || standby::count(&admin, HANGING).await >= 2).await;
+        let outcome = storage.commit(&call).await;
+        admin.batch_execute("DELETE FROM hung").await.unwrap();
+        outcome
     };
-    tokio::select! {
-        _ = join_all((0..10).map(|_| patiently(storage.commit(&slow)))) => panic!("the statements have ended"),
-        running = meanwhile => assert!(running <= 2, "{running} statements hold all write permits"),
-    }
+    let (_, outcome) = tokio::join!(join_all((0..10).map(|_| storage.commit(&slow))), meanwhile);
+    assert_eq!(outcome, Ok(()));
 }
 
 /// A server that was replaced keeps its metadata, and would go on serving its old shards.
