@@ -128,8 +128,8 @@ async fn cut_load_on_citus_releases_its_grain() {
     let survivor = target.connect().await;
     let link = Link::to(server.port, "cut_load").await;
     let storage = connect_with_pool(&link.url).await;
-    // The `BEGIN`, and all messages of the statement that locks, except for its `Sync`.
-    link.quota.send_modify(|quota| quota.halves = 10);
+    // The `BEGIN`, the settings, and all messages of the statement that locks, except for its `Sync`.
+    link.quota.send_modify(|quota| quota.halves = 12);
     tokio::spawn(async move { storage.load(&account("alice")).await });
     let admin = target.session().await;
     let locks = "pg_locks JOIN pg_database ON oid = database WHERE datname = 'cut_load' AND locktype = 'advisory'";
