@@ -370,7 +370,7 @@ impl PostgresBuilder {
     ///
     /// Commits and reads are batched, and usually need two or three connections. More help if your own statements or
     /// queries are slow. Each connection is a server process, and the total for all members must fit within the
-    /// server's `max_connections`. With [`citus_direct`](Self::citus_direct), those to the workers come in addition.
+    /// server's `max_connections`. It excludes the connections of [`citus_direct`](Self::citus_direct) to the workers.
     ///
     /// Writes leave one connection free for reads. With a limit of 1, a second connection is opened while a commit is
     /// stalled. With 3 or more, one is reserved for the witness and the storage ownership.

@@ -252,7 +252,7 @@ async fn slow_sql_leaves_a_connection_for_numbers() {
     assert_eq!(outcome, Ok(()));
 }
 
-/// A server that was replaced keeps its metadata, and would go on serving its old shards.
+/// A server that was replaced keeps its metadata, and would continue to serve its old shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "drill"]
 async fn member_follows_a_worker_to_its_new_address() {

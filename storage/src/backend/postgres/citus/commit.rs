@@ -29,7 +29,7 @@ use crate::backend::postgres::user_sql::{Dialect, Transaction};
 use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::commit::{NewState, Record, RowChange, StateChange};
 
-/// More than on a single server, because Citus plans each statement anew.
+/// More than on a single server, because Citus has to plan every statement.
 const MAX_COMMITS: usize = 256;
 
 /// The number of rows in one `INSERT`, whose number of values is limited.

@@ -41,7 +41,7 @@ const WORKERS: &str = "SELECT array_agg(part) AS parts, nodename, nodeport,
 
 pub(super) struct Direct {
     coordinator: Arc<Database>,
-    /// That of the coordinator, whose settings also apply to the workers.
+    /// Has the coordinator's connection settings, which also apply to the workers.
     connector: Connector,
     /// The schema of the tables.
     schema: String,

@@ -1,4 +1,4 @@
-//! What a worker has to fulfil before it gets statements from this member.
+//! The checks that a worker must pass before this member sends it statements.
 
 use std::sync::Arc;
 use std::time::Duration;
