@@ -23,6 +23,7 @@ use gristmill_core::membership::witness::StorageAccess;
 use gristmill_core::placement::moves::SealedParcel;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
+use gristmill_core::topology::Topology;
 use gristmill_core::{Member, RequestId, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion, logging};
 use gristmill_transport::watch;
@@ -38,6 +39,7 @@ pub(crate) use self::message::{
     DeliveryMessage, GossipExport, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage, PlacementMessage,
     Published, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
+pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Work};
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 use self::tables::failed_starts::FailedStarts;
 pub(crate) use self::tables::in_flight::Entered;
@@ -56,6 +58,8 @@ use self::tables::singletons::Singletons;
 use self::tables::stream_peers::StreamPeers;
 pub(crate) use self::tables::stream_peers::{ReaderNode, SourceNode};
 pub(crate) use self::tables::topics;
+use self::tables::wakes::Wakes;
+pub(crate) use self::tables::wakes::{WakeLane, WakeTarget};
 pub(crate) use self::tables::wind_down::InternalCaller;
 use self::tables::wind_down::WindDown;
 use crate::call::request_error::RequestError;
@@ -67,6 +71,7 @@ use crate::node::store::{ControlStore, Store};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::counts::Counts;
 use crate::runtime::hash::ConcurrentMap;
+use crate::runtime::sync::lock;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
 use crate::telemetry::statistics::{BrokenLink, Statistics, Withdrawal};
@@ -135,7 +140,10 @@ pub(crate) struct Node {
     /// Interrupts the streams that this node reads, whose idle pulls its shutdown would otherwise wait for.
     pub(crate) end_of_streams: CancellationToken,
     pub(crate) jobs: JobSupervisors,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) permits: Permits,
+    pub(crate) wakes: Wakes,
+    last_departure: AtomicU64,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
     pub(crate) reads: crate::runtime::work_queue::WorkQueue<crate::call::queued_read::QueuedRead>,
@@ -150,7 +158,7 @@ pub(crate) struct Node {
     /// The publication queue of each topic to which this node is publishing.
     pub(crate) publications: ConcurrentMap<String, mpsc::UnboundedSender<Publication>>,
     pub(crate) topics: Box<topics::Topics>,
-    pub(crate) retry_budget: Mutex<RetryBudget>,
+    retry_budget: Mutex<RetryBudget>,
     parts: OnceLock<Parts>,
     next_request: AtomicU64,
     /// The hash of the last topology on which all members were seen to agree.
@@ -298,6 +306,7 @@ impl Node {
             activations: ConcurrentMap::default(),
             peers,
             runtime: Handle::current(),
+            admission: Admission::new(Arc::clone(&statistics)),
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
             streams: Counts::default(),
@@ -307,6 +316,8 @@ impl Node {
             end_of_streams: CancellationToken::new(),
             jobs: JobSupervisors::default(),
             permits: Permits::default(),
+            wakes: Wakes::default(),
+            last_departure: AtomicU64::new(wall_clock()),
             #[cfg(feature = "serde")]
             reads: Default::default(),
             is_restarting: AtomicBool::new(false),
@@ -343,6 +354,26 @@ impl Node {
         if self.parts.set(parts).is_err() {
             logging::error!("the system actors of a node were registered twice");
         }
+    }
+
+    /// See [`Environment::last_departure`](gristmill_core::transaction::Environment::last_departure).
+    pub(crate) fn last_departure(&self) -> u64 {
+        self.last_departure.load(Ordering::Relaxed)
+    }
+
+    /// Called before a topology is applied. A member may also have crashed while this one was joining.
+    pub(crate) fn note_departures(&self, next: &Topology) {
+        let view = self.view.load();
+        let current = view.topology();
+        let has_gone = |member: &Member| next.member(member.id).is_none();
+        if current.members().is_empty() || current.members().iter().chain(current.leaving()).any(has_gone) {
+            self.last_departure.store(wall_clock(), Ordering::Relaxed);
+        }
+    }
+
+    /// Takes one retry after an overload from the budget, if any is left.
+    pub(crate) fn may_retry(&self) -> bool {
+        lock(&self.retry_budget).withdraw(self.clock.now(), self.telemetry.metrics.requests.get())
     }
 
     /// Returns the handle of a local activation.

@@ -12,16 +12,17 @@ pub(crate) mod index_status;
 pub(crate) mod inspect;
 mod parked_flush;
 pub(crate) mod query;
+pub(crate) mod wakes;
 
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::Watched;
 pub(crate) use self::driver::deletion::DeletingTurn;
 #[cfg(feature = "serde")]
-pub(crate) use self::driver::deletion::DeletionHooks;
+pub(crate) use self::driver::deletion::JobHooks;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::flusher::{FlushHost, Flusher};
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::participant::KeyCheck;
-pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, OpenTurn, TurnEnd};
+pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, Needs, OpenTurn, TurnEnd, TurnPermit};
 pub(crate) use self::parked_flush::store_parked_flush;

@@ -11,6 +11,8 @@
 
 extern crate alloc;
 
+#[doc(hidden)]
+pub mod admission;
 pub mod alarm;
 pub mod gossip;
 pub mod member;

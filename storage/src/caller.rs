@@ -1,4 +1,4 @@
-//! The context of a storage operation, which determines its timeouts and its priority.
+//! The context of a storage operation, which determines its timeouts and its connection.
 //!
 //! The methods of [`GrainStorage`](crate::GrainStorage) have no parameter for the context, so it is implicit: that of
 //! the enclosing [`Caller::scope`], or else that of the running grain. It therefore also reaches a built-in backend
@@ -6,13 +6,10 @@
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) mod budget;
-pub(crate) mod priority;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use tokio::time::Instant;
-
-use self::priority::Priority;
 
 tokio::task_local! {
     static CALLER: Caller;
@@ -27,8 +24,6 @@ pub struct Caller {
     pub deadline: Option<Instant>,
     /// Set for an active grain, because nothing retries its operations after a failure.
     pub is_last_attempt: bool,
-    /// Set for background work, which yields to operations that callers are waiting for.
-    pub background: Option<Arc<Priority>>,
     /// Set for the roster and the storage ownership record of a member, which no other work may delay.
     pub is_control_plane: bool,
 }

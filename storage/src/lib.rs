@@ -43,7 +43,6 @@ pub use self::sql::{FromSqlValue, Sql, SqlRow, SqlValue};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::caller::Caller;
-    pub use crate::caller::priority::Priority;
     pub use crate::clock::{jump_clock, milliseconds, since_1970, system_time, wall_clock};
     pub use crate::commit::{has_state, version};
     pub use crate::copy::INDEX_PREFIX;

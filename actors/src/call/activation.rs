@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::call::by_identity::Answer;
 use crate::call::metadata::Values;
-use crate::call::reserved::{ATOMIC, KEYED, RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH};
+use crate::call::reserved::{ATOMIC, KEYED, PERMITTED, RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH};
 use crate::call::{GrainError, Origin, Reply};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
@@ -208,7 +208,7 @@ impl Envelope {
 
     /// Whether the message need not be redelivered, because the next activation finds its work anyway.
     pub(crate) fn is_hint(&self) -> bool {
-        self.is_reserved() && [TICKET, WAKE, START].contains(&&*self.message)
+        self.is_reserved() && [TICKET, WAKE, START, PERMITTED].contains(&&*self.message)
     }
 
     /// Whether this is the placeholder of a typed timer.

@@ -35,7 +35,7 @@ pub(crate) const JOB: &str = gristmill_core::transaction::job::JOB;
 pub(crate) const SERIES: &str = gristmill_core::transaction::series::SERIES;
 /// A message of a stored topic.
 pub(crate) const PUBLISHED: &str = "+published";
-/// A [`PUBLISHED`] that has waited for its permit. It never leaves the node.
+/// Gives a turn to background work that has waited for its permit. It never leaves the node.
 pub(crate) const PERMITTED: &str = "+permitted";
 /// The names of the replies to [`PUBLISHED`] whose handler has not run.
 pub(crate) const PASSED: &str = "+passed";

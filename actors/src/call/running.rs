@@ -10,7 +10,7 @@ use gristmill_core::transaction::RefusalLog;
 use gristmill_core::transaction::job::CallingJob;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ClusterIdentity, MemberId};
-use gristmill_storage::internal::{Caller, Priority};
+use gristmill_storage::internal::Caller;
 use gristmill_transport::watch;
 use tokio::time::Instant;
 
@@ -80,8 +80,6 @@ pub(crate) struct Running {
     pub(crate) fails_in_outage: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
-    /// Set during a durable call, for which no caller waits.
-    pub(crate) background: Option<Arc<Priority>>,
     /// Set during a job.
     pub(crate) job: Option<Box<CallingJob>>,
     /// During a job, the depth of the jobs that it starts.
@@ -161,7 +159,6 @@ impl Running {
             is_local: false,
             fails_in_outage: false,
             panic: String::new(),
-            background: None,
             job: None,
             job_depth: 0,
             keyed_calls: RefusalLog::default(),
@@ -238,7 +235,13 @@ impl Running {
     /// The deadline of the call that the running grain is handling.
     #[inline]
     pub(crate) fn deadline() -> Option<Instant> {
-        RUNNING.with_borrow(|running| Some(running.as_ref()?.origin.deadline?.end))
+        Self::caller_deadline().map(|deadline| deadline.end)
+    }
+
+    /// The same, with the time at which the call was sent.
+    #[inline]
+    pub(crate) fn caller_deadline() -> Option<Deadline> {
+        RUNNING.with_borrow(|running| running.as_ref()?.origin.deadline)
     }
 
     /// Fails if the running code is a part of an atomic call, which must not call anything. That part then fails too.
@@ -327,13 +330,7 @@ impl Running {
 
     /// The context of a storage operation of the running grain.
     pub(crate) fn storage_caller() -> Caller {
-        let background = RUNNING.with_borrow(|running| running.as_ref()?.background.clone());
-        Caller {
-            deadline: Self::deadline(),
-            is_last_attempt: Self::has_activated(),
-            background,
-            is_control_plane: false,
-        }
+        Caller { deadline: Self::deadline(), is_last_attempt: Self::has_activated(), is_control_plane: false }
     }
 
     pub(crate) fn fails_in_outage() -> bool {

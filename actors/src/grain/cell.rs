@@ -10,6 +10,7 @@
 //!
 //! Lock order: `work`, then `inner`, then the driver.
 
+mod admission;
 mod arrival;
 #[cfg(feature = "serde")]
 mod atomic;
@@ -18,7 +19,6 @@ mod deadlock;
 mod deletion;
 mod errors;
 mod mailbox;
-mod permit;
 mod published;
 mod reclaim;
 mod startup;
@@ -99,6 +99,8 @@ struct CellState {
     waker: Option<Waker>,
     /// The task is waiting for work.
     parked: bool,
+    /// The task is waiting for [`admission`], and is to be woken by a message or a drain.
+    awaits_admission: bool,
     activated: bool,
     on_deactivate: HookProgress,
     /// If set, the grain is deactivated for this reason as soon as its queue is empty, or, if it is discarded, as
@@ -146,6 +148,7 @@ impl Cell {
                 cold: Some(TaskStart::Activate),
                 waker: None,
                 parked: false,
+                awaits_admission: false,
                 activated: false,
                 on_deactivate: HookProgress::NotDue,
                 drain: None,
@@ -173,6 +176,11 @@ impl Cell {
             || driver.map_or(self.settings.is_local, |driver| driver.saves_at_end()) || self.context.has_timers();
         let storage = self.context.cluster.instance().config.storage.as_ref();
         storage.is_some_and(|storage| is_down(storage.monitor())) && may_save()
+    }
+
+    /// Such a grain is not idle: its next activation would wait behind all others again.
+    fn awaits_permit(&self) -> bool {
+        self.context.known_driver().is_some_and(|driver| driver.awaits_permit())
     }
 
     fn lock(&self) -> MutexGuard<'_, CellState> {
@@ -214,8 +222,9 @@ impl Cell {
 
         let mut work = slot.take();
         let taken = work.as_mut().map(|work| std::mem::take(&mut work.queue)).unwrap_or_default();
+        let waiting = work.as_mut().and_then(|work| work.waiting.take()).map(|message| *message);
         let mailbox = std::mem::take(&mut inner.mailbox);
-        let calls = self.give_back(taken.into_iter().chain(mailbox));
+        let calls = self.give_back(waiting.into_iter().chain(taken).chain(mailbox));
         drop(inner);
         drop(slot);
 
@@ -268,11 +277,6 @@ impl Cell {
             queue.reserve_exact(1);
         }
 
-        if let Some(driver) = self.context.known_driver()
-            && envelope.origin.deadline.is_some()
-        {
-            driver.raise_priority();
-        }
         let deadline = deadlock::check_time(&envelope).or_else(|| envelope.local_deadline());
         let is_tick = is_reserved && envelope.is_tick();
         queue.push_back(envelope);
@@ -305,7 +309,8 @@ impl Cell {
 
 /// Wakes the task if it is parked. Releases the lock first, because the task needs it immediately.
 fn unpark(mut inner: MutexGuard<'_, CellState>) {
-    let waker = if std::mem::take(&mut inner.parked) { inner.waker.clone() } else { None };
+    let waits = std::mem::take(&mut inner.parked) || std::mem::take(&mut inner.awaits_admission);
+    let waker = if waits { inner.waker.clone() } else { None };
     drop(inner);
     if let Some(waker) = waker {
         waker.wake();

@@ -195,6 +195,11 @@ impl GrainContext {
         }
     }
 
+    /// Whether the activation starts from a parcel.
+    pub(super) fn is_arriving(&self) -> bool {
+        self.with_arrived(|_| ()).is_some()
+    }
+
     fn with_arrived<T>(&self, access: impl FnOnce(&mut Arrived) -> T) -> Option<T> {
         lock(&self.background).parcels.as_mut()?.arrived.as_mut().map(access)
     }

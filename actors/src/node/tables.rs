@@ -1,5 +1,6 @@
 //! The tables that requests read and write directly, without sending a message to an actor.
 
+pub(super) mod admission;
 pub(super) mod backlog;
 pub(super) mod failed_starts;
 pub(super) mod in_flight;
@@ -12,4 +13,5 @@ pub(super) mod send_queue;
 pub(super) mod singletons;
 pub(super) mod stream_peers;
 pub(crate) mod topics;
+pub(super) mod wakes;
 pub(super) mod wind_down;

@@ -75,7 +75,11 @@ impl GrainRef {
         let prepared = driver.prepare_exclusive().await.map_err(|error| read_error(error).into());
 
         let (caller, answer) = oneshot::channel();
-        driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, prepared.and(Reply::empty()));
+        driver.end_turn(
+            Caller { reply: ReplyTo::local(caller), ..Caller::default() },
+            prepared.and(Reply::empty()),
+            None,
+        );
         match answer.await.map(|answer| answer.map_err(|unanswered| *unanswered)) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(Unanswered::Rejected(error))) => Err(RequestError::Rejected(error)),

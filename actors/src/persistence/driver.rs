@@ -1,6 +1,7 @@
 //! Runs the transaction [`Machine`] of an activation: holds it behind a mutex and performs its effects.
 
 mod actions;
+mod background;
 pub(super) mod deletion;
 pub(super) mod flusher;
 mod footprint;
@@ -31,7 +32,6 @@ use gristmill_core::transaction::{
     self, CommitError, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict, Write,
 };
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
-use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
 use gristmill_transport::watch;
 use tokio::sync::{Notify, OwnedSemaphorePermit, SetOnce, oneshot};
@@ -39,11 +39,13 @@ use tokio::time::{Instant, timeout};
 
 use self::actions::Actions;
 pub(crate) use self::actions::CommitStatus;
-use self::deletion::DeletionHooks;
+pub(crate) use self::background::Needs;
+use self::background::WaitingMessages;
+use self::deletion::JobHooks;
 use self::flusher::FlusherState;
 use self::footprint::Footprint;
 use self::io::Io;
-use self::permit::{MessageQueue, TurnPermit};
+pub(crate) use self::permit::TurnPermit;
 #[cfg(feature = "serde")]
 pub(crate) use self::snapshots::Watched;
 use self::startup::Startup;
@@ -98,8 +100,6 @@ pub(crate) struct Driver {
     has_ended_reads: AtomicBool,
     /// A stream or a job has waited for the end of a turn.
     is_watched: AtomicBool,
-    /// Set once the activation has done background work, for which no caller waits.
-    priority: OnceLock<Arc<Priority>>,
     /// `None` if the member has no memory budget.
     footprint: Option<Box<Footprint>>,
     struct_grain: Option<Box<StructGrain>>,
@@ -118,7 +118,7 @@ struct StructGrain {
     changed: Notify,
     /// The same, except after a turn that [keeps the state](OpenTurn::keeps_state).
     state_changed: Notify,
-    deletion_hooks: OnceLock<Weak<dyn DeletionHooks>>,
+    job_hooks: OnceLock<Weak<dyn JobHooks>>,
 }
 
 struct DriverState {
@@ -142,10 +142,10 @@ struct DriverState {
     is_arriving: bool,
     must_reload: bool,
     startup: Startup,
-    /// Set while the ticket waits for a permit.
-    awaited_permit: Option<oneshot::Receiver<Box<TurnPermit>>>,
-    /// Set once a message of a topic has waited for a permit. Each waiting message has a reference.
-    message_queue: Option<Arc<MessageQueue>>,
+    /// That of the running turn. `None` if it has begun without admission.
+    permit: Option<TurnPermit>,
+    /// The background work that waits for a permit.
+    waiting: Vec<WaitingMessages>,
     subscriptions: Option<Arc<SubscriptionCache>>,
     /// The turns whose commit is in doubt.
     in_doubt: Box<[CommitWaiter]>,
@@ -158,7 +158,7 @@ struct CommitWaiter {
     deadline: Option<Instant>,
     kind: WaiterKind,
     actions: Option<Box<Actions>>,
-    _permit: Option<Box<TurnPermit>>,
+    permit: TurnPermit,
 }
 
 enum WaiterKind {
@@ -224,8 +224,8 @@ impl Driver {
             is_arriving: false,
             must_reload: false,
             startup: Startup::Undecided,
-            awaited_permit: None,
-            message_queue: None,
+            permit: None,
+            waiting: Vec::new(),
             subscriptions: None,
             in_doubt: Box::default(),
             key_filter_memory: None,
@@ -245,7 +245,6 @@ impl Driver {
             is_discarded: AtomicBool::new(false),
             has_ended_reads: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
-            priority: OnceLock::new(),
             struct_grain: None,
             flusher: OnceLock::new(),
         }
@@ -292,21 +291,12 @@ impl Driver {
         self.flusher.get().is_some() || self.struct_grain.as_ref().is_none_or(|it| it.has_last_turn)
     }
 
-    /// The priority of background work, for which no caller waits.
-    pub(crate) fn priority(&self) -> &Arc<Priority> {
-        self.priority.get_or_init(Arc::default)
-    }
-
-    /// Raises the priority of durable calls, because a direct call has arrived that may have to wait for them.
-    #[inline]
-    pub(crate) fn raise_priority(&self) {
-        if let Some(priority) = self.priority.get() {
-            priority.raise();
-        }
-    }
-
     /// Checks for pending durable calls.
     pub(crate) fn wake(self: &Arc<Self>, due: Due) {
+        let is_wake_up = matches!(&*due.calls, [call] if call.id == transaction::job::wake_up_id()[..]);
+        if is_wake_up && self.job_hooks().is_some_and(|jobs| jobs.skips_wake_up()) {
+            return;
+        }
         self.submit(self.lock(), Input::Wake(due));
     }
 
@@ -386,7 +376,8 @@ impl Driver {
         let mut inner = self.lock();
         let replies: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
         let turn = inner.turn.take();
-        inner.awaited_permit = None;
+        let waiting = std::mem::take(&mut inner.waiting);
+        inner.permit = None;
         // Cached references may keep this driver alive.
         inner.machine.free_key_filter();
         inner.key_filter_memory = None;
@@ -394,6 +385,7 @@ impl Driver {
         drop(inner);
         drop(replies);
         drop(turn);
+        drop(waiting);
 
         self.end_reads(Self::stopping());
     }
@@ -453,8 +445,12 @@ impl Driver {
     fn handle(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
         let is_alive = |id| self.cluster.is_alive(id);
         let mut out = SPARE_OUT.try_with(Cell::take).unwrap_or_default();
-        let environment =
-            Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
+        let environment = Environment {
+            now: wall_clock(),
+            is_alive: &is_alive,
+            last_departure: self.cluster.instance().last_departure(),
+            horizon: &|| self.storage.append_horizon(),
+        };
         let was_broken = inner.machine.is_broken();
         let unsaved_since = inner.machine.unsaved_since();
         let was_in_doubt = inner.machine.is_in_doubt();
@@ -501,11 +497,14 @@ impl Driver {
                 Effect::RunTurn(call) => next.durable = Some(call),
                 Effect::RunKeyed(caller) => next.keyed = Some(caller),
                 Effect::Pause => next.pauses = true,
-                Effect::Enqueue => self.enqueue_ticket(),
+                Effect::Enqueue => self.enqueue_hint(Envelope::ticket()),
                 Effect::Reply(
-                    CommitWaiter { kind: WaiterKind::Call(reply, answer), actions: Some(actions), deadline, .. },
+                    CommitWaiter { kind: WaiterKind::Call(reply, answer), actions: Some(actions), deadline, permit },
                     Verdict::Confirmed,
-                ) => self.answer_after_publications(*actions, reply, deadline, answer),
+                ) => {
+                    permit.finish(true);
+                    self.answer_after_publications(*actions, reply, deadline, answer);
+                }
                 Effect::Reply(caller, verdict) => caller.answer(verdict, self),
                 Effect::Deactivate => self.cluster.deactivate_closed(self.activation),
                 Effect::WriteBehind(effect) => {
@@ -540,10 +539,6 @@ impl Driver {
             // If that task has ended, it fences the part.
             drop(waiting.send(Ok(write)));
         }
-    }
-
-    fn enqueue_ticket(&self) {
-        self.enqueue_hint(Envelope::ticket());
     }
 
     fn enqueue_hint(&self, hint: Envelope) {
@@ -618,8 +613,8 @@ impl DriverState {
 }
 
 impl CommitWaiter {
-    const fn new(deadline: Option<Instant>, kind: WaiterKind) -> Self {
-        Self { deadline, kind, actions: None, _permit: None }
+    fn new(deadline: Option<Instant>, kind: WaiterKind) -> Self {
+        Self { deadline, kind, actions: None, permit: TurnPermit::default() }
     }
 
     fn take_reply(&mut self) -> ReplyTo {
@@ -627,6 +622,7 @@ impl CommitWaiter {
     }
 
     fn answer(self, verdict: Verdict<StorageError>, driver: &Driver) {
+        self.permit.finish(matches!(verdict, Verdict::Confirmed));
         match self.kind {
             WaiterKind::Call(reply, own) => reply.answer(result_of_call(own, verdict)),
             WaiterKind::OneWay(own) => {

@@ -16,7 +16,6 @@ use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND, is_reserved};
 use crate::call::{ErrorCode, KEYED, Reply, Running};
 use crate::node::{Dequeued, Dispatched, Node, Pid, PlacementMessage, Retries, TimedOutCall};
 use crate::runtime::environment::random;
-use crate::runtime::sync::lock;
 
 /// The state of an attempt.
 pub(super) enum Attempt {
@@ -156,10 +155,7 @@ impl Attempts<'_> {
         }
 
         // A one-way message only waits for capacity, which adds no load.
-        let may_add_load = || {
-            matches!(self.expect, Expect::Nothing)
-                || lock(&node.retry_budget).withdraw(node.clock.now(), node.telemetry.metrics.requests.get())
-        };
+        let may_add_load = || matches!(self.expect, Expect::Nothing) || node.may_retry();
         let current = node.view.load().topology().hash();
         if std::mem::replace(topology, current) != current {
             request.topology_changed();
@@ -246,7 +242,7 @@ fn no_host() -> AttemptError {
 impl GrainRef {
     pub(super) fn error(&self, failure: Failure, after: Duration, attempts: u32) -> RequestError {
         let reason = match failure {
-            // The grain has found a deadlock.
+            // The grain has found a deadlock, or an outage.
             Failure::NotDelivered(reason @ NotDeliveredReason::Expired, detail) if !detail.is_empty() => {
                 Undelivered::Refused { reason, detail }
             }

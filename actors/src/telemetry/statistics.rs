@@ -1,5 +1,6 @@
 //! The statistics that a node keeps for [reports](crate::system::admin::report), in bounded memory.
 
+mod admission;
 mod by_method;
 mod calls;
 mod event_log;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use gristmill_core::placement::Rendezvous;
 use tokio::time::{Instant, sleep};
 
+pub use self::admission::{AdmissionQueue, AdmissionReport};
 use self::by_method::ByMethod;
 pub(crate) use self::calls::{Calls, KindCounters};
 pub(crate) use self::event_log::EventLog;
@@ -73,6 +75,8 @@ const LAGGING_TIMER_RETENTION: u64 = 60_000;
 /// Shared by all instances of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
+    /// The calls that the admission controller has shed.
+    pub(crate) shed_calls: AtomicU64,
     /// Identifies this run of the node, so that readers know which reports are comparable.
     pub(crate) run: OnceLock<u64>,
     /// The number of grains that the last drain stopped forcibly.

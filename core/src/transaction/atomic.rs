@@ -26,7 +26,7 @@
 //!    activation may have loaded the old state, so the outcome counts as unknown. The driver checks this.
 //! 7. After a definite answer without a commit, each grain undoes its part, and checks on the way back that its
 //!    activation is not stale. Otherwise a result or a refusal could rest on an outdated state.
-//! 8. A grain waits for the next one only for a [limit](wait_limit), and never resends a message that may have
+//! 8. A grain waits for the next one only for a [limit](WaitLimit), and never resends a message that may have
 //!    arrived. The caller retries an aborted attempt, and one with an unknown outcome only if that is safe.
 //! 9. After that limit or an unknown outcome, a grain whose write has left [fences](super::recovery) it. If the fence
 //!    is stored, the attempt is aborted. If the write is stored, success still needs the answer of the later grains.
@@ -57,6 +57,19 @@ pub const MAX_PARTS: usize = 16;
 
 /// How long a grain waits for the next one in the first attempt, in milliseconds.
 const FIRST_WAIT_LIMIT: u64 = 250;
+
+/// The next grain may wait for the commits of earlier calls, and then for that of this one.
+const AWAITED_COMMITS: u64 = 4;
+
+/// The wait of a grain for the next one, in milliseconds. The time that the backend takes does not count towards the
+/// [`wait_limit`], because a fence and another attempt would only add to its load.
+#[derive(Debug, Clone, Copy)]
+pub struct WaitLimit {
+    limit: u64,
+    /// What the deadline allows.
+    max: u64,
+    waited: u64,
+}
 
 /// What an attempt does at each grain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
@@ -114,6 +127,29 @@ pub enum InvalidPart {
     /// The caller's program knows the method as a read.
     #[error("it was sent as a read, but is a change on this member: deploy the same version of the grain everywhere")]
     ChangesInRead,
+}
+
+impl WaitLimit {
+    /// The arguments are those of [`wait_limit`].
+    #[must_use]
+    pub fn new(attempt: u32, remaining: u64) -> Self {
+        Self { limit: wait_limit(attempt, remaining), max: wait_limit(u32::MAX, remaining), waited: 0 }
+    }
+
+    /// How long to wait before asking again, given the recent latency of commits. `None` if the limit is reached.
+    #[must_use]
+    pub fn next_step(&self, commit_latency: u64) -> Option<u64> {
+        let limit = (self.limit + AWAITED_COMMITS * commit_latency).min(self.max);
+        (self.waited < limit).then(|| (limit - self.waited).min(FIRST_WAIT_LIMIT / 2))
+    }
+
+    /// Records a step. The backend `has_stalled` if it had commits in flight, and has completed none.
+    pub const fn waited(&mut self, time: u64, has_stalled: bool) {
+        self.waited += time;
+        if has_stalled {
+            self.limit += time;
+        }
+    }
 }
 
 /// Returns the indexes of the grains in the order of their visits: by the bytes of the kind, and then of the name.

@@ -25,6 +25,8 @@ pub struct Environment<'a> {
     pub now: u64,
     /// Whether another member is in the topology.
     pub is_alive: &'a dyn Fn(MemberId) -> bool,
+    /// When a member last left the topology, or else when this one started, since it knows nothing of earlier crashes.
+    pub last_departure: u64,
     /// `Some` while an old snapshot keeps deleted rows in the backend. Every row that has been or will be appended with
     /// at most this sequence number is visible to scans that begin afterwards.
     pub horizon: &'a dyn Fn() -> Option<u64>,

@@ -46,7 +46,11 @@ impl Activation {
 
     fn step(&mut self, input: Input<Text, Text, Text>) -> Effects {
         let mut out = Outbox::new();
-        self.0.handle(Environment { now: NOW, is_alive: &|_| false, horizon: &|| self.1 }, input, &mut out);
+        self.0.handle(
+            Environment { now: NOW, is_alive: &|_| false, last_departure: u64::MAX, horizon: &|| self.1 },
+            input,
+            &mut out,
+        );
         out.drain_effects().collect()
     }
 
@@ -377,7 +381,7 @@ fn single_call_that_replaces_a_series_is_reported() {
     alice.step(Input::Scanned(Scan::Commit, Ok(vec![])));
 
     let mut out = Outbox::new();
-    let environment = Environment { now: NOW, is_alive: &|_| false, horizon: &|| None };
+    let environment = Environment { now: NOW, is_alive: &|_| false, last_departure: u64::MAX, horizon: &|| None };
     alice.0.handle(environment, Input::Committed(Ok(vec![])), &mut out);
     let replaced = CallEvent::SeriesReplaced { grain: grain("alice"), method: "pay".into() };
     assert_eq!(out.drain_events().collect::<Vec<_>>(), [Event::Call(replaced)]);

@@ -138,6 +138,11 @@ impl<E> WriteBehind<E> {
         !matches!(self.phase, Phase::Clean | Phase::Encoding { next: None, .. })
     }
 
+    /// Whether a flush is requested, and the activation is not about to end.
+    pub(crate) const fn may_delay_flush(&self) -> bool {
+        matches!(self.phase, Phase::Requested { .. }) && !self.is_draining
+    }
+
     pub(crate) const fn invalid(&self) -> Option<&E> {
         self.invalid.as_ref()
     }

@@ -37,12 +37,6 @@ impl Limiter {
         id
     }
 
-    /// Queues a withdrawn request again, at its previous position.
-    pub fn renew(&mut self, id: PermitId) -> PermitId {
-        self.waiting.insert(id);
-        id
-    }
-
     /// Returns a permit, or withdraws its request.
     pub fn release(&mut self, id: PermitId) {
         self.waiting.remove(&id);
@@ -61,10 +55,10 @@ impl Limiter {
         Some(next)
     }
 
-    /// Whether a request is waiting.
+    /// The number of requests that are waiting.
     #[must_use]
-    pub fn is_contended(&self) -> bool {
-        !self.waiting.is_empty()
+    pub fn waiting(&self) -> usize {
+        self.waiting.len()
     }
 }
 

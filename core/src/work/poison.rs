@@ -14,7 +14,7 @@ use super::retry;
 /// The number of recorded crashes after which work is rejected.
 pub const MAX_DEATHS: u32 = 8;
 
-/// Work that a new activation finds overdue by this time is suspect, because it may have crashed the last process.
+/// Work that is overdue by this time may have run before.
 pub const SUSPECT_AGE: u64 = 1_000;
 
 /// An attempt that has run for this long gives up its permit if other work waits for it. A job then counts as
@@ -51,7 +51,16 @@ pub fn longest_pause(deaths: u32) -> u64 {
     retry::shortest_backoff(deaths)
 }
 
-/// Whether work that was due at this time is suspect on a new activation. The clock that has set it may be ahead.
+/// Whether work that a new activation finds may have crashed a process. That needs a member that has gone since the
+/// work became due, so a backlog alone causes no attempt markers. See [`Environment::last_departure`].
+///
+/// [`Environment::last_departure`]: crate::transaction::Environment::last_departure
+#[must_use]
+pub const fn is_suspect(due: u64, now: u64, last_departure: u64) -> bool {
+    is_overdue(due, now) && (due <= last_departure || due > now)
+}
+
+/// Whether work that was due at this time may have run before. The clock that has set it may be ahead.
 #[must_use]
 pub const fn is_overdue(due: u64, now: u64) -> bool {
     now.abs_diff(due) > SUSPECT_AGE

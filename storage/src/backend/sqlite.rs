@@ -37,7 +37,6 @@ use self::change::Positions;
 use self::wal::WalLimiter;
 use self::writer::{Applied, PendingWrite, Writer};
 use crate::backend::{file_ops, listing};
-use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
@@ -243,12 +242,10 @@ impl SqliteStorage {
         change: impl Fn(&Connection) -> rusqlite::Result<Option<Applied>> + Send + 'static,
     ) -> Result<Applied, StorageError> {
         let (caller, outcome) = oneshot::channel();
-        let background = Caller::current().background.filter(|_| !sql.is_empty());
         let waiting = PendingWrite {
             change: Box::new(change),
             needs_savepoint: !sql.is_empty(),
             sql,
-            background,
             deadline: Budget::current().outage_deadline,
             caller,
         };

@@ -10,6 +10,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an operation waits for an unreachable backend if it will be retried anyway.
 const RETRIED_OUTAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The timeout of an operation whose caller's deadline has passed. A slow method can still commit on a healthy backend,
+/// but its grain is soon free for the callers that still wait.
+const LATE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The time budget of a storage operation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Budget {
@@ -28,9 +32,8 @@ impl Budget {
     pub(crate) fn current() -> Self {
         let caller = Caller::current();
         let now = Instant::now();
-        let remaining =
-            caller.deadline.map(|end| end.saturating_duration_since(now)).filter(|remaining| !remaining.is_zero());
-        match remaining {
+        match caller.deadline.map(|end| end.saturating_duration_since(now)) {
+            Some(Duration::ZERO) => Self { deadline: now + LATE_TIMEOUT, outage_deadline: now + LATE_TIMEOUT },
             Some(remaining) => {
                 let margin = (remaining / 10).min(Duration::from_millis(100));
                 let deadline = now + remaining - margin;
@@ -41,5 +44,22 @@ impl Budget {
                 Self { deadline: now + DEFAULT_TIMEOUT, outage_deadline: now + outage_timeout }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn passed_deadline_gets_less_time_than_a_default_call() {
+        let budget = async |deadline| {
+            let caller = Caller { deadline: Some(deadline), is_last_attempt: true, ..Caller::default() };
+            caller.scope(async { Budget::current() }).await
+        };
+        let late = budget(Instant::now()).await;
+        let punctual = budget(Instant::now() + Duration::from_secs(5)).await;
+        assert!(late.deadline < punctual.deadline);
+        assert!(late.outage_deadline < punctual.outage_deadline);
     }
 }

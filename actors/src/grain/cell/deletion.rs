@@ -21,15 +21,15 @@ impl Cell {
         message: &Envelope,
         reply: &Reply,
     ) -> Result<(), StorageError> {
-        let Some(hooks) = driver.deletion_hooks() else { return Ok(()) };
+        let Some(hooks) = driver.job_hooks() else { return Ok(()) };
         let caller = message.origin.metadata.calling_job().filter(|_| message.origin.deadline.is_some());
-        hooks.end_jobs(&DeletingTurn { caller, reply, queued_messages: &|| self.queued_job_messages() }).await
+        hooks.end_jobs(&DeletingTurn { caller, reply, queued_messages: &|| self.queued_job_messages(driver) }).await
     }
 
     /// Rejects the dequeued call of a job if the grain was deleted since the job began. Returns `true` if it has.
     #[cold]
     pub(super) fn reject_if_deleted(&self, caller: &CallingJob) -> bool {
-        let hooks = self.context.known_driver().and_then(|driver| driver.deletion_hooks());
+        let hooks = self.context.known_driver().and_then(|driver| driver.job_hooks());
         if hooks.is_none_or(|hooks| hooks.admits_call(caller)) {
             return false;
         }
@@ -74,11 +74,12 @@ impl Cell {
         }
     }
 
-    fn queued_job_messages(&self) -> Vec<Message> {
+    fn queued_job_messages(&self, driver: &Driver) -> Vec<Message> {
         let work = lock(&self.work);
         let inner = self.lock();
         let queued = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox);
-        queued.filter(|message| message.message == JOB).filter_map(|message| message.data.decode().ok()).collect()
+        let queued = queued.filter(|message| message.message == JOB).map(|message| message.data.clone());
+        driver.waiting_job_messages().into_iter().chain(queued).filter_map(|data| data.decode().ok()).collect()
     }
 }
 

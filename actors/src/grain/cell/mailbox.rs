@@ -1,4 +1,5 @@
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::work::priority::TimeSlice;
@@ -33,9 +34,8 @@ pub(super) struct WorkBatch {
     /// The number of ticks that are known to wait ahead of another message.
     #[cfg(feature = "serde")]
     leading_ticks: u32,
-    /// The number of messages that are known to wait ahead of the first direct call. It is valid only while durable
-    /// calls run in a row, since they dequeue nothing but their ticket.
-    pub(super) ahead_of_callers: usize,
+    /// The dequeued message, with its caller, while it waits for admission.
+    pub(super) waiting: Option<Box<Envelope>>,
 }
 
 impl WorkBatch {
@@ -43,8 +43,10 @@ impl WorkBatch {
     /// front, so that the task moves it only once. Returns `false` if no message remains.
     #[inline]
     pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder) -> bool {
-        while let Some(envelope) = self.queue.front_mut() {
-            if !envelope.reply.is_cancelled() && overload.is_in_time(envelope, now) {
+        while let Some(first) = self.queue.front() {
+            let is_wanted = !first.reply.is_cancelled() && overload.is_in_time(first, &self.queue, now);
+            let Some(envelope) = self.queue.front_mut() else { break };
+            if is_wanted {
                 self.is_one_way = envelope.is_one_way() && (!envelope.is_reserved() || envelope.message == KEYED);
                 self.caller = envelope.reply.take();
                 self.deadline = envelope.origin.deadline;
@@ -56,6 +58,13 @@ impl WorkBatch {
             self.queue.pop_front();
         }
         false
+    }
+
+    /// Makes background work that has waited outside the mailbox the dequeued message.
+    pub(super) fn resume(&mut self, message: &mut Envelope) {
+        self.caller = message.reply.take();
+        self.deadline = message.origin.deadline;
+        self.slice.end();
     }
 
     #[inline]
@@ -70,13 +79,6 @@ impl WorkBatch {
     #[inline]
     pub(super) fn is_caller_gone(&self) -> bool {
         self.caller.is_none() || self.caller.is_cancelled()
-    }
-
-    /// Whether a direct call waits in this batch or in the mailbox. Continues the search of the previous durable call.
-    pub(super) fn has_waiting_caller(&mut self, mailbox: &VecDeque<Envelope>) -> bool {
-        let unsearched = self.queue.iter().chain(mailbox).skip(self.ahead_of_callers);
-        self.ahead_of_callers += unsearched.take_while(|message| message.origin.deadline.is_none()).count();
-        self.ahead_of_callers < self.queue.len() + mailbox.len()
     }
 
     /// Called once for each tick. The use of the grain ends when only ticks wait in this batch and in the mailbox.
@@ -158,7 +160,7 @@ impl CancellationScan {
 /// grain works for callers that will get their reply in time. Each sender's messages keep their order.
 ///
 /// A single long turn or activation delays many messages but is not an overload: they are dropped only if the grain
-/// does not catch up within their remaining time.
+/// does not catch up within their remaining time. Nor is a burst that the grain will finish in time at its current pace.
 ///
 /// Source: Nichols and Jacobson, "Controlling Queue Delay" (ACM Queue 10.5, 2012), and Maurer, "Fail at Scale" (ACM
 /// Queue 13.8, 2015), which applies it to requests. Deviation: target and interval are fractions of the caller's
@@ -169,11 +171,15 @@ pub(super) struct LoadShedder {
     pub(super) has_queue: bool,
     /// The time since which all messages have been late.
     late_since: Option<Instant>,
+    /// The number of messages that it has served since then.
+    served_late: u32,
+    /// It has dropped a message since the mailbox was last empty.
+    is_overloaded: bool,
 }
 
 impl LoadShedder {
     #[inline]
-    fn is_in_time(&mut self, envelope: &Envelope, now: Instant) -> bool {
+    fn is_in_time(&mut self, envelope: &Envelope, batch: &VecDeque<Envelope>, now: Instant) -> bool {
         let Some(Deadline { begin, end }) = envelope.origin.deadline else { return true };
         if !self.has_queue {
             self.late_since = None;
@@ -184,6 +190,24 @@ impl LoadShedder {
             self.late_since = None;
             return true;
         }
-        now.saturating_duration_since(*self.late_since.get_or_insert(now)) < left
+        self.serves_late(left, batch, now)
+    }
+
+    /// Decides on the first message of a batch, which has used up half of its timeout.
+    #[cold]
+    fn serves_late(&mut self, left: Duration, batch: &VecDeque<Envelope>, now: Instant) -> bool {
+        if self.late_since.is_none() {
+            self.served_late = 0;
+        }
+        let late_for = now.saturating_duration_since(*self.late_since.get_or_insert(now));
+        let pace = late_for / self.served_late.max(1);
+        let last = batch.back().and_then(|last| last.origin.deadline);
+        let left_for_batch = last.map_or(left, |deadline| deadline.end.saturating_duration_since(now));
+        let fits = pace < left && pace.mul_f64(batch.len() as f64) < left_for_batch;
+
+        let serves = late_for < left || fits && !self.is_overloaded;
+        self.served_late = self.served_late.saturating_add(serves.into());
+        self.is_overloaded |= !serves;
+        serves
     }
 }

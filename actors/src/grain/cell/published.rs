@@ -19,8 +19,8 @@ impl Cell {
         &self,
         driver: &Arc<Driver>,
         message: &Envelope,
+        published: Published,
     ) -> Result<InternalStep, GrainError> {
-        let published: Published = Call::new(message).decode_unnamed()?;
         let state =
             self.run("read a subscription", None, &mut self.running(), || driver.subscriber_state(&published)).await;
         let state = state.map_err(GrainError::internal)?.map_err(changed_nothing)?;

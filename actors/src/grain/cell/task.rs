@@ -107,6 +107,7 @@ impl Cell {
         if let Some(flush) = self.context.arrived_flush() {
             Box::pin(self.store_arrived_flush(flush)).await?;
         }
+        self.admit_activation().await.inspect_err(|refusal| self.refuse_callers(refusal))?;
         let made = self.make_grain().await;
         let is_in_doubt =
             matches!(made, Err(Interruption::TimedOut(_)) | Ok(Err(GrainError { code: ErrorCode::Unknown, .. })));
@@ -123,12 +124,16 @@ impl Cell {
         if matches!(refusal, Unresolved::ActivationFailed(_)) && !is_in_doubt {
             self.context.drop_arrived_memory(&refusal);
         }
+        self.refuse_callers(&refusal);
+        Err(refusal)
+    }
+
+    fn refuse_callers(&self, refusal: &Unresolved) {
         let failure = Failure::Unresolved(refusal.clone());
         self.fail_queue(&failure);
         if let Some(driver) = self.context.known_driver() {
             driver.end_reads(failure);
         }
-        Err(refusal)
     }
 
     #[inline(never)]

@@ -18,6 +18,7 @@ use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES,
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::local;
+use crate::node::Work;
 use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
@@ -43,17 +44,6 @@ impl Cell {
     async fn dispatch_internal(&self, message: &Envelope) -> InternalStep {
         let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
         match &*message.message {
-            TICKET => match self.handle_ticket(driver).await {
-                InternalStep::Call(..) if self.settings.is_local => {
-                    self.end_turn(Err(local::unsupported(&self.context.identity.kind, local::RECEIVE_DURABLE_CALLS)));
-                    InternalStep::Done
-                }
-                InternalStep::Call(call, _) if call.message == SERIES => Box::pin(self.handle_series(driver)).await,
-                InternalStep::Call(call, _) if call.message == DEFERRED => {
-                    Box::pin(self.handle_deferred(driver, &call)).await
-                }
-                step => step,
-            },
             KEYED if self.settings.is_local => {
                 self.refuse(local::unsupported(&self.context.identity.kind, local::USE_IDEMPOTENCY_KEYS))
             }
@@ -62,10 +52,11 @@ impl Cell {
             crate::call::ATOMIC => {
                 Box::pin(self.begin_part(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
             }
-            PUBLISHED | PERMITTED | JOB if self.yield_to_callers(message) => InternalStep::Done,
-            PUBLISHED | PERMITTED => {
-                Box::pin(self.handle_limited(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
+            PUBLISHED | JOB if self.yield_to_callers(message) => InternalStep::Done,
+            TICKET | PUBLISHED | JOB => {
+                Box::pin(self.begin_background(driver, message, None)).await.unwrap_or_else(|error| self.refuse(error))
             }
+            PERMITTED => Box::pin(self.resume_background(driver)).await.unwrap_or_else(|error| self.refuse(error)),
             #[cfg(feature = "serde")]
             crate::call::reserved::TICK => self.handle_tick(message),
             START => InternalStep::Done,
@@ -73,7 +64,7 @@ impl Cell {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
             }
-            JOB => InternalStep::Call(Box::new(message.copy_for(ReplyTo::default())), Source::Direct),
+            DELETE if !self.admit(driver, message, driver.work_of(message)).await => InternalStep::Done,
             DELETE => {
                 driver.begin_deletion();
                 Box::pin(self.end_exclusive_turn(driver, message, Reply::empty())).await;
@@ -112,7 +103,7 @@ impl Cell {
                 driver.turn(|turn| turn.fail(read_error(error).into()));
                 Vec::new()
             });
-            self.end_turn(answer);
+            self.end_turn_of(Some(message), answer);
             driver.settled().await;
             // After a failed commit, the grain may have been deleted anyway.
             if is_deleting && driver.is_closed() {
@@ -208,13 +199,22 @@ impl Cell {
         InternalStep::Done
     }
 
-    async fn handle_ticket(&self, driver: &Arc<Driver>) -> InternalStep {
-        let callers_wait = || lock(&self.work).get_or_insert_default().has_waiting_caller(&self.lock().mailbox);
-        let limit = self.settings.max_concurrent_durable_calls;
-        let Some(call) = driver.begin_durable(limit, callers_wait).await else {
-            lock(&self.work).get_or_insert_default().ahead_of_callers = 0;
-            return InternalStep::Done;
-        };
+    pub(super) async fn handle_ticket(&self, driver: &Arc<Driver>) -> InternalStep {
+        match self.begin_durable(driver).await {
+            InternalStep::Call(..) if self.settings.is_local => {
+                self.end_turn(Err(local::unsupported(&self.context.identity.kind, local::RECEIVE_DURABLE_CALLS)));
+                InternalStep::Done
+            }
+            InternalStep::Call(call, _) if call.message == SERIES => Box::pin(self.handle_series(driver)).await,
+            InternalStep::Call(call, _) if call.message == DEFERRED => {
+                Box::pin(self.handle_deferred(driver, &call)).await
+            }
+            step => step,
+        }
+    }
+
+    async fn begin_durable(&self, driver: &Arc<Driver>) -> InternalStep {
+        let Some(call) = driver.begin_durable().await else { return InternalStep::Done };
         self.await_lease().await;
 
         let mut work = lock(&self.work);
@@ -229,6 +229,10 @@ impl Cell {
     async fn handle_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<InternalStep, GrainError> {
         let malformed = || GrainError::new(ErrorCode::InvalidArgument, "the call with an idempotency key is malformed");
         let call = KeyedCall::decode(&message.data).ok_or_else(malformed)?;
+        let work = Work::call(&self.context.identity.kind, call.method, message.origin.deadline);
+        if !self.admit(driver, message, work.at_job_depth(call.job_depth)).await {
+            return Ok(InternalStep::Done);
+        }
         let key = driver.key_of(&KeyedCall { method: self.method_of(&call), ..call })?;
         let deadline = message.origin.deadline.map(|deadline| deadline.end);
         loop {

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
@@ -143,7 +142,11 @@ impl<'c> Turns<'c> {
         let step = ready!(self.cell.poll_turn(self));
         // These are the checks of `proceed`.
         if let Some(message) = &self.message
-            && self.cell.context.known_driver().is_none_or(|driver| driver.is_ready())
+            && self
+                .cell
+                .context
+                .known_driver()
+                .is_none_or(|driver| driver.is_ready() && !Cell::is_limited(driver, message))
             && message.origin.metadata.calling_job().is_none()
             && !message.is_reserved()
         {
@@ -174,9 +177,20 @@ impl<'c> Turns<'c> {
             return Continue(false);
         }
 
+        // Other reserved messages always need the backend, and get their permits when they are unwrapped.
+        if let Some(driver) = cell.context.known_driver()
+            && Cell::is_limited(driver, message)
+            && (!message.is_reserved() || message.is_tick())
+        {
+            if !Box::pin(cell.admit(driver, message, driver.work_of(message))).await {
+                return cell.skip_turn();
+            }
+            self.begun = Instant::now();
+        }
+
         let mut source = Source::Direct;
         if message.is_reserved() {
-            let InternalStep::Call(call, from) = cell.handle_internal(message).await else { return Continue(false) };
+            let InternalStep::Call(call, from) = cell.handle_internal(message).await else { return cell.skip_turn() };
             self.begun = cell.begin_unwrapped(&call);
             self.message = Some(*call);
             source = from;
@@ -208,11 +222,23 @@ impl Future for RunningTurn<'_> {
     #[inline(always)]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Handled> {
         let Self { execution, code } = self.get_mut();
-        execution.poll(code.as_mut(), cx)
+        let polled = execution.poll(code.as_mut(), cx);
+        if polled.is_pending() {
+            execution.suspend_permit();
+        }
+        polled
     }
 }
 
 impl Cell {
+    /// Returns the permit of a message that has not led to a turn.
+    fn skip_turn(&self) -> ControlFlow<TaskExit, bool> {
+        if let Some(driver) = self.context.known_driver() {
+            driver.release_permit();
+        }
+        Continue(false)
+    }
+
     /// Reports the call within a reserved message as the running turn, and returns its start.
     #[inline]
     fn begin_unwrapped(&self, call: &Envelope) -> Instant {
@@ -235,8 +261,6 @@ impl Cell {
             let Origin { deadline, metadata, .. } = &message.origin;
             let is_one_way = deadline.is_none() && source == Source::Direct && !metadata.is_implicit();
             running.fails_in_outage = driver.serves_from_memory() && !(is_one_way && driver.is_memory_grain());
-            running.background = matches!(source, Source::Durable | Source::Topic | Source::LiveTopic)
-                .then(|| Arc::clone(driver.priority()));
         }
         running.origin.clone_from(&message.origin);
         running.earlier = earlier;
@@ -279,7 +303,7 @@ impl Cell {
         let exclusive = self.context.known_driver().filter(|driver| driver.is_exclusive());
         match (handled, exclusive) {
             (Ok(answer), None) => {
-                let must_reload = self.end_turn(answer);
+                let must_reload = self.end_turn_of(Some(message), answer);
                 if must_reload { Some(self.reload(grain).boxed()) } else { None }
             }
             (Ok(answer), Some(driver)) => Some(Box::pin(async move {
@@ -315,7 +339,7 @@ impl Cell {
         };
         if let Some(driver) = self.context.known_driver() {
             // Earlier turns still commit.
-            driver.end_turn(Caller::default(), error);
+            driver.end_turn(Caller::default(), error, None);
             driver.finish().await;
         }
         Break(reason)
@@ -335,8 +359,13 @@ impl Cell {
 
     /// Replies to the caller as soon as the turn's changes have committed. Returns `true` if the grain must be
     /// reloaded.
-    #[inline(always)]
     pub(super) fn end_turn(&self, answer: Result<Reply, GrainError>) -> bool {
+        self.end_turn_of(None, answer)
+    }
+
+    /// Like [`end_turn`](Self::end_turn), for the method of a message, which may have begun without a permit.
+    #[inline(always)]
+    pub(super) fn end_turn_of(&self, message: Option<&Envelope>, answer: Result<Reply, GrainError>) -> bool {
         let caller = self.take_caller();
         let Some(driver) = self.context.known_driver() else {
             caller.reply.answer(answer);
@@ -346,7 +375,7 @@ impl Cell {
             driver.record_use();
         }
         let local = caller.deadline.filter(|_| caller.reply.is_local());
-        let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, answer);
+        let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, answer, message);
         if is_pending {
             self.expire_at(&mut self.lock(), local);
         }

@@ -95,6 +95,13 @@ impl<'a> Execution<'a> {
         }
     }
 
+    /// Called when the code of a turn waits.
+    pub(super) fn suspend_permit(&self) {
+        if let Some(driver) = self.cell.context.known_driver() {
+            driver.suspend_permit();
+        }
+    }
+
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<Interruption> {
         if !self.has_waited {
             self.has_waited = true;

@@ -48,18 +48,19 @@ struct Pool {
 
 impl Permits {
     pub(crate) fn request(&self, work: Limited, limit: NonZeroUsize) -> Permit {
-        Permit::request(self.pool_of(work), |limiter| limiter.request(limit))
+        Permit::request(self.pool_of(work), limit)
     }
 
-    /// Repeats a request that was dropped, at its previous position.
-    pub(crate) fn renew(&self, work: Limited, id: PermitId) -> Permit {
-        Permit::request(self.pool_of(work), |limiter| limiter.renew(id))
+    /// The number of grains that wait under a kind's limit for durable calls.
+    pub(crate) fn waiting_durable_calls(&self, kind: &str) -> usize {
+        let pool = lock(&self.of_kinds).get(&Limited::DurableCalls(kind.into())).cloned();
+        pool.map_or(0, |pool| lock(&pool).limiter.waiting())
     }
 
     /// Waits until an attempt with this many crashes may run. Without a crash, it needs no permit.
     pub(crate) async fn isolate(&self, deaths: u32) -> Option<Permit> {
         let limit = poison::isolation(deaths)?;
-        let permit = Permit::request(Arc::clone(&self.crashed), |limiter| limiter.request(limit));
+        let permit = Permit::request(Arc::clone(&self.crashed), limit);
         permit.granted().await;
         Some(permit)
     }
@@ -70,18 +71,14 @@ impl Permits {
 }
 
 impl Permit {
-    fn request(shared: SharedPool, enqueue: impl FnOnce(&mut Limiter) -> PermitId) -> Self {
+    fn request(shared: SharedPool, limit: NonZeroUsize) -> Self {
         let granted = Arc::default();
         let mut pool = lock(&shared);
-        let id = enqueue(&mut pool.limiter);
+        let id = pool.limiter.request(limit);
         pool.waiting.insert(id, Arc::clone(&granted));
         pool.grant();
         drop(pool);
         Self { id, pool: shared, granted }
-    }
-
-    pub(crate) const fn id(&self) -> PermitId {
-        self.id
     }
 
     pub(crate) fn is_granted(&self) -> bool {
@@ -95,7 +92,7 @@ impl Permit {
     /// Completes when an isolated attempt has to release its permit, although it is still running.
     pub(crate) async fn preempted(&self) {
         sleep(Duration::from_millis(MAX_ISOLATION)).await;
-        while !lock(&self.pool).limiter.is_contended() {
+        while lock(&self.pool).limiter.waiting() == 0 {
             sleep(CONTENTION_INTERVAL).await;
         }
     }
@@ -141,12 +138,12 @@ mod tests {
         let alone = permits.isolate(poison::MAX_DEATHS - 1).await.unwrap();
         let mut preempted = pin!(alone.preempted());
 
-        let early = Permit::request(Arc::clone(&permits.crashed), |limiter| limiter.request(NonZeroUsize::MAX));
+        let early = Permit::request(Arc::clone(&permits.crashed), NonZeroUsize::MAX);
         assert!(timeout(hour - CONTENTION_INTERVAL, &mut preempted).await.is_err());
         drop(early);
         assert!(timeout(hour, &mut preempted).await.is_err());
 
-        let _late = Permit::request(Arc::clone(&permits.crashed), |limiter| limiter.request(NonZeroUsize::MAX));
+        let _late = Permit::request(Arc::clone(&permits.crashed), NonZeroUsize::MAX);
         assert!(timeout(2 * CONTENTION_INTERVAL, preempted).await.is_ok());
     }
 }

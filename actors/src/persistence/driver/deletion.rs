@@ -1,4 +1,4 @@
-//! Lets the jobs of a grain take part in its deletion. Their code belongs to a higher layer.
+//! Lets the jobs of a grain take part in its deletion and its wakes. Their code belongs to a higher layer.
 
 use std::sync::Arc;
 
@@ -10,12 +10,16 @@ use super::Driver;
 use crate::call::Reply;
 
 /// The jobs of an activation.
-pub(crate) trait DeletionHooks: Send + Sync {
+pub(crate) trait JobHooks: Send + Sync {
     /// Makes the deleting turn end the jobs whose fallback it must not send.
     fn end_jobs<'a>(&'a self, turn: &'a DeletingTurn<'a>) -> BoxFuture<'a, Result<(), StorageError>>;
 
     /// Whether a call of a job may run, because the grain was not deleted since the job began.
     fn admits_call(&self, caller: &CallingJob) -> bool;
+
+    /// Whether the wake-up that is due should stay so, because a job waits for a permit. It then costs no write, and
+    /// still resumes the jobs after a crash.
+    fn skips_wake_up(&self) -> bool;
 }
 
 /// A turn that is about to commit a deletion.
@@ -30,8 +34,8 @@ pub(crate) struct DeletingTurn<'a> {
 
 impl Driver {
     /// `None` if the kind has no jobs.
-    pub(crate) fn deletion_hooks(&self) -> Option<Arc<dyn DeletionHooks>> {
-        self.struct_grain.as_ref()?.deletion_hooks.get()?.upgrade()
+    pub(crate) fn job_hooks(&self) -> Option<Arc<dyn JobHooks>> {
+        self.struct_grain.as_ref()?.job_hooks.get()?.upgrade()
     }
 
     /// Whether the commit of a deletion is known to be stored.
@@ -47,9 +51,9 @@ impl Driver {
 
 #[cfg(feature = "serde")]
 impl Driver {
-    pub(crate) fn set_deletion_hooks(&self, hooks: &Arc<impl DeletionHooks + 'static>) {
+    pub(crate) fn set_job_hooks(&self, hooks: &Arc<impl JobHooks + 'static>) {
         if let Some(struct_grain) = &self.struct_grain {
-            struct_grain.deletion_hooks.get_or_init(|| Arc::downgrade(hooks) as _);
+            struct_grain.job_hooks.get_or_init(|| Arc::downgrade(hooks) as _);
         }
     }
 

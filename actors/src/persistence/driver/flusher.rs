@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use super::io::Io;
 use super::{CommitWaiter, Driver, Input, Machine};
 use crate::call::storage_error::after_activation;
+use crate::node::Work;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::unhandled::ErrorSource;
@@ -206,12 +207,26 @@ impl Flusher<'_> {
             Effect::Encode => {
                 let driver = Arc::clone(self.driver);
                 self.driver.cluster.instance().runtime.spawn(async move {
-                    // If an earlier commit is failing, the machine asks again afterwards.
-                    if let Some(Ok(Some(io))) = driver.flusher().map(Flusher::encode) {
-                        driver.run(io).await;
+                    if let Some(flusher) = driver.flusher() {
+                        flusher.flush_when_admitted().await;
                     }
                 });
             }
+        }
+    }
+
+    /// The snapshot is taken after the wait, so the flush includes the changes that were made meanwhile.
+    async fn flush_when_admitted(self) {
+        let admission = self.driver.admission();
+        let work = Work::background(&self.driver.grain.kind, Work::FLUSH);
+        let permit = tokio::select! {
+            biased;
+            permit = admission.acquire(work, 0) => permit,
+            () = self.wait_until(|machine| !machine.may_delay_flush()) => Some(admission.count(work)),
+        };
+        // If an earlier commit is failing, the machine asks again afterwards.
+        if let Ok(Some(io)) = self.encode() {
+            Arc::clone(self.driver).run(io, permit).await;
         }
     }
 

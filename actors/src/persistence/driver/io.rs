@@ -8,18 +8,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gristmill_core::transaction::recovery;
-use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Scan, StateChange, Write};
+use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Rows, Scan, StateChange, Write};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::turns::outcome_of_error;
-use super::{CommitWaiter, Driver, Input, WaiterKind};
+use super::{Driver, Input, WaiterKind};
 use crate::call::GrainError;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::changed_nothing;
-use crate::persistence::effects::wake;
+use crate::node::{AdmissionPermit, Work};
+use crate::persistence::wakes::wake_receiver;
 use crate::telemetry::warn_throttled;
 
 /// How long the result of a commit waits for the membership lease, and how often it checks.
@@ -43,7 +44,7 @@ pub(super) enum Io {
 
 impl Driver {
     pub(super) fn spawn(self: &Arc<Self>, io: Io) {
-        self.cluster.instance().runtime.spawn(Arc::clone(self).run(io));
+        self.cluster.instance().runtime.spawn(Arc::clone(self).run(io, None));
     }
 
     /// The timer does not keep the driver alive.
@@ -58,13 +59,25 @@ impl Driver {
     }
 
     /// Performs an effect, and then those that follow from it. Boxed, because spawning copies a future several times.
-    pub(super) fn run(self: Arc<Self>, io: Io) -> BoxFuture<'static, ()> {
+    ///
+    /// `permit` is for a commit among them that belongs to no turn.
+    pub(super) fn run(self: Arc<Self>, io: Io, mut permit: Option<AdmissionPermit>) -> BoxFuture<'static, ()> {
         let mut next = Some(io);
         Box::pin(async move {
             while let Some(io) = next.take()
                 && let Some(input) = self.perform(io).await
             {
+                if let Input::Committed(result) = &input
+                    && let Some(permit) = permit.take()
+                {
+                    permit.finish(result.is_ok());
+                }
+                let has_read_schedule = matches!(input, Input::Scanned(Scan::Schedule, _));
                 next = self.handle(self.lock(), input).io;
+                // This commit forwards scheduled calls to other grains. While it is slow, further scans wait.
+                if has_read_schedule && matches!(next, Some(Io::Prepare)) {
+                    permit = Some(self.admission().count(Work::background(&self.grain.kind, Work::SCHEDULE)));
+                }
             }
         })
     }
@@ -74,7 +87,7 @@ impl Driver {
     async fn perform(self: &Arc<Self>, io: Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
-                Box::pin(wake(self.cluster.clone(), grain, &due)).await;
+                Box::pin(wake_receiver(&self.cluster, grain, due)).await;
                 None
             }
             Io::Prepare => Some(Input::Prepare),
@@ -97,12 +110,25 @@ impl Driver {
                 Some(Input::Scanned(Scan::Commit, rows.map_err(changed_nothing)))
             }
             Io::Scan(purpose, ranges, limit) => {
-                let caller = self.caller_of_scan(purpose);
-                let rows = Box::pin(self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit)).await;
+                let rows = Box::pin(self.scan(purpose, ranges, limit)).await;
                 Some(Input::Scanned(purpose, rows.map_err(changed_nothing)))
             }
             Io::Load(purpose) => Some(Input::Loaded(purpose, Box::pin(self.load_version(purpose)).await)),
         }
+    }
+
+    async fn scan(&self, purpose: Scan, ranges: Vec<Range<Bytes>>, limit: usize) -> Result<Rows, StorageError> {
+        if matches!(purpose, Scan::Commit | Scan::Receipt) {
+            return self.storage.on_behalf_of(self.caller_of_commit()).first_rows_of_each(ranges, limit).await;
+        }
+        let activity = if purpose == Scan::Schedule { Work::SCHEDULE } else { Work::INBOX };
+        let permit = self.admission().acquire(Work::background(&self.grain.kind, activity).read(), 0).await;
+        let caller = StorageCaller { is_last_attempt: true, ..StorageCaller::default() };
+        let rows = self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit).await;
+        if let Some(permit) = permit {
+            permit.finish(rows.is_ok());
+        }
+        rows
     }
 
     async fn load_version(&self, purpose: Load) -> Result<Option<u64>, StorageError> {
@@ -232,19 +258,7 @@ impl Driver {
         Ok(())
     }
 
-    fn caller_of_scan(&self, purpose: Scan) -> StorageCaller {
-        if matches!(purpose, Scan::Commit | Scan::Receipt) {
-            return self.caller_of_commit();
-        }
-        StorageCaller {
-            deadline: None,
-            is_last_attempt: true,
-            background: Some(Arc::clone(self.priority())),
-            is_control_plane: false,
-        }
-    }
-
-    /// A commit may take until the latest deadline of its callers. Without callers, it runs at background priority.
+    /// A commit may take until the latest deadline of its callers.
     fn caller_of_commit(&self) -> StorageCaller {
         let inner = self.lock();
         if inner.machine.retries_commit() || inner.machine.is_in_doubt() {
@@ -254,21 +268,17 @@ impl Driver {
         let deadlines = callers().map(|caller| caller.deadline);
         let end = deadlines.reduce(|one, other| one.zip(other).map(|(one, other)| one.max(other))).flatten();
 
-        let is_live =
-            |caller: &CommitWaiter| caller.deadline.is_some() || matches!(caller.kind, WaiterKind::Save { .. });
-        let background = self.priority.get().filter(|_| !callers().any(is_live)).cloned();
-
         // Changes that need no backend are queued behind it. The caller of a memory grain decides for how long.
         let has_one_way = || callers().any(|caller| matches!(caller.kind, WaiterKind::OneWay(_)));
         if inner.machine.serves_from_memory() && !(self.is_memory_grain && has_one_way()) {
             let deadline = end.filter(|_| self.is_memory_grain);
-            return StorageCaller { deadline, background, ..StorageCaller::default() };
+            return StorageCaller { deadline, ..StorageCaller::default() };
         }
 
         // The next activation waits while this one removes its attempt marker.
         let is_release = !inner.machine.is_open() && callers().next().is_none();
         let activates =
             is_release || callers().any(|caller| matches!(caller.kind, WaiterKind::Save { is_activating: true, .. }));
-        StorageCaller { deadline: end, is_last_attempt: !activates, background, is_control_plane: false }
+        StorageCaller { deadline: end, is_last_attempt: !activates, is_control_plane: false }
     }
 }

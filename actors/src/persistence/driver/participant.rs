@@ -166,6 +166,8 @@ impl Participant<'_> {
         take_caller: impl FnOnce() -> Caller,
     ) {
         let mut guard = FenceGuard(Some(self));
+        let held = self.0.lock().permit.take();
+        let permit = self.0.permit_for_commit(held, None);
         let (prepared, publications) = self.end_turn();
         let write = match prepared.await.unwrap_or_else(|_| Err(aborted(StorageError::StaleWriter))) {
             Ok(write) => write,
@@ -178,7 +180,9 @@ impl Participant<'_> {
 
         let mode = call.mode();
         call.results.push(result.data());
-        let answer = match Next::new(self.0, call, write, &message.origin).wait().await {
+        let answer = Next::new(self.0, call, write, &message.origin).wait().await;
+        permit.finish(matches!(answer, Ok(Ok(_))));
+        let answer = match answer {
             Ok(answer) => answer,
             Err(in_doubt) if mode == Mode::Commit => {
                 guard.0 = None;

@@ -1,148 +1,111 @@
-//! Gets the permits for a durable call. Its ticket leaves the mailbox meanwhile, so that callers do not wait with it.
+//! Holds the permit of a turn, from before its beginning until its commit has ended.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use gristmill_core::work::concurrency::PermitId;
-use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
+use gristmill_storage::{Sql, SqlRow, StorageError};
+use tokio::sync::oneshot;
 
-use super::{Continuation, Driver, DriverState, Input};
-use crate::node::{Limited, Permit};
-use crate::runtime::tasks::spawn_boxed_on;
+use super::Driver;
+use crate::call::{Envelope, Running};
+use crate::node::{Admission, AdmissionPermit, Permit, Work};
 
-/// Lets one turn run. It is dropped when that turn is stored, because a crash until then counts against its call.
+/// Lets one turn run.
+#[derive(Default)]
 pub(crate) struct TurnPermit {
+    /// `None` for background work that shares the commit of an earlier turn.
+    pub(super) admission: Option<AdmissionPermit>,
+    pub(super) limits: Option<Box<LimitPermits>>,
+}
+
+/// The permits for the limits on user code. They are held until the commit too, because a crash until then counts
+/// against the call.
+pub(super) struct LimitPermits {
     /// The highest number of crashes that the call may have.
-    deaths: u32,
-    _of_kind: Option<Permit>,
+    pub(super) deaths: u32,
+    pub(super) _of_kind: Option<Permit>,
     /// Closing it ends the task that holds the permit for isolation.
-    _isolation: Option<oneshot::Receiver<()>>,
-}
-
-/// Lets the topics of a grain request one permit at a time, since it can use only one. It holds the request of a
-/// message that has stopped waiting, whose position the next one takes.
-pub(super) type MessageQueue = Mutex<Option<PermitId>>;
-
-/// Lets one message of a topic run.
-pub(crate) struct MessagePermit {
-    _of_kind: Permit,
-    _queue: OwnedMutexGuard<Option<PermitId>>,
-}
-
-/// Whether the next durable call may begin.
-enum Admission {
-    /// With the permit, if it needs one.
-    Granted(Option<Box<TurnPermit>>),
-    /// The ticket returns to the mailbox when there is a permit.
-    Deferred { deaths: u32 },
+    pub(super) _isolation: Option<oneshot::Receiver<()>>,
 }
 
 impl Driver {
-    /// Requests a permit under the kind's limit for durable calls.
-    pub(crate) fn request_permit(&self, limit: NonZeroUsize) -> Permit {
-        self.cluster.instance().permits.request(self.limited(), limit)
+    #[inline]
+    pub(crate) fn admission(&self) -> &Arc<Admission> {
+        &self.cluster.instance().admission
     }
 
-    /// Waits for the permit of a message. If this is cancelled, the grain keeps its position among those that wait.
-    pub(crate) async fn message_permit(&self, limit: NonZeroUsize) -> MessagePermit {
-        let queue = Arc::clone(self.lock().message_queue.get_or_insert_default());
-        let mut request = queue.lock_owned().await;
-        let permit = match *request {
-            Some(id) => self.cluster.instance().permits.renew(self.limited(), id),
-            None => self.request_permit(limit),
-        };
-        *request = Some(permit.id());
-        permit.granted().await;
-        *request = None;
-        MessagePermit { _of_kind: permit, _queue: request }
+    /// The work of a direct call or a one-way message that is not wrapped, or of a tick.
+    #[inline]
+    pub(crate) fn work_of<'a>(&'a self, message: &'a Envelope) -> Work<'a> {
+        if message.origin.metadata.is_implicit() || message.is_tick() {
+            return Work::call(&self.grain.kind, Work::TIMERS, None);
+        }
+        Work::call(&self.grain.kind, &message.message, message.origin.deadline)
     }
 
-    /// Whether a durable call or a message waits outside the mailbox.
-    pub(crate) fn awaits_permit(&self) -> bool {
-        let inner = self.lock();
-        inner.awaited_permit.is_some() || inner.message_queue.as_ref().is_some_and(|queue| Arc::strong_count(queue) > 1)
+    /// Gives a permit to the next turn that ends.
+    pub(crate) fn hold_permit(&self, permit: AdmissionPermit) {
+        self.lock().permit = Some(TurnPermit { admission: Some(permit), limits: None });
     }
 
-    /// Keeps a permit until the running turn is stored.
-    pub(crate) fn hold_permit(&self, permit: Permit) {
-        self.turn(|turn| turn.permit = Some(TurnPermit::of_kind(permit)));
+    /// Called when a message has not led to a turn.
+    pub(crate) fn release_permit(&self) {
+        self.lock().permit = None;
     }
 
-    /// Passes the ticket to the machine, and returns the permit for its turn. `None` if the ticket has to wait.
-    pub(super) fn submit_ticket(
-        self: &Arc<Self>,
-        limit: Option<NonZeroUsize>,
-    ) -> Option<(Continuation, Option<Box<TurnPermit>>)> {
-        let mut inner = self.lock();
-        match self.admit_next_call(&mut inner, limit) {
-            Admission::Granted(permit) => Some((self.submit(inner, Input::Ticket), permit)),
-            Admission::Deferred { deaths } => {
-                let (sender, receiver) = oneshot::channel();
-                inner.awaited_permit = Some(receiver);
-                inner.machine.defer_ticket();
-                drop(inner);
-                spawn_boxed_on(&self.cluster.instance().runtime, Arc::clone(self).await_permit(deaths, limit, sender));
-                None
-            }
+    /// Called when the code of a turn waits.
+    pub(crate) fn suspend_permit(&self) {
+        if let Some(TurnPermit { admission: Some(permit), .. }) = &mut self.lock().permit {
+            permit.suspend();
         }
     }
 
-    fn limited(&self) -> Limited {
-        Limited::DurableCalls(self.grain.kind.clone())
+    /// Queries the user's tables. If that is slow, further calls of the running method wait for a permit.
+    pub(crate) async fn query(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
+        let permit = self.count_running(|work| work.read());
+        let rows = self.storage.select(sql).await;
+        permit.finish(rows.is_ok());
+        rows
     }
 
-    fn admit_next_call(&self, inner: &mut DriverState, limit: Option<NonZeroUsize>) -> Admission {
-        let awaited = inner.awaited_permit.take().and_then(|mut permit| permit.try_recv().ok());
-        let next = inner.machine.next_call().filter(|call| call.runs_user_code());
-        let Some(deaths) = next.map(|call| call.deaths) else { return Admission::Granted(None) };
-        // Another call may have become the next one during the wait.
-        if let Some(permit) = awaited.filter(|permit| permit.deaths >= deaths) {
-            return Admission::Granted(Some(permit));
-        }
-        if deaths == 0 {
-            let permit = limit.map(|limit| self.request_permit(limit));
-            if permit.as_ref().is_none_or(Permit::is_granted) {
-                return Admission::Granted(permit.map(TurnPermit::of_kind));
-            }
-        }
-        Admission::Deferred { deaths }
+    /// The permit for a load of the record. If loads are slow, further activations of the kind wait.
+    pub(super) fn count_load(&self) -> AdmissionPermit {
+        self.admission().count(Work::activation(&self.grain.kind, None).read())
     }
 
-    async fn await_permit(
-        self: Arc<Self>,
-        deaths: u32,
-        limit: Option<NonZeroUsize>,
-        mut sender: oneshot::Sender<Box<TurnPermit>>,
-    ) {
-        let acquire = async {
-            let isolation = self.cluster.instance().permits.isolate(deaths).await;
-            let of_kind = limit.map(|limit| self.request_permit(limit));
-            if let Some(permit) = &of_kind {
-                permit.granted().await;
-            }
-            (isolation, of_kind)
-        };
-        let (isolation, of_kind) = tokio::select! {
-            biased;
-            () = sender.closed() => return,
-            permits = acquire => permits,
-        };
+    /// The permit for a save within the running turn.
+    pub(super) fn permit_for_save(&self) -> TurnPermit {
+        let held = self.lock().permit.as_mut().and_then(|permit| permit.admission.take());
+        let mut permit = held.unwrap_or_else(|| self.count_running(|work| work));
+        permit.resume();
+        TurnPermit { admission: Some(permit), limits: None }
+    }
 
-        let (mut turn, receiver) = oneshot::channel();
-        // Sending fails if the activation has ended.
-        drop(sender.send(Box::new(TurnPermit { deaths, _of_kind: of_kind, _isolation: Some(receiver) })));
-        self.enqueue_ticket();
-        let Some(isolation) = isolation else { return };
-        tokio::select! {
-            biased;
-            () = turn.closed() => {}
-            () = isolation.preempted() => {}
+    /// The permit for the commit of a turn. A turn that has begun without one is counted now.
+    pub(super) fn permit_for_commit(&self, held: Option<TurnPermit>, message: Option<&Envelope>) -> TurnPermit {
+        let count = |message| self.admission().count(self.work_of(message));
+        let mut permit = held.unwrap_or_else(|| TurnPermit { admission: message.map(count), limits: None });
+        if let Some(admission) = &mut permit.admission {
+            admission.resume();
         }
+        permit
+    }
+
+    /// Counts an operation of the code that runs on this thread.
+    fn count_running(&self, adapt: fn(Work<'_>) -> Work<'_>) -> AdmissionPermit {
+        let kind = &self.grain.kind;
+        if Running::is_grain() && !Running::has_activated() {
+            return self.admission().count(adapt(Work::activation(kind, None)));
+        }
+        let method = Running::method().map(|running| running.method).unwrap_or_default();
+        self.admission().count(adapt(Work::call(kind, &method, Running::caller_deadline())))
     }
 }
 
 impl TurnPermit {
-    fn of_kind(permit: Permit) -> Box<Self> {
-        Box::new(Self { deaths: 0, _of_kind: Some(permit), _isolation: None })
+    #[inline]
+    pub(super) fn finish(self, is_stored: bool) {
+        if let Some(admission) = self.admission {
+            admission.finish(is_stored);
+        }
     }
 }

@@ -84,7 +84,8 @@ impl Driver {
             None => self.position_in(topic).await?,
         };
         let activated = self.lock().machine.activated().unwrap_or_else(wall_clock);
-        Ok(SubscriberState { position, deferred, activated })
+        let suspect_until = activated.min(self.cluster.instance().last_departure());
+        Ok(SubscriberState { position, deferred, suspect_until })
     }
 
     /// Reads the subscription unless it is known. A slow read continues, and the topic sends its message again.

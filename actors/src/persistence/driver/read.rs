@@ -15,7 +15,9 @@ impl Driver {
     pub(crate) async fn load(self: &Arc<Self>) -> Result<Option<Record>, StorageError> {
         self.settled().await;
         let purpose = self.lock().machine.begin_load();
+        let permit = self.count_load();
         let record = self.record_failure(self.storage.load(&self.grain).await)?;
+        permit.finish(true);
         self.loaded(purpose, record)
     }
 
@@ -40,7 +42,9 @@ impl Driver {
         }
 
         let purpose = self.lock().machine.begin_load();
+        let permit = self.count_load();
         let (record, mut pages) = self.storage.load_with_rows(&self.grain, &scans).await?;
+        permit.finish(true);
         let record = self.loaded(purpose, record)?;
         if pages.len() != scans.len() {
             return Ok((record, None));
@@ -117,7 +121,7 @@ impl Driver {
     pub(crate) async fn select(self: &Arc<Self>, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
         self.learn_version().await?;
         self.settled().await;
-        self.record_failure(self.storage.select(sql).await)
+        self.record_failure(self.query(sql).await)
     }
 
     /// Loads the version of the record, unless it is known. This must precede all reads: from then on, commits fail if

@@ -45,7 +45,7 @@ impl Driver {
             ended: SetOnce::new(),
             changed: Notify::new(),
             state_changed: Notify::new(),
-            deletion_hooks: OnceLock::new(),
+            job_hooks: OnceLock::new(),
         };
         self.lock().machine.enable_recovery(durability);
         Self { struct_grain: Some(Box::new(struct_grain)), is_memory_grain: durability == Durability::Memory, ..self }
@@ -210,7 +210,6 @@ impl Driver {
                 if inner.machine.snapshot().is_none() || !inner.machine.is_open() {
                     return None;
                 }
-                self.raise_priority();
                 self.shared_verdict(inner)
             };
             if let Some(snapshot) = verdict.wait().await {

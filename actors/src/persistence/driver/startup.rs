@@ -12,7 +12,7 @@ use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_core::transaction::{Due, Entry};
 
 use super::Driver;
-use crate::call::reserved::{DEFERRED, JOB, START};
+use crate::call::reserved::{DEFERRED, JOB, PERMITTED, START};
 use crate::call::{ATOMIC, Envelope, KEYED, TICKET, WAKE};
 use crate::runtime::clock::wall_clock;
 
@@ -34,14 +34,14 @@ impl Driver {
     /// not known yet. The sweeper repeats it. For a message of a topic, see [`is_awaited`](Self::is_awaited).
     pub(crate) async fn needs_hooks(self: &Arc<Self>, message: &Envelope) -> Option<bool> {
         if let Some(job) = message.origin.metadata.calling_job()
-            && self.deletion_hooks().is_some_and(|jobs| !jobs.admits_call(job))
+            && self.job_hooks().is_some_and(|jobs| !jobs.admits_call(job))
         {
             return Some(false);
         }
         Some(match &*message.message {
             KEYED | ATOMIC | START => true,
             JOB => self.lock().machine.has_record(),
-            TICKET => self.has_call_to_run().await,
+            TICKET | PERMITTED => self.has_call_to_run().await,
             WAKE => self.has_due_call(message.data.decode().unwrap_or_default()).await?,
             _ => !message.is_reserved(),
         })

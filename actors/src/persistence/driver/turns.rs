@@ -1,7 +1,6 @@
 //! The methods that a grain's cell calls before, during and after a turn.
 
 use std::mem::take;
-use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -52,7 +51,6 @@ pub(crate) struct OpenTurn {
     pub(super) stops: bool,
     /// See [`Recovery::probe_backend`](super::recovery::Recovery::probe_backend).
     pub(super) probes_backend: bool,
-    pub(super) permit: Option<Box<TurnPermit>>,
     pub(super) actions: Option<Box<Actions>>,
     /// Set for a part of an atomic call.
     #[cfg(feature = "serde")]
@@ -140,31 +138,20 @@ impl Driver {
         self.lock().turn.as_deref_mut().map(change)
     }
 
-    /// Redeems a ticket from the mailbox: begins the turn of the next durable call, if there is one. `callers_wait`
-    /// returns whether the mailbox contains a direct call.
-    pub(crate) async fn begin_durable(
-        self: &Arc<Self>,
-        limit: Option<NonZeroUsize>,
-        callers_wait: impl FnOnce() -> bool,
-    ) -> Option<Envelope> {
-        if self.lock().machine.is_settled() {
-            self.priority().lower();
-        }
-        if callers_wait() {
-            self.priority().raise();
-        }
-        let (mut next, permit) = self.submit_ticket(limit)?;
+    /// Redeems a ticket from the mailbox: begins the turn of the next durable call, if there is one.
+    pub(crate) async fn begin_durable(self: &Arc<Self>) -> Option<Envelope> {
+        let mut next = self.submit(self.lock(), Input::Ticket);
         while next.pauses {
             self.settled().await;
             next = self.submit(self.lock(), Input::Ticket);
         }
-        Some(self.open_durable_turn(*next.durable?, permit))
+        Some(self.open_durable_turn(*next.durable?))
     }
 
     /// Returns the call to run in the turn.
-    fn open_durable_turn(&self, call: StoredCall, permit: Option<Box<TurnPermit>>) -> Envelope {
+    fn open_durable_turn(&self, call: StoredCall) -> Envelope {
         let id = call.id.first_chunk().copied().map(u128::from_be_bytes);
-        let mut turn = OpenTurn { id, due: call.due, permit, ..OpenTurn::default() };
+        let mut turn = OpenTurn { id, due: call.due, ..OpenTurn::default() };
         turn.transaction.set_job_depth(call.job_depth);
 
         let StoredTrace { tracestate, is_link, depth } = call.trace.map(|trace| *trace).unwrap_or_default();
@@ -239,7 +226,7 @@ impl Driver {
     ) -> Result<(), StorageError> {
         let (done, saved) = oneshot::channel();
         let kind = WaiterKind::Save { done, is_activating: !Running::has_activated() };
-        let caller = CommitWaiter::new(Running::deadline(), kind);
+        let caller = CommitWaiter { permit: self.permit_for_save(), ..CommitWaiter::new(Running::deadline(), kind) };
         self.submit(self.lock(), Input::Save(caller, state, entries));
         let mut guard = SaveGuard(Some(self));
         let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has stopped".into())));
@@ -338,11 +325,13 @@ impl Driver {
         }
     }
 
-    /// Ends the running turn. The reply is sent once this turn and all earlier ones have committed.
+    /// Ends the running turn. The reply is sent once this turn and all earlier ones have committed. Without a
+    /// permit, its commit is counted as work of `message`.
     pub(crate) fn end_turn(
         self: &Arc<Self>,
         Caller { reply, deadline, is_one_way }: Caller,
         answer: Result<Reply, GrainError>,
+        message: Option<&Envelope>,
     ) -> TurnEnd {
         let mut inner = self.lock();
         let mut turn = inner.turn.take();
@@ -358,6 +347,7 @@ impl Driver {
             Some(_) => false,
         };
         if is_done {
+            inner.permit = None;
             self.serves_from_memory.store(inner.machine.serves_from_memory(), Ordering::Relaxed);
             if let Some(actions) = turn.as_mut().and_then(|turn| turn.actions.take()) {
                 actions.run(CommitStatus::Confirmed);
@@ -374,7 +364,6 @@ impl Driver {
 
         let is_interrupted = turn.as_ref().is_some_and(|turn| turn.is_interrupted);
         let problem = turn.as_mut().and_then(|turn| turn.problem.take());
-        let permit = turn.as_mut().and_then(|turn| turn.permit.take());
         let actions = turn.as_mut().and_then(|turn| turn.actions.take());
         let transaction = turn.map(|turn| turn.transaction);
         // The cell has reported the error of a method.
@@ -384,9 +373,10 @@ impl Driver {
         let has_failed = answer.is_err();
         let actions = actions.filter(|_| !has_failed);
 
-        if let Some(flusher) = self.flusher()
-            && inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed))
-        {
+        let commits = inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed));
+        let held = inner.permit.take();
+        let permit = if commits { self.permit_for_commit(held, message) } else { TurnPermit::default() };
+        if let Some(flusher) = self.flusher().filter(|_| commits) {
             drop(inner);
             // After an error, the machine fails the turn.
             drop(flusher.enqueue());
@@ -394,7 +384,7 @@ impl Driver {
         }
         inner.read = Weak::new();
         let kind = if reports_error { WaiterKind::OneWay(answer) } else { WaiterKind::Call(reply, answer) };
-        let caller = CommitWaiter { deadline, kind, actions, _permit: permit };
+        let caller = CommitWaiter { deadline, kind, actions, permit };
         self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
         self.turn_ended(keeps_state);
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }

@@ -21,6 +21,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// function does not wait; a missing acknowledgement is reported as [`ClusterEvent::TopologyApplyFailed`].
 pub(super) fn publish(node: &Arc<Node>, updated: TopologyUpdated) {
     let view = Arc::new(Rendezvous::new(Arc::clone(&updated.topology)));
+    node.note_departures(view.topology());
     let before = node.view.swap(Arc::clone(&view));
     for blocked in view.topology().blocked().iter().filter(|member| !before.topology().is_blocked(**member)) {
         node.peers.forget(*blocked, "it is blocked");

@@ -606,7 +606,7 @@ impl DirectoryState {
                     } else {
                         warn_throttled!(node, %identity, %reason, "a grain did not activate");
                     }
-                } else if !self.activations.contains(activation) {
+                } else if reason != Unresolved::Overloaded && !self.activations.contains(activation) {
                     logging::debug!(%identity, %reason, "a grain was handed over before it was active");
                     self.announce_handover(node, activation, identity);
                 }

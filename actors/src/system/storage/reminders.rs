@@ -43,7 +43,7 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of reminders that are leased at once.
 const LEASE_BATCH: usize = 500;
 
-/// The maximum number of calls in flight. More would wait too long for a database connection.
+/// The maximum number of calls in flight. It bounds their memory, and their wait within the lease.
 const MAX_CALLS: usize = 2_000;
 
 /// The timeout of a call, and the time after which a failed one is retried.

@@ -5,7 +5,6 @@
 
 mod gauges;
 mod requests;
-mod wakes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;

@@ -43,6 +43,8 @@ pub(crate) struct StorageMonitor {
 pub(crate) struct Operations {
     counts: AtomicCounts,
     in_flight: AtomicU64,
+    /// In milliseconds. Each tick lowers it by an eighth.
+    peak_latency: AtomicU64,
     condition: Mutex<Condition>,
 }
 
@@ -210,7 +212,19 @@ impl Operations {
         self.counts.of(Outcome::Ok)
     }
 
+    #[cfg(feature = "serde")]
+    pub(crate) fn has_in_flight(&self) -> bool {
+        self.in_flight.load(Relaxed) > 0
+    }
+
+    /// The highest latency of a success in the last few seconds.
+    #[cfg(feature = "serde")]
+    pub(crate) fn peak_latency(&self) -> Duration {
+        Duration::from_millis(self.peak_latency.load(Relaxed))
+    }
+
     fn tick(&self, now: Instant) {
+        self.peak_latency.update(Relaxed, Relaxed, |peak| peak - peak.div_ceil(8));
         let mut condition = lock(&self.condition);
         let succeeded = self.counts.of(Outcome::Ok);
         let failed = self.counts.of(Outcome::Failed);
@@ -273,10 +287,14 @@ impl Operation<'_> {
 
 impl Drop for Operation<'_> {
     fn drop(&mut self) {
-        let Operations { counts, in_flight, .. } = self.operations;
+        let Operations { counts, in_flight, peak_latency, .. } = self.operations;
         if let Some(outcome) = self.outcome {
             counts.count(outcome);
-            counts.time(self.begun.elapsed(), 1);
+            let latency = self.begun.elapsed();
+            counts.time(latency, 1);
+            if outcome == Outcome::Ok && milliseconds(latency) > peak_latency.load(Relaxed) {
+                peak_latency.fetch_max(milliseconds(latency), Relaxed);
+            }
         }
         in_flight.fetch_sub(1, Relaxed);
     }

@@ -69,7 +69,7 @@ pub fn seeds() -> Vec<Vec<Bytes>> {
 
 fn receive(call: &Published, position: &mut u64) -> Outcome {
     let mut turn = Transaction::<()>::default();
-    let state = SubscriberState { position: Some(*position), deferred: None, activated: NOW };
+    let state = SubscriberState { position: Some(*position), deferred: None, suspect_until: NOW };
     match call.clone().admit(&grain(), state, NOW, &mut turn).expect(ROOM) {
         Admission::Run(_) => {
             assert!(call.entry.number > *position, "the message was handled before");

@@ -73,9 +73,9 @@ async fn perform(storage: &impl GrainStorage, work: Work, caller: Caller) -> Res
     caller.scope(operation).await
 }
 
-/// Every other caller is a durable call.
-fn caller(number: usize) -> Caller {
-    Caller { background: number.is_multiple_of(2).then(Arc::default), is_last_attempt: true, ..Caller::default() }
+/// An active grain.
+fn caller() -> Caller {
+    Caller { is_last_attempt: true, ..Caller::default() }
 }
 
 /// Compares the latencies of a backend that has 30 callers of each slow work with those of an idle one.
@@ -98,32 +98,30 @@ async fn other_work_stays_fast(name: &str, connections: usize, migration: &str, 
     let migrator = server.session(name).await;
     migrator.batch_execute(migration).await.unwrap();
     let mut load = JoinSet::new();
-    for (number, work) in slow.iter().flat_map(|work| [*work; 30]).enumerate() {
+    for work in slow.iter().flat_map(|work| [*work; 30]) {
         let busy = busy.clone();
-        load.spawn(async move { while perform(&busy, work, caller(number)).await.is_ok() {} });
+        load.spawn(async move { while perform(&busy, work, caller()).await.is_ok() {} });
     }
     let admin = server.session(name).await;
     let waiting = "pg_stat_activity WHERE wait_event IN ('PgSleep', 'relation')";
     eventually("the slow SQL runs", async || count(&admin, waiting).await > 0).await;
 
     for work in FAST {
-        let latency = async |storage, number| {
+        let latency = async |storage| {
             let began = Instant::now();
             // The rest of a call, which also keeps scheduling noise from dominating the ratio.
             sleep(Duration::from_millis(5)).await;
-            perform(storage, work, caller(number)).await.unwrap();
+            perform(storage, work, caller()).await.unwrap();
             began.elapsed()
         };
-        for number in 0..2 {
-            let mut ratios = Vec::new();
-            for _ in 0..15 {
-                ratios.push(latency(&busy, number).await.div_duration_f64(latency(&idle, number).await));
-            }
-            ratios.sort_by(f64::total_cmp);
-            let median = ratios[ratios.len() / 2];
-            println!("{name}: {work:?} takes {median:.2} times as long");
-            assert!(median <= 2.0, "{work:?}: {ratios:.1?}");
+        let mut ratios = Vec::new();
+        for _ in 0..15 {
+            ratios.push(latency(&busy).await.div_duration_f64(latency(&idle).await));
         }
+        ratios.sort_by(f64::total_cmp);
+        let median = ratios[ratios.len() / 2];
+        println!("{name}: {work:?} takes {median:.2} times as long");
+        assert!(median <= 2.0, "{work:?}: {ratios:.1?}");
     }
     assert!(load.try_join_next().is_none(), "slow work has failed");
 }

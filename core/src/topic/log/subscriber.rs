@@ -17,8 +17,8 @@ pub struct SubscriberState {
     pub position: Option<u64>,
     /// The number of its deferred message. Only an [`Attempt::Probe`] needs it, and it is read before the position.
     pub deferred: Option<u64>,
-    /// When its activation began.
-    pub activated: u64,
+    /// A later message cannot have crashed a process, because the grain has been active or no member has left since.
+    pub suspect_until: u64,
 }
 
 /// What a subscriber does with a [`Published`].
@@ -80,7 +80,7 @@ impl Published {
         if position < self.after || is_deferred {
             return Ok(Admission::Early);
         }
-        if self.needs_deferral(state.activated, now) {
+        if self.needs_deferral(state.suspect_until, now) {
             return Ok(Admission::Defer);
         }
 
@@ -130,12 +130,12 @@ impl Published {
         self.rejection.is_none() && self.attempt() != Attempt::Probe
     }
 
-    fn needs_deferral(&self, activated: u64, now: u64) -> bool {
+    fn needs_deferral(&self, suspect_until: u64, now: u64) -> bool {
         let published = self.entry.published;
         match self.attempt() {
             Attempt::First => false,
             // It may have crashed the process of an earlier activation, so it needs an attempt marker.
-            Attempt::Repeated => published <= activated && poison::is_overdue(published, now),
+            Attempt::Repeated => published <= suspect_until && poison::is_overdue(published, now),
             // An older member has discarded the call.
             Attempt::Probe => true,
         }

@@ -262,7 +262,7 @@ impl World {
         }
         let deferred = self.deferred[to].as_ref().filter(|_| call.attempt() == Attempt::Probe).map(|it| it.number);
         let activated = if self.fails(2) { self.now } else { 0 };
-        let state = SubscriberState { position: self.position(to), deferred, activated };
+        let state = SubscriberState { position: self.position(to), deferred, suspect_until: activated };
         let outcome = match call.admit(&grain(to), state, self.now, &mut turn).unwrap() {
             Admission::Run(call) => {
                 assert_eq!(call.message, format!("{{\"news\":{value}}}"));

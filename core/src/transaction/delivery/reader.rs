@@ -113,7 +113,9 @@ impl Reader {
         pipeline: &mut Pipeline<W, S>,
     ) -> Option<Vec<Entry>> {
         self.pages = self.pages.saturating_add(1);
-        let is_old = |call: &StoredCall| poison::is_overdue(call.next.max(call.sent), environment.now);
+        let is_old = |call: &StoredCall| {
+            poison::is_suspect(call.next.max(call.sent), environment.now, environment.last_departure)
+        };
         let is_suspect = |(position, Entry { call, has_marker, .. }): (usize, &Entry)| {
             let has_history = *has_marker || call.deaths > 0 || !call.running_on.is_empty();
             // Its topic has deferred it because a delivery got no answer.

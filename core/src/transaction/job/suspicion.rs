@@ -30,10 +30,10 @@ impl Jobs {
         keys::only(Table::Schedule.key(grain, &[&wake_up_id()]))
     }
 
-    /// Whether the [wake-up](Self::wake_up_row) that a new activation has read should already have run.
+    /// Whether the [wake-up](Self::wake_up_row) that a new activation has read was due before a member left.
     #[must_use]
-    pub fn is_overdue(rows: Rows, now: u64) -> bool {
-        Entry::all(rows).any(|Entry { call, .. }| call.due < now && poison::is_overdue(call.due, now))
+    pub fn is_overdue(rows: Rows, now: u64, last_departure: u64) -> bool {
+        Entry::all(rows).any(|Entry { call, .. }| call.due < now && poison::is_suspect(call.due, now, last_departure))
     }
 
     /// Whether a job is not claimed, so that a crash in its function would not be counted.

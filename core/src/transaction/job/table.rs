@@ -150,6 +150,11 @@ impl Jobs {
         self.is_watched
     }
 
+    /// Whether each job has a running attempt, and has never failed.
+    pub fn are_all_healthy(&self, is_running: impl Fn(&JobId) -> bool) -> bool {
+        self.jobs.iter().all(|(id, job)| is_running(id) && job.failures.is_none() && job.failing().is_none())
+    }
+
     /// The call and the position of a job.
     #[must_use]
     pub fn get(&self, job: &JobId) -> Option<(&Arc<StoredCall>, Position)> {

@@ -267,7 +267,7 @@ fn own_failure_of_a_wake_up_replaces_that_of_its_job() {
 fn wake_up_is_not_blamed_for_a_crash() {
     let mut entry = failing_wake_up("pay");
     entry.call.running_on = Bytes::copy_from_slice(&OLD.member().to_bytes());
-    let environment = Environment { now: NOW, is_alive: &|_| false, horizon: &|| None };
+    let environment = Environment { now: NOW, is_alive: &|_| false, last_departure: u64::MAX, horizon: &|| None };
     let mut pipeline = Pipeline::<(), ()>::new();
     let mut reader = Reader::default();
     reader.admit(vec![entry], NEXT.member(), environment, &mut pipeline);

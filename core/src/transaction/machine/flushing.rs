@@ -39,6 +39,13 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if is_scheduled { Change::Coalesced } else { Change::First }
     }
 
+    /// Whether the driver may wait for admission before it [begins](Self::begin_flush) the requested flush. The last
+    /// flush of an activation does not wait, because its changes could be lost.
+    #[must_use]
+    pub fn may_delay_flush(&self) -> bool {
+        self.is_open() && self.write_behind.as_ref().is_some_and(|it| it.may_delay_flush())
+    }
+
     /// Returns the state to encode, if a flush can begin. [`Input::Encoded`] must follow before the next call. The
     /// driver also calls this before it encodes the state of a turn, and before it ends a turn that commits.
     ///

@@ -215,7 +215,7 @@ fn change_in_memory_by_a_durable_call_is_committed() {
 fn read_starts_the_check_for_a_late_commit() {
     let (mut alice, loaded) = Activation::loaded().with_snapshot();
     let mut out = Outbox::new();
-    let later = Environment { now: NOW + 2_000, is_alive: &|_| false, horizon: &|| None };
+    let later = Environment { now: NOW + 2_000, is_alive: &|_| false, last_departure: u64::MAX, horizon: &|| None };
     assert_eq!(alice.0.stored_snapshot(|| later.now), None);
     alice.0.handle(later, Input::Read("read"), &mut out);
     assert_eq!(Vec::from_iter(out.drain_effects()), [Effect::Load(Load::Check(0)), Reply("read", Read(loaded))]);

@@ -109,7 +109,11 @@ impl World {
         let horizon = self.horizon();
         let Some(machine) = &mut self.cells[cell].machine else { return };
         let mut out = transaction::Out::new();
-        machine.handle(Environment { now, is_alive: &is_alive, horizon: &|| horizon }, input, &mut out);
+        machine.handle(
+            Environment { now, is_alive: &is_alive, last_departure: u64::MAX, horizon: &|| horizon },
+            input,
+            &mut out,
+        );
         for effect in out.drain_effects() {
             if self.happens(self.faults.crash) {
                 self.crash(self.cells[cell].process);

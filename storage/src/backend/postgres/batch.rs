@@ -28,7 +28,6 @@ use super::pool::bulkhead::Demand;
 use super::pool::{Lease, RECONNECT_BACKOFF};
 use super::statement::{Access, Session, Work};
 use super::worker_pool::{WorkerPool, WorkerPoolId};
-use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
 use crate::sync::lock;
@@ -148,12 +147,7 @@ impl<B: Batching> Batcher<B> {
             }
             let batcher = self.batcher_for(&request);
             let (caller, outcome) = oneshot::channel();
-            batcher.enqueue(Queued {
-                item: Waiting { request, caller },
-                weight,
-                budget: Budget::current(),
-                background: Caller::current().background,
-            });
+            batcher.enqueue(Queued { item: Waiting { request, caller }, weight, budget: Budget::current() });
             match outcome.await.map_err(|_| StorageError::Failed("the task that sends batches has stopped".into()))? {
                 BatchOutcome::Done(response) => return response,
                 BatchOutcome::Requeue(returned) => request = returned,
@@ -247,7 +241,7 @@ impl<B: Batching> CompartmentBatcher<B> {
         if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
             connections.bulkhead.expect_commits();
         }
-        let demand = Demand { access: B::ACCESS, compartment: self.compartment, background: None };
+        let demand = Demand { access: B::ACCESS, compartment: self.compartment };
         if let Some(worker) = self.worker()
             && let Some(lease) = Box::pin(worker.try_get(demand)).await
         {
@@ -271,9 +265,9 @@ impl<B: Batching> CompartmentBatcher<B> {
     async fn send(&self, lease: Lease, server: &Arc<Database>, batch: Vec<Queued<Waiting<B>>>) {
         let mut requests = Vec::with_capacity(batch.len());
         let mut callers = Vec::with_capacity(batch.len());
-        for Queued { item, weight, budget, background } in batch {
+        for Queued { item, weight, budget } in batch {
             requests.push(item.request);
-            callers.push(Queued { item: item.caller, weight, budget, background });
+            callers.push(Queued { item: item.caller, weight, budget });
         }
 
         let batch = Batch { batching: Arc::clone(&self.batching), requests };
@@ -315,12 +309,12 @@ impl<B: Batching> CompartmentBatcher<B> {
     fn retry(&self, requests: Vec<B::Request>, callers: Vec<Queued<oneshot::Sender<BatchOutcome<B>>>>) {
         let is_single = requests.len() == 1;
         let mut rest = Vec::new();
-        for (request, Queued { item: caller, budget, background, .. }) in requests.into_iter().zip(callers) {
+        for (request, Queued { item: caller, budget, .. }) in requests.into_iter().zip(callers) {
             let weight = self.batching.weight(&request);
             if is_single || weight > BATCH_WEIGHT / 2 {
                 let _ = caller.send(BatchOutcome::Retry(request));
             } else {
-                rest.push(Queued { item: Waiting { request, caller }, weight, budget, background });
+                rest.push(Queued { item: Waiting { request, caller }, weight, budget });
             }
         }
         self.lock().bisect(rest);
@@ -381,7 +375,6 @@ impl<B: Batching> DeadlineTask<B> {
                 fail(expired, &queue.last_error.clone().unwrap_or_else(|| batcher.database.connections.shortage()));
             }
 
-            queue.promote();
             let sender = queue.add_sender(now, batcher.max_senders());
             let is_idle = queue.is_idle();
             queue.is_watched = !is_idle;

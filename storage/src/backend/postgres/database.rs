@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use gristmill_messages::logging;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Row;
 
 use super::compartment::Compartment;
@@ -16,9 +16,7 @@ use super::pool::bulkhead::Demand;
 use super::pool::{ConnectionPool, Lease};
 use super::round_trip::RoundTrip;
 use super::statement::{Access, Statement, Values, Work};
-use crate::caller::Caller;
 use crate::caller::budget::Budget;
-use crate::caller::priority::Priority;
 use crate::error::StorageError;
 
 /// How long a check of abandoned transactions waits for a connection before it frees a slot.
@@ -39,43 +37,23 @@ impl Database {
         Arc::new(Self { connections, check_requested: Arc::default(), round_trip: Mutex::default() })
     }
 
-    /// Waits for the permit that background work must hold while it uses a connection. Other work needs no permit.
-    async fn admit(
-        &self,
-        background: Option<&Priority>,
-        deadline: Instant,
-    ) -> Result<Option<OwnedSemaphorePermit>, String> {
-        let Some(priority) = background else { return Ok(None) };
-        tokio::select! {
-            biased;
-            () = priority.raised() => Ok(None),
-            permit = self.connections.background.acquire() => Ok(permit),
-            () = sleep_until(deadline) => Err("other durable calls are using all background connections".into()),
-        }
-    }
-
     /// Runs the work, waiting for a connection and retrying within the caller's budget.
     ///
     /// # Errors
     /// Returns `Unavailable` if nothing was changed, and `Failed` if the outcome is unknown.
     pub(super) async fn run<W: Work>(self: &Arc<Self>, work: W) -> Result<W::Response, StorageError> {
-        let priority = Caller::current().background;
-        let demand = Demand { access: work.access(), compartment: work.compartment(), background: priority.as_deref() };
-        // Work that may be slow must not hold the permits that other background work needs.
-        let background = demand.background.filter(|_| !self.connections.bulkhead.limits(demand.compartment));
+        let demand = Demand { access: work.access(), compartment: work.compartment() };
         let budget = Budget::current();
         let work = Arc::new(work);
 
         let mut backoff = Duration::from_millis(5);
         let mut suspicion = Suspicion::default();
         loop {
-            let permit = self.admit(background, budget.deadline).await.map_err(StorageError::Unavailable)?;
             let lease = self.connections.get(demand, budget).await.map_err(StorageError::Unavailable)?;
             let this = Arc::clone(self);
             let sent = Arc::clone(&work);
             // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
             let response = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
-            drop(permit);
 
             let now = Instant::now();
             let is_last_attempt = now + backoff >= budget.outage_deadline;
@@ -167,7 +145,7 @@ async fn monitor(database: Weak<Database>) {
     let mut reconnected = Instant::now();
     while let Some(database) = database.upgrade().filter(|it| it.connections.abandoned.needs_monitor()) {
         let connections = &database.connections;
-        let demand = Demand { access: Access::Read, compartment: Compartment::default(), background: None };
+        let demand = Demand { access: Access::Read, compartment: Compartment::default() };
         let mut lease = std::pin::pin!(connections.get(demand, Budget::current()));
         let lease = loop {
             match timeout(FREE_SLOT_TIMEOUT, &mut lease).await {

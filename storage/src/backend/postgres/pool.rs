@@ -58,8 +58,6 @@ pub(super) struct ConnectionPool {
     members: AtomicUsize,
     slots: Limit,
     writers: Limit,
-    /// Limits background work, so that a quarter of the connections remain for callers.
-    pub(super) background: Limit,
     pub(super) bulkhead: Bulkhead,
     pub(super) abandoned: Arc<AbandonedTransactions>,
 }
@@ -79,7 +77,6 @@ struct Tagged<C> {
 struct Limits {
     slots: usize,
     writers: usize,
-    background: usize,
 }
 
 /// A connection that is checked out of the pool.
@@ -117,7 +114,6 @@ impl ConnectionPool {
             members: AtomicUsize::new(1),
             slots: Limit::new(limits.slots),
             writers: Limit::new(limits.writers),
-            background: Limit::new(limits.background),
             bulkhead: Bulkhead::new(size),
             abandoned,
         }
@@ -139,15 +135,13 @@ impl ConnectionPool {
     fn resize(&self) {
         let limit = self.limit();
         let reserved = self.reserved.load(Ordering::Relaxed).min(limit.saturating_sub(MIN_UNRESERVED));
-        let Limits { slots, writers, background } = limits(limit - reserved);
+        let Limits { slots, writers } = limits(limit - reserved);
         let before = self.max_size();
         // Slow SQL must not take all connections of a pool that cannot grow.
         let usable = self.with_logins(|logins, open| if logins.can_wait(open, Instant::now()) { open } else { slots });
         self.bulkhead.resize(slots.min(usable));
-        // The parts shrink first, so that none of them is left with all connections.
-        let has_resized_writers = self.writers.resize(writers);
-        let has_resized_background = self.background.resize(background);
-        if has_resized_writers && has_resized_background {
+        // The writers shrink first, so that they are not left with all connections.
+        if self.writers.resize(writers) {
             self.slots.resize(slots);
         }
         if let PoolSource::BuiltIn(pool) = &self.source
@@ -248,7 +242,7 @@ impl ConnectionPool {
     ///
     /// # Errors
     /// Returns the reason if no connection becomes available within the budget.
-    pub(super) async fn get(&self, demand: Demand<'_>, budget: Budget) -> Result<Lease, String> {
+    pub(super) async fn get(&self, demand: Demand, budget: Budget) -> Result<Lease, String> {
         let mut last = None;
         let found = async {
             loop {
@@ -269,7 +263,7 @@ impl ConnectionPool {
     }
 
     /// Waits for the permits, and for a connection unless logins fail and no open one can serve.
-    pub(super) async fn try_get(&self, demand: Demand<'_>) -> Result<Lease, ConnectError> {
+    pub(super) async fn try_get(&self, demand: Demand) -> Result<Lease, ConnectError> {
         let requested_at = Instant::now();
         let admitted = self.pass_bulkhead(demand).await?;
         let writer = if demand.access == Access::Read { None } else { self.writer().await? };
@@ -303,7 +297,7 @@ impl ConnectionPool {
     }
 
     /// Waits for a permit of the bulkhead. A long wait counts as an outage if there are abandoned transactions.
-    async fn pass_bulkhead(&self, demand: Demand<'_>) -> Result<Option<BulkheadPermit>, ConnectError> {
+    async fn pass_bulkhead(&self, demand: Demand) -> Result<Option<BulkheadPermit>, ConnectError> {
         if !self.bulkhead.limits(demand.compartment) {
             return Ok(None);
         }
@@ -341,7 +335,7 @@ impl ConnectionPool {
 
 fn limits(size: usize) -> Limits {
     let writers = (size - 1).max(1);
-    Limits { slots: size, writers, background: (size * 3 / 4).min(writers - 1).max(1) }
+    Limits { slots: size, writers }
 }
 
 impl Lease {

@@ -61,7 +61,7 @@ impl WorkerPool {
     }
 
     /// Returns `None` if the work should use the coordinator.
-    pub(super) async fn try_get(&self, demand: Demand<'_>) -> Option<Lease> {
+    pub(super) async fn try_get(&self, demand: Demand) -> Option<Lease> {
         let began = Instant::now();
         let last_lease = if demand.access == Access::Read { &self.last_read } else { &self.last_write };
         let mut lease = pin!(self.database.connections.try_get(demand));

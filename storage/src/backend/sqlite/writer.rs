@@ -4,7 +4,6 @@
 //! rarely fails after its first change, so it runs without one. If it does fail, the transaction is repeated.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -16,7 +15,6 @@ use tokio::time::Instant;
 
 use super::wal::WalLimiter;
 use super::{failed, file, user_sql};
-use crate::caller::priority::Priority;
 use crate::error::StorageError;
 use crate::reminder::Reminder;
 use crate::sql::Sql;
@@ -32,7 +30,6 @@ const CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a transaction keeps running writes with statements before it defers the rest to the next transaction.
-/// Callers and background work each get this much.
 const SQL_SLICE: Duration = Duration::from_millis(50);
 
 /// One operation in a transaction. Returns `None` if a precondition does not hold.
@@ -53,8 +50,6 @@ pub(super) struct PendingWrite {
     pub(super) sql: Vec<Sql>,
     /// Set if there are statements, or the write has failed without a savepoint.
     pub(super) needs_savepoint: bool,
-    /// Set if there are statements, which may be slow, and no caller is waiting for them.
-    pub(super) background: Option<Arc<Priority>>,
     /// The time until which the write waits for another program's lock on the file.
     pub(super) deadline: Instant,
     pub(super) caller: oneshot::Sender<WriteResult>,
@@ -72,12 +67,6 @@ enum Ended {
     Committed,
     /// A write without a savepoint failed, so all writes have to be repeated.
     RolledBack,
-}
-
-impl PendingWrite {
-    fn is_background(&self) -> bool {
-        self.background.as_ref().is_some_and(|priority| !priority.is_raised())
-    }
 }
 
 impl Writer<'_> {
@@ -108,8 +97,8 @@ impl Writer<'_> {
             let begun = self.run("BEGIN IMMEDIATE");
             changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(MAX_BATCH));
             let Err(error) = begun else {
-                // Run writes with statements last, and among them background work. The sort is stable.
-                changes.sort_by_cached_key(|change| (!change.sql.is_empty(), change.is_background()));
+                // Run writes with statements last. The sort is stable.
+                changes.sort_by_key(|change| !change.sql.is_empty());
                 changes = self.finish(changes);
                 continue;
             };
@@ -160,15 +149,12 @@ impl Writer<'_> {
         deferred: &mut Vec<PendingWrite>,
         outcomes: &mut Vec<WriteResult>,
     ) -> Result<Ended, StorageError> {
-        let mut foreground_began = None;
-        let mut background_began = None;
+        let mut began = None;
         let mut uses_savepoints = false;
         while let Some(change) = changes.get_mut(outcomes.len()) {
-            let is_background = change.is_background();
-            let began = if is_background { &mut background_began } else { &mut foreground_began };
             if !change.sql.is_empty() && began.get_or_insert_with(Instant::now).elapsed() > SQL_SLICE {
-                deferred.extend(changes.extract_if(outcomes.len().., |it| it.is_background() == is_background));
-                continue;
+                deferred.extend(changes.drain(outcomes.len()..));
+                break;
             }
 
             // All later writes get one too, so that their failure does not repeat slow statements.

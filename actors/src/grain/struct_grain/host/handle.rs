@@ -69,7 +69,7 @@ impl StructHandle {
         let activation = Arc::new(Activation::new(definition, context.for_turn(), driver, services));
         let jobs = definition.has_jobs().then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
         if let Some(jobs) = &jobs {
-            activation.driver.set_deletion_hooks(jobs);
+            activation.driver.set_job_hooks(jobs);
         }
         if definition.has_write_behind {
             Flusher::install(&activation.driver, Arc::downgrade(&activation) as _, settings.write_behind_delay);

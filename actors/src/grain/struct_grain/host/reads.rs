@@ -109,8 +109,9 @@ impl Activation {
         let mut registration = None;
         let mut read = pin!(async {
             let view = &**self.view.wait().await;
-            let snapshot = self.driver.readable_snapshot().await?;
-            Some(match method.shape {
+            self.admit_read(envelope).await?;
+            let snapshot = self.driver.readable_snapshot().await.ok_or_else(Driver::stopping)?;
+            Ok(match method.shape {
                 Shape::Stream => {
                     self.run(method, envelope, begun, Box::pin(self.open_stream(snapshot, method, envelope))).await
                 }
@@ -133,12 +134,22 @@ impl Activation {
                 registration = self.context.register_running(method.name, RunningWork::Read, begun);
             }
             if let Poll::Ready(answer) = read.as_mut().poll(cx) {
-                return Poll::Ready(answer.ok_or_else(Driver::stopping));
+                return Poll::Ready(answer);
             }
             ready!(has_failure.poll_unpin(cx));
             Poll::Ready(Err(self.failure(envelope, Instant::now()).unwrap_or_else(Driver::stopping)))
         })
         .await
+    }
+
+    /// Waits only if the SQL queries of this method fill its window. They have permits of their own.
+    async fn admit_read(&self, envelope: &Envelope) -> Result<(), Failure> {
+        let admission = self.driver.admission();
+        let work = || self.driver.work_of(envelope).read();
+        if admission.limits(work) && Box::pin(admission.acquire(work(), 0)).await.is_none() {
+            return Err(Failure::NotDelivered(NotDeliveredReason::Expired, String::new()));
+        }
+        Ok(())
     }
 
     fn count_if_timed_out(&self, envelope: &Envelope, begun: Instant, now: Instant) {

@@ -18,7 +18,7 @@ use super::dry_run::{DryRun, dry_run};
 use super::supervisor::JobHost;
 use crate::grain::struct_grain::shared::run::UnrecordedStep;
 use crate::grain::struct_grain::shared::state::Current;
-use crate::persistence::{DeletingTurn, DeletionHooks, OpenTurn};
+use crate::persistence::{DeletingTurn, JobHooks, OpenTurn};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
@@ -39,7 +39,11 @@ enum Status {
     Unfinished(Vec<OpenCall>),
 }
 
-impl DeletionHooks for JobHost {
+impl JobHooks for JobHost {
+    fn skips_wake_up(&self) -> bool {
+        self.wake_up_in_memory()
+    }
+
     fn end_jobs<'a>(&'a self, turn: &'a DeletingTurn<'a>) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async move {
             let driver = &self.activation.driver;

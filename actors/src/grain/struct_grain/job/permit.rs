@@ -30,6 +30,11 @@ impl Run {
         }
     }
 
+    pub(super) fn awaits_permit(&self) -> bool {
+        let permit = self.lock().permit.upgrade();
+        permit.is_some_and(|permit| !permit.is_granted())
+    }
+
     /// Revokes the permit whenever the function waits and polls none of its steps, like the pinned loser of a race. It
     /// may wait for days, or for a job that needs the permit. Returns when the attempt halts.
     pub(super) async fn revoke_unused_permits(&self) {

@@ -108,6 +108,23 @@ impl JobHost {
         Ok(())
     }
 
+    /// Does the part of a wake-up that needs no commit, if a job waits for a permit. Returns `false` if the wake-up has
+    /// to run. That includes any grain with a failed job, whose wake-up operators see and may have run early.
+    pub(super) fn wake_up_in_memory(&self) -> bool {
+        let driver = &self.activation.driver;
+        let snapshot = driver.latest_snapshot();
+        let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return false };
+        let runs = lock(&self.runs);
+        let waits = driver.awaits_permit() || runs.values().any(|run| run.awaits_permit());
+        if !waits || !jobs.are_all_healthy(|job| runs.contains_key(job)) {
+            return false;
+        }
+        for run in runs.values() {
+            run.woken.notify_waiters();
+        }
+        true
+    }
+
     /// Runs the closure of an update on a clone of the state, and returns that clone. `step` receives the result.
     fn run_update(
         &self,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gristmill_core::request::Unresolved;
-use gristmill_core::transaction::atomic::{self, Mode};
+use gristmill_core::transaction::atomic::{self, Mode, WaitLimit};
 use gristmill_core::transaction::{CommitError, Write};
 use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
@@ -74,17 +74,20 @@ impl<'a> Next<'a> {
             call.writes.push(write);
         }
         let remaining = milliseconds(deadline.saturating_duration_since(Instant::now()));
-        let limit = Duration::from_millis(atomic::wait_limit(call.attempt, remaining));
+        let limit = WaitLimit::new(call.attempt, remaining);
 
         let next = receiver.grain.clone();
         let mut hop = Hop::new(&driver.cluster, receiver, SmolStr::new(trace));
         let mut answer = async move { hop.send(&call, deadline).await }.boxed();
-        match timeout(limit, &mut answer).await.map(|answer| answer.map_err(|error| error_of_hop(error, &next))) {
-            Ok(Err(error)) if error.may_have_committed() => {
+        match within_wait_limit(driver, limit, &mut answer)
+            .await
+            .map(|answer| answer.map_err(|error| error_of_hop(error, &next)))
+        {
+            Some(Err(error)) if error.may_have_committed() => {
                 Err(InDoubt { cause: error.message.clone(), if_stored: ready(Err(error)).boxed() })
             }
-            Ok(answer) => Ok(answer),
-            Err(_) => {
+            Some(answer) => Ok(answer),
+            None => {
                 let cause = format!("{} has waited too long for {next}", driver.grain);
                 let unknown = GrainError::new(ErrorCode::Unknown, cause.clone());
                 Err(InDoubt { cause, if_stored: answer.map(|answer| answer.map_err(|_| unknown)).boxed() })
@@ -121,6 +124,21 @@ impl<'a> Next<'a> {
             }
         }
     }
+}
+
+/// Returns `None` if the next grain has not answered in time. This member's own writes show how slow the backend is.
+async fn within_wait_limit<T>(driver: &Driver, mut limit: WaitLimit, answer: &mut BoxFuture<'_, T>) -> Option<T> {
+    let writes = &driver.storage.monitor().writes;
+    while let Some(step) = limit.next_step(milliseconds(writes.peak_latency())) {
+        let began = Instant::now();
+        let successes = writes.successes();
+        if let Ok(answer) = timeout(Duration::from_millis(step), &mut *answer).await {
+            return Some(answer);
+        }
+        let has_stalled = writes.has_in_flight() && writes.successes() == successes;
+        limit.waited(milliseconds(began.elapsed()).max(step), has_stalled);
+    }
+    None
 }
 
 /// The caller retries the whole call, so the commit does not keep all its grains waiting for the end of an outage.

@@ -17,8 +17,8 @@ pub use crate::telemetry::event::descriptions::event_text;
 use crate::telemetry::event::{ClusterEvent, Operation};
 pub use crate::telemetry::incidents::Increase;
 pub use crate::telemetry::statistics::{
-    BETWEEN_STEPS, BrokenLink, HotGrain, LiveCounts, MemoryReport, MethodCalls, OperationsReport, RunningCall,
-    SlowCall, StorageReport, TickCounts, Withdrawal,
+    AdmissionQueue, AdmissionReport, BETWEEN_STEPS, BrokenLink, HotGrain, LiveCounts, MemoryReport, MethodCalls,
+    OperationsReport, RunningCall, SlowCall, StorageReport, TickCounts, Withdrawal,
 };
 use crate::telemetry::statistics::{Level, Note, Subject, truncated};
 

@@ -10,8 +10,8 @@ use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 use crate::telemetry::incidents::Increase;
 use crate::telemetry::statistics::{
-    BrokenLink, Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall, StorageReport,
-    Withdrawal,
+    AdmissionReport, BrokenLink, Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall,
+    StorageReport, Withdrawal,
 };
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
@@ -93,6 +93,9 @@ pub struct Diagnostics {
     /// The members that it cannot reach directly.
     #[prost(message, repeated, tag = "25")]
     pub broken_links: Vec<BrokenLink>,
+    /// `None` without a storage backend, and from versions before 0.1.5.
+    #[prost(message, optional, tag = "26")]
+    pub admission: Option<AdmissionReport>,
 }
 
 impl Diagnostics {
@@ -133,6 +136,7 @@ impl Diagnostics {
             lost_moved_states: statistics.lost_moved_states.recent(),
             memory: lock(&statistics.memory).clone(),
             broken_links: node.broken_links.load().values().cloned().collect(),
+            admission: node.config.storage.as_ref().map(|_| node.admission.report()),
         }
     }
 }

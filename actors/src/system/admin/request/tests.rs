@@ -50,7 +50,7 @@ fn fields_keep_their_numbers() {
         fields::<Wanted>([3]),
         fields::<NodeReport>([21]),
         fields::<Activation>([6]),
-        fields::<internal::Diagnostics>(1..=25),
+        fields::<internal::Diagnostics>(1..=26),
         fields::<internal::MethodCalls>(1..=3),
         fields::<internal::HotGrain>(1..=2),
         fields::<internal::SlowCall>(1..=4),
@@ -82,6 +82,8 @@ fn fields_keep_their_numbers() {
         fields::<internal::LiveCounts>(1..=4),
         fields::<internal::TickCounts>(1..=2),
         fields::<internal::MemoryReport>(1..=4),
+        fields::<internal::AdmissionReport>(1..=6),
+        fields::<internal::AdmissionQueue>(1..=6),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/system/admin/request/fields.txt");
     if std::env::var_os("BLESS").is_some() {

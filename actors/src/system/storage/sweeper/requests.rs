@@ -8,12 +8,14 @@ use bytes::Bytes;
 use gristmill_core::transaction::{Request, Response, Rows, Sweep, Write};
 use gristmill_messages::logging;
 use gristmill_storage::{Commit, StorageError};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::wakes::Wakes;
+use crate::call::reserved::SWEEPER_KIND;
+use crate::node::Work;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
+use crate::persistence::wakes::wake_swept;
 
 /// The number of large scans and commits in flight. More would take the connections and the memory of the grains.
 const MAX_LARGE_OPERATIONS: usize = 2;
@@ -40,7 +42,7 @@ pub(super) struct NoTransactions;
 
 pub(super) struct RequestExecutor<'a> {
     storage: &'a Store,
-    wakes: Mutex<Wakes<'a>>,
+    cluster: &'a ClusterContext,
     large_operations: Semaphore,
     stalled_scans: Semaphore,
     is_failing: AtomicBool,
@@ -50,7 +52,7 @@ impl<'a> RequestExecutor<'a> {
     pub(super) fn new(cluster: &'a ClusterContext, storage: &'a Store) -> Self {
         Self {
             storage,
-            wakes: Mutex::new(Wakes::new(cluster)),
+            cluster,
             large_operations: Semaphore::new(MAX_LARGE_OPERATIONS),
             stalled_scans: Semaphore::new(MAX_STALLED_SCANS),
             is_failing: AtomicBool::new(false),
@@ -67,7 +69,7 @@ impl<'a> RequestExecutor<'a> {
         for request in requests {
             let result = match request {
                 Request::Wake(grain, due) => {
-                    self.wakes.lock().await.send(grain, due).await;
+                    wake_swept(self.cluster, grain, due);
                     continue;
                 }
                 Request::Scan(ranges, limit) => self.scan(ranges, limit, kind).await.map(Response::Scanned),
@@ -78,6 +80,8 @@ impl<'a> RequestExecutor<'a> {
                 Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
                 Request::Commit(Write { state, rows, .. }) => {
                     let _permit = self.large_operations.acquire().await;
+                    let work = Work::background(SWEEPER_KIND, Work::UPKEEP);
+                    let _admitted = self.cluster.instance().admission.acquire(work, 0).await;
                     self.storage.commit(&Commit::new(state, rows)).await.map(|()| Response::Committed)
                 }
             };

@@ -197,7 +197,11 @@ impl World {
         let Some(machine) = &mut cell.machine else { return };
         let was_in_doubt = machine.is_in_doubt();
         let mut out = transaction::Out::new();
-        machine.handle(Environment { now: self.now, is_alive: &|_| true, horizon: &|| None }, input, &mut out);
+        machine.handle(
+            Environment { now: self.now, is_alive: &|_| true, last_departure: u64::MAX, horizon: &|| None },
+            input,
+            &mut out,
+        );
 
         let mut effects: Vec<_> = out.drain_effects().collect();
         match (was_in_doubt, machine.is_in_doubt()) {

@@ -4,13 +4,11 @@
 //! a full batch is waiting, if all senders are stalled, or if the database is far away.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::caller::budget::Budget;
-use crate::caller::priority::Priority;
 
 /// The weight of a full batch.
 pub(super) const BATCH_WEIGHT: usize = 1 << 12;
@@ -31,15 +29,13 @@ pub(super) struct Queued<T> {
     pub(super) item: T,
     pub(super) weight: usize,
     pub(super) budget: Budget,
-    pub(super) background: Option<Arc<Priority>>,
 }
 
 pub(super) struct BatchQueue<T> {
     /// Parts of failed batches, which are sent first and as they are.
     retries: Vec<Vec<Queued<T>>>,
-    foreground: VecDeque<Queued<T>>,
-    background: VecDeque<Queued<T>>,
-    /// The total weight of `foreground` and `background`.
+    waiting: VecDeque<Queued<T>>,
+    /// The total weight of `waiting`.
     weight: usize,
     senders: Vec<SenderState>,
     next_sender: u64,
@@ -79,8 +75,7 @@ impl<T> Default for BatchQueue<T> {
     fn default() -> Self {
         Self {
             retries: Vec::new(),
-            foreground: VecDeque::new(),
-            background: VecDeque::new(),
+            waiting: VecDeque::new(),
             weight: 0,
             senders: Vec::new(),
             next_sender: 0,
@@ -93,20 +88,10 @@ impl<T> Default for BatchQueue<T> {
     }
 }
 
-impl<T> Queued<T> {
-    fn is_background(&self) -> bool {
-        self.background.as_ref().is_some_and(|priority| !priority.is_raised())
-    }
-}
-
 impl<T> BatchQueue<T> {
     pub(super) fn push(&mut self, request: Queued<T>) {
         self.weight += request.weight;
-        if request.is_background() {
-            self.background.push_back(request);
-        } else {
-            self.foreground.push_back(request);
-        }
+        self.waiting.push_back(request);
     }
 
     /// Queues the two halves of a failed batch.
@@ -115,7 +100,7 @@ impl<T> BatchQueue<T> {
         self.retries.extend([second, batch].into_iter().filter(|half| !half.is_empty()));
     }
 
-    /// Takes the next batch for a sender. Background work gets half of it, and more only if nothing else is waiting.
+    /// Takes the next batch for a sender.
     pub(super) fn take(&mut self, sender: u64, now: Instant) -> Vec<Queued<T>> {
         self.last_error = None;
         if let Some(state) = self.senders.iter_mut().find(|state| state.id == sender) {
@@ -128,16 +113,10 @@ impl<T> BatchQueue<T> {
 
         let mut batch = Vec::new();
         let mut weight = 0;
-        let mut fill_from = |queue: &mut VecDeque<Queued<T>>, limit| {
-            while let Some(request) = queue.pop_front_if(|request| weight + request.weight <= limit) {
-                weight += request.weight;
-                batch.push(request);
-            }
-        };
-        fill_from(&mut self.background, BATCH_WEIGHT / 2);
-        fill_from(&mut self.foreground, BATCH_WEIGHT);
-        fill_from(&mut self.background, BATCH_WEIGHT);
-
+        while let Some(request) = self.waiting.pop_front_if(|request| weight + request.weight <= BATCH_WEIGHT) {
+            weight += request.weight;
+            batch.push(request);
+        }
         self.weight -= weight;
         self.is_busy = batch.len() > 1;
         batch
@@ -145,21 +124,13 @@ impl<T> BatchQueue<T> {
 
     /// Removes the requests whose budget meets a condition.
     pub(super) fn remove(&mut self, condition: impl Fn(&Budget) -> bool) -> Vec<Queued<T>> {
-        let mut removed = Vec::new();
-        for queue in [&mut self.foreground, &mut self.background] {
-            removed.extend(extract(queue, |request| condition(&request.budget)));
-        }
+        let mut removed = Vec::from(extract(&mut self.waiting, |request| condition(&request.budget)));
         self.weight -= removed.iter().map(|request| request.weight).sum::<usize>();
         for batch in &mut self.retries {
             removed.extend(batch.extract_if(.., |request| condition(&request.budget)));
         }
         self.retries.retain(|batch| !batch.is_empty());
         removed
-    }
-
-    /// Moves background work to the foreground if a caller has begun to wait for it.
-    pub(super) fn promote(&mut self) {
-        self.foreground.extend(extract(&mut self.background, |request| !request.is_background()));
     }
 
     /// Returns the id of a new sender if one is needed.
@@ -212,7 +183,7 @@ impl<T> BatchQueue<T> {
     }
 
     fn is_empty(&self) -> bool {
-        self.foreground.is_empty() && self.background.is_empty() && self.retries.is_empty()
+        self.waiting.is_empty() && self.retries.is_empty()
     }
 
     fn needs_sender(&self, now: Instant) -> bool {
@@ -240,14 +211,9 @@ mod tests {
     const MILLISECOND: Duration = Duration::from_millis(1);
 
     /// Queues requests of which 16 fill a batch.
-    fn push(queue: &mut BatchQueue<usize>, items: std::ops::Range<usize>, background: Option<&Arc<Priority>>) {
+    fn push(queue: &mut BatchQueue<usize>, items: std::ops::Range<usize>) {
         for item in items {
-            queue.push(Queued {
-                item,
-                weight: BATCH_WEIGHT / 16,
-                budget: Budget::current(),
-                background: background.cloned(),
-            });
+            queue.push(Queued { item, weight: BATCH_WEIGHT / 16, budget: Budget::current() });
         }
     }
 
@@ -259,12 +225,12 @@ mod tests {
     fn second_sender_needs_a_full_batch_or_a_stall() {
         let mut queue = BatchQueue::default();
         let now = Instant::now();
-        push(&mut queue, 0..1, None);
+        push(&mut queue, 0..1);
         assert_eq!(queue.add_sender(now, 3), Some(1));
         assert_eq!(take(&mut queue, 1, now), [0]);
-        push(&mut queue, 1..16, None);
+        push(&mut queue, 1..16);
         assert_eq!(queue.add_sender(now, 3), None);
-        push(&mut queue, 16..18, None);
+        push(&mut queue, 16..18);
         assert_eq!([queue.add_sender(now, 3), queue.add_sender(now, 3)], [Some(2), None]);
         assert_eq!(take(&mut queue, 2, now), Vec::from_iter(1..17));
         assert!(!queue.keeps_sender(2, now), "the first sender takes the rest");
@@ -282,7 +248,7 @@ mod tests {
             queue.set_round_trip(round_trip);
             let mut batches = 0;
             for request in 0..10 {
-                push(&mut queue, request..request + 1, None);
+                push(&mut queue, request..request + 1);
                 let Some(sender) = queue.add_sender(now, 10) else { continue };
                 assert_eq!(queue.add_sender(now, 10), None, "one sender takes all that waits");
                 batches += usize::from(!take(&mut queue, sender, now).is_empty());
@@ -293,27 +259,12 @@ mod tests {
     }
 
     #[test]
-    fn backlog_neither_starves_nor_delays_callers() {
-        let mut queue = BatchQueue::default();
-        let now = Instant::now();
-        let backlog = Arc::default();
-        let awaited = Arc::<Priority>::default();
-        push(&mut queue, 100..200, Some(&backlog));
-        push(&mut queue, 200..201, Some(&awaited));
-        push(&mut queue, 0..10, None);
-        assert_eq!(take(&mut queue, 0, now), Vec::from_iter((100..108).chain(0..8)));
-        awaited.raise();
-        queue.promote();
-        assert_eq!(take(&mut queue, 0, now), Vec::from_iter((108..116).chain([8, 9, 200]).chain(116..121)));
-    }
-
-    #[test]
     fn only_busy_members_of_a_slowed_database_linger() {
         let linger = |members, requests, latencies: [u32; 2]| {
             let mut queue = BatchQueue::default();
             let mut now = Instant::now();
             for round in 0..40 {
-                push(&mut queue, 0..requests, None);
+                push(&mut queue, 0..requests);
                 let sender = queue.add_sender(now, 1).unwrap();
                 take(&mut queue, sender, now);
                 now += MILLISECOND * latencies[usize::from(round > 0)];

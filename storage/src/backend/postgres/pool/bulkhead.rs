@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use self::admission::{Admission, Class, Ticket};
 use crate::backend::postgres::compartment::{Compartment, Workers};
 use crate::backend::postgres::statement::Access;
-use crate::caller::priority::Priority;
 use crate::sync::lock;
 
 #[derive(Clone)]
@@ -18,10 +17,9 @@ pub(in crate::backend::postgres) struct Bulkhead(Arc<Mutex<Admission<oneshot::Se
 
 /// What a connection is needed for.
 #[derive(Clone, Copy)]
-pub(in crate::backend::postgres) struct Demand<'a> {
+pub(in crate::backend::postgres) struct Demand {
     pub(in crate::backend::postgres) access: Access,
     pub(in crate::backend::postgres) compartment: Compartment,
-    pub(in crate::backend::postgres) background: Option<&'a Priority>,
 }
 
 /// Held for as long as a transaction may be running on the server.
@@ -58,16 +56,11 @@ impl Bulkhead {
         lock(&self.0).is_full(Instant::now())
     }
 
-    pub(super) async fn acquire(&self, demand: Demand<'_>) -> BulkheadPermit {
+    pub(super) async fn acquire(&self, demand: Demand) -> BulkheadPermit {
         let workers = demand.compartment.workers & lock(&self.0).workers;
         let compartment = Compartment { workers, ..demand.compartment };
-        let class = Class { compartment, writes: demand.access != Access::Read, is_background: false };
-        let Some(priority) = demand.background else { return self.wait(class).await };
-        tokio::select! {
-            biased;
-            () = priority.raised() => self.wait(class).await,
-            permit = self.wait(Class { is_background: true, ..class }) => permit,
-        }
+        let class = Class { compartment, writes: demand.access != Access::Read };
+        self.wait(class).await
     }
 
     /// Wakes the transactions that may begin. That also depends on the time, so waiters call this periodically.

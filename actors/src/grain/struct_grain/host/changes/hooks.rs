@@ -25,6 +25,7 @@ use crate::grain::struct_grain::shared::definition::{Method, no_method};
 use crate::grain::struct_grain::shared::erased::{AnyView, Changed};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
+use crate::node::Work;
 use crate::persistence::{Caller, DeletingTurn};
 use crate::runtime::clock::wall_clock;
 use crate::telemetry::activity::Source;
@@ -185,8 +186,11 @@ impl Changes {
             }
         }
 
+        if !self.activation.view.initialized() && driver.turn_commits() {
+            driver.hold_permit(driver.admission().count(Work::activation(&driver.grain().kind, None)));
+        }
         let (caller, verdict) = oneshot::channel();
-        driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, answer);
+        driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, answer, None);
         let result = result_of(verdict).await;
         if !reminders.is_empty() {
             driver.settled().await;
@@ -197,7 +201,7 @@ impl Changes {
 
     async fn prepare_exclusive(&self, reply: &Reply) -> Result<Vec<Reminder>, StorageError> {
         let driver = &self.activation.driver;
-        if let Some(jobs) = driver.deletion_hooks().filter(|_| driver.is_deleting()) {
+        if let Some(jobs) = driver.job_hooks().filter(|_| driver.is_deleting()) {
             jobs.end_jobs(&DeletingTurn { caller: None, reply, queued_messages: &Vec::new }).await?;
         }
         driver.prepare_exclusive().await

@@ -41,7 +41,6 @@ const MAX_DURATIONS: usize = 4_096;
 pub(super) struct Class {
     pub(super) compartment: Compartment,
     pub(super) writes: bool,
-    pub(super) is_background: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -160,7 +159,7 @@ impl<T> Admission<T> {
     }
 
     /// `awaited` are the workers that earlier transactions wait for.
-    fn may_begin(&self, Class { compartment, writes, .. }: Class, stalled: Workers, awaited: Workers) -> bool {
+    fn may_begin(&self, Class { compartment, writes }: Class, stalled: Workers, awaited: Workers) -> bool {
         // Each worker has a spare connection for one transaction that needs nothing else, and so shows if it stalls.
         let takes_spare = compartment.is_one_worker() && self.in_flight(compartment) == 0;
         // Once a worker has stalled, the others share one write permit, which the spare must not keep taking.
@@ -189,11 +188,7 @@ impl<T> Admission<T> {
         let unreserved = most.saturating_sub(reserves).max(1);
         let limit = (unreserved + extra).min(most);
         let alike_limit = if class.writes { limit } else { limit.min(self.size.div_ceil(2) + extra) };
-        // A backlog leaves a connection for callers.
-        let background_limit = (self.size * 3 / 4).min(unreserved - 1).max(1) + extra;
-        all().count() < limit
-            && alike().count() < alike_limit
-            && (!class.is_background || all().filter(|it| it.is_background).count() < background_limit)
+        all().count() < limit && alike().count() < alike_limit
     }
 
     /// Transactions that wait for a stalled worker leave room for one more on their other workers. They cannot leave

@@ -48,7 +48,7 @@ impl Pool {
 
 fn turn(text: &'static str) -> Class {
     let compartment = Compartment { sql: Some(Fingerprint::of(&Sql::new(text))), ..Compartment::default() };
-    Class { compartment, writes: true, is_background: false }
+    Class { compartment, writes: true }
 }
 
 fn query(text: &'static str) -> Class {
@@ -57,7 +57,7 @@ fn query(text: &'static str) -> Class {
 
 fn commit(workers: &[usize]) -> Class {
     let compartment = Compartment::on(workers.iter().copied().map(Workers::one).collect());
-    Class { compartment, writes: true, is_background: false }
+    Class { compartment, writes: true }
 }
 
 fn load(worker: usize) -> Class {
@@ -85,12 +85,8 @@ fn only_faster_sql_gets_the_last_connection() {
 }
 
 #[test]
-fn queries_and_backlogs_leave_connections() {
+fn queries_leave_connections() {
     assert_eq!(Pool::new(9).flood(query("slow")), 5);
-
-    let mut pool = Pool::new(9);
-    assert_eq!(pool.flood(Class { is_background: true, ..turn("slow") }), 6);
-    assert_eq!(pool.flood(turn("slow")), 2);
 }
 
 #[test]

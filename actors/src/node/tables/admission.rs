@@ -1,0 +1,300 @@
+//! Drives the [admission controller](gristmill_core::admission) of a member.
+
+use std::hash::BuildHasher as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use gristmill_core::Timestamp;
+use gristmill_core::admission::{
+    self as controller, Class, Decision, Grant, MethodId, Outcome, PROBE_INTERVAL, WaiterId,
+};
+use rustc_hash::FxBuildHasher;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::call::Deadline;
+use crate::runtime::sync::lock;
+use crate::runtime::tasks::spawn_boxed_on;
+use crate::telemetry::statistics::{AdmissionReport, Statistics};
+
+/// A call stops waiting when a tenth of its timeout is left, but at most this. Its caller then learns that it has not
+/// run, instead of timing out.
+const MAX_MARGIN: Duration = Duration::from_millis(100);
+
+type Controller = controller::Admission<oneshot::Sender<AdmissionPermit>>;
+
+/// Its lock is the last one that a thread takes, so a permit may be dropped under any other.
+pub(crate) struct Admission {
+    /// Mirrors [`Controller::limited`].
+    limited: Limited,
+    state: Mutex<AdmissionState>,
+    origin: Instant,
+    runtime: Handle,
+    statistics: Arc<Statistics>,
+}
+
+/// Each turn of a grain with a driver reads it, so it shares no cache line with the lock.
+#[derive(Default)]
+#[repr(align(128))]
+struct Limited(AtomicU64);
+
+#[derive(Default)]
+struct AdmissionState {
+    controller: Controller,
+    /// A task polls the controller periodically.
+    has_timer: bool,
+}
+
+/// Work that needs the storage backend.
+#[derive(Clone, Copy)]
+pub(crate) struct Work<'a> {
+    kind: &'a str,
+    method: &'a str,
+    class: Class,
+    deadline: Option<Deadline>,
+    is_read: bool,
+}
+
+/// Lets work use the storage backend. Dropping it returns the permit.
+pub(crate) struct AdmissionPermit {
+    admission: Arc<Admission>,
+    grant: Grant,
+    /// `None` while it is suspended.
+    outcome: Option<Outcome>,
+}
+
+/// Withdraws a request when its future is dropped.
+struct Waiting<'a>(&'a Arc<Admission>, WaiterId);
+
+impl<'a> Work<'a> {
+    /// The names under which the activities of the library are reported, in place of a method.
+    pub(crate) const ACTIVATION: &'static str = "(activation)";
+    pub(crate) const FLUSH: &'static str = "(flush)";
+    pub(crate) const INBOX: &'static str = "(inbox)";
+    pub(crate) const JOBS: &'static str = "(jobs)";
+    pub(crate) const SCHEDULE: &'static str = "(schedule)";
+    pub(crate) const TIMERS: &'static str = "(timers)";
+    pub(crate) const UPKEEP: &'static str = "(upkeep)";
+
+    pub(crate) const fn call(kind: &'a str, method: &'a str, deadline: Option<Deadline>) -> Self {
+        Self { kind, method, class: Class::Call, deadline, is_read: false }
+    }
+
+    pub(crate) const fn activation(kind: &'a str, deadline: Option<Deadline>) -> Self {
+        Self { class: Class::Activation, ..Self::call(kind, Self::ACTIVATION, deadline) }
+    }
+
+    pub(crate) const fn background(kind: &'a str, method: &'a str) -> Self {
+        Self { class: Class::Background, ..Self::call(kind, method, None) }
+    }
+
+    /// The call of a job is background work, although it has a deadline.
+    pub(crate) const fn at_job_depth(self, depth: u32) -> Self {
+        if depth == 0 { self } else { Self { class: Class::Background, ..self } }
+    }
+
+    pub(crate) const fn read(self) -> Self {
+        Self { is_read: true, ..self }
+    }
+
+    #[inline]
+    fn id(self) -> MethodId {
+        MethodId::new(FxBuildHasher.hash_one((self.kind, self.method)))
+    }
+}
+
+impl Admission {
+    /// Must be called on the node's runtime.
+    pub(crate) fn new(statistics: Arc<Statistics>) -> Arc<Self> {
+        let runtime = Handle::current();
+        Arc::new(Self {
+            limited: Limited::default(),
+            state: Mutex::default(),
+            origin: Instant::now(),
+            runtime,
+            statistics,
+        })
+    }
+
+    /// Whether work that may not need the backend has to [acquire](Self::acquire) a permit. If not, it begins without
+    /// one, and is [counted](Self::count) when it uses the backend. So changes in memory take no lock.
+    #[inline]
+    pub(crate) fn limits<'a>(&self, work: impl FnOnce() -> Work<'a>) -> bool {
+        let limited = self.limited.0.load(Ordering::Relaxed);
+        limited != 0 && limited & work().id().bit() != 0
+    }
+
+    pub(crate) fn limits_any(&self) -> bool {
+        self.limited.0.load(Ordering::Relaxed) != 0
+    }
+
+    pub(crate) fn try_acquire(self: &Arc<Self>, work: Work<'_>) -> Option<AdmissionPermit> {
+        let work = self.describe(work);
+        self.update(|controller, now| controller.try_request(now, &work)).map(|grant| self.permit(grant))
+    }
+
+    /// Waits for a permit. Returns `None` if the work is shed, which needs a deadline. `behind` is the number of
+    /// messages that wait behind it in its mailbox.
+    pub(crate) async fn acquire(self: &Arc<Self>, work: Work<'_>, behind: usize) -> Option<AdmissionPermit> {
+        let (waiter, granted) = oneshot::channel();
+        let described = self.describe(work);
+        let permit = match self.update(|controller, now| controller.request(now, &described, behind, waiter)) {
+            Decision::Granted(grant) => Some(self.permit(grant)),
+            Decision::Shed => None,
+            Decision::Queued(id) => {
+                let _waiting = Waiting(self, id);
+                match work.deadline.map(|Deadline { begin, end }| end - ((end - begin) / 10).min(MAX_MARGIN)) {
+                    Some(end) => timeout_at(end, granted).await.ok().and_then(Result::ok),
+                    None => granted.await.ok(),
+                }
+            }
+        };
+        self.count_shed(permit.is_none());
+        permit
+    }
+
+    /// Sheds a call at once if [`acquire`](Self::acquire) would. Returns whether it has.
+    pub(crate) fn sheds(self: &Arc<Self>, work: Work<'_>) -> bool {
+        let is_shed =
+            self.limits(|| work) && self.update(|controller, now| controller.sheds(now, &self.describe(work)));
+        self.count_shed(is_shed);
+        is_shed
+    }
+
+    /// Returns a permit for work that has already begun, without a wait.
+    pub(crate) fn count(self: &Arc<Self>, work: Work<'_>) -> AdmissionPermit {
+        let work = self.describe(work);
+        self.permit(self.update(|controller, now| controller.count(now, &work)))
+    }
+
+    /// See [`Controller::backlog_of`].
+    pub(crate) fn backlog_of(&self, kind: &str) -> usize {
+        lock(&self.state).controller.backlog_of(kind)
+    }
+
+    pub(crate) fn report(self: &Arc<Self>) -> AdmissionReport {
+        AdmissionReport::new(self.update(Controller::report), self.statistics.shed_calls.load(Ordering::Relaxed))
+    }
+
+    fn count_shed(&self, is_shed: bool) {
+        if is_shed {
+            self.statistics.shed_calls.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    fn describe<'a>(&self, work: Work<'a>) -> controller::Work<'a> {
+        let Work { kind, method, class, deadline, is_read } = work;
+        let deadline = deadline.map(|Deadline { begin, end }| controller::Deadline::new(self.at(begin), self.at(end)));
+        controller::Work { kind, method, id: work.id(), class, deadline, is_read }
+    }
+
+    #[inline]
+    fn at(&self, instant: Instant) -> Timestamp {
+        Timestamp::new(instant.saturating_duration_since(self.origin))
+    }
+
+    fn permit(self: &Arc<Self>, grant: Grant) -> AdmissionPermit {
+        AdmissionPermit { admission: Arc::clone(self), grant, outcome: Some(Outcome::Other) }
+    }
+
+    /// Passes an input to the controller, and notifies the waiters that then have an answer.
+    #[inline]
+    fn update<T>(self: &Arc<Self>, input: impl FnOnce(&mut Controller, Timestamp) -> T) -> T {
+        let now = self.at(Instant::now());
+        let mut state = lock(&self.state);
+        let output = input(&mut state.controller, now);
+        if state.controller.has_waiters() {
+            self.notify_waiters(state, now);
+        } else {
+            self.publish(&state.controller);
+        }
+        output
+    }
+
+    fn notify_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, AdmissionState>, now: Timestamp) {
+        let answered: Vec<_> = std::iter::from_fn(|| state.controller.poll(now)).collect();
+        self.publish(&state.controller);
+        let needs_timer = !std::mem::replace(&mut state.has_timer, true);
+        drop(state);
+
+        if needs_timer {
+            spawn_boxed_on(&self.runtime, Arc::clone(self).poll_periodically());
+        }
+        for (waiter, grant) in answered {
+            if let Some(grant) = grant {
+                // Sending fails if the waiter has just given up.
+                drop(waiter.send(self.permit(grant)));
+            }
+        }
+    }
+
+    #[inline]
+    fn publish(&self, controller: &Controller) {
+        if self.limited.0.load(Ordering::Relaxed) != controller.limited() {
+            self.limited.0.store(controller.limited(), Ordering::Relaxed);
+        }
+    }
+
+    async fn poll_periodically(self: Arc<Self>) {
+        loop {
+            sleep(PROBE_INTERVAL / 4).await;
+            let mut state = lock(&self.state);
+            state.has_timer = state.controller.has_waiters();
+            if !state.has_timer {
+                return;
+            }
+            self.notify_waiters(state, self.at(Instant::now()));
+        }
+    }
+}
+
+impl AdmissionPermit {
+    /// Returns the permit of work whose commit or read has ended.
+    #[inline]
+    pub(crate) fn finish(mut self, has_succeeded: bool) {
+        if has_succeeded && self.outcome.is_some() {
+            self.outcome = Some(Outcome::Succeeded);
+        }
+    }
+
+    /// Lets other work have the permit, because this work waits for something other than the backend.
+    pub(crate) fn suspend(&mut self) {
+        if self.outcome.take().is_none() {
+            return;
+        }
+        let grant = self.grant;
+        let Some(delay) = self.admission.update(|controller, now| controller.suspend(now, grant)) else { return };
+        let admission = Arc::clone(&self.admission);
+        spawn_boxed_on(&self.admission.runtime, async move {
+            sleep(delay).await;
+            admission.update(|controller, now| controller.release(now, grant));
+        });
+    }
+
+    /// Takes a suspended permit back, without a wait.
+    #[inline]
+    pub(crate) fn resume(&mut self) {
+        if self.outcome.is_none() {
+            self.outcome = Some(Outcome::Other);
+            self.grant = self.admission.update(|controller, now| controller.resume(now, self.grant));
+        }
+    }
+}
+
+impl Drop for AdmissionPermit {
+    fn drop(&mut self) {
+        self.admission.update(|controller, now| match self.outcome {
+            Some(outcome) => controller.finish(now, self.grant, outcome),
+            None => controller.release(now, self.grant),
+        });
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        drop(self.0.update(|controller, now| controller.cancel(now, self.1)));
+    }
+}

@@ -1,0 +1,90 @@
+//! Paces the wakes of inactive grains, so that a backlog waits in the database and not in their activations.
+//!
+//! A member wakes more grains of a kind while few of its own wait for a permit. Placement spreads a backlog evenly, so
+//! that also shows the state of the other hosts.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use gristmill_core::admission::PROBE_INTERVAL;
+use gristmill_core::transaction::{Due, StoredCall};
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::effects::wake;
+use crate::node::context::ClusterContext;
+use crate::node::{WakeLane, WakeTarget, Work};
+use crate::runtime::tasks::spawn_boxed_on;
+
+/// The number of grains of a kind that may wait for a permit, or be about to.
+const MAX_WAITING_GRAINS: usize = 256;
+
+/// How long a wake in flight counts among them. Grains that cannot activate must not delay the others.
+const DELIVERY_TIME: Duration = Duration::from_millis(100);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Wakes the target of durable calls that have just been committed.
+pub(super) async fn wake_receiver(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
+    let target = WakeTarget { grain, is_inbox: true };
+    // The scan for a wake in flight may have missed these calls.
+    if is_active(cluster, &target.grain) || cluster.instance().wakes.is_in_flight(&target) {
+        return wake(cluster.clone(), target.grain, &due).await;
+    }
+    let method = StoredCall::decode(due.call.clone()).map(|call| call.method).unwrap_or_default();
+    // A new activation reads its inbox anyway.
+    enqueue(cluster, method, target, Due { call: Bytes::new(), ..due });
+}
+
+/// Wakes a grain that the sweeper has found, unless it has a pending wake.
+pub(crate) fn wake_swept(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
+    let target = WakeTarget { grain, is_inbox: due.calls.is_empty() };
+    if !is_active(cluster, &target.grain) {
+        enqueue(cluster, if target.is_inbox { Work::INBOX } else { Work::SCHEDULE }.into(), target, due);
+    } else if cluster.instance().wakes.begin(&target) {
+        send(cluster, target, due);
+    }
+}
+
+fn is_active(cluster: &ClusterContext, grain: &ClusterIdentity) -> bool {
+    cluster.node().pids.get(grain.stable_hash(), grain).is_some()
+}
+
+fn enqueue(cluster: &ClusterContext, method: String, target: WakeTarget, due: Due) {
+    let node = cluster.instance();
+    let lane = WakeLane { kind: target.grain.kind.clone(), method };
+    if node.wakes.push(&lane, target, due) {
+        spawn_boxed_on(&node.runtime, serve(cluster.clone(), lane));
+    }
+}
+
+/// Sends the wakes of a lane. Grains that always have work must not starve the others, so none waits for long.
+async fn serve(cluster: ClusterContext, lane: WakeLane) {
+    let node = cluster.instance();
+    let waiting = || node.admission.backlog_of(&lane.kind) + node.permits.waiting_durable_calls(&lane.kind);
+    let mut in_flight = FuturesUnordered::new();
+    loop {
+        let began = Instant::now();
+        while waiting() + in_flight.len() >= MAX_WAITING_GRAINS && began.elapsed() < PROBE_INTERVAL {
+            tokio::select! {
+                biased;
+                Some(_) = in_flight.next() => {}
+                () = sleep(POLL_INTERVAL) => {}
+            }
+        }
+        let Some((target, due)) = node.wakes.pop(&lane) else { return };
+        in_flight.push(timeout(DELIVERY_TIME, send(&cluster, target, due)));
+    }
+}
+
+fn send(cluster: &ClusterContext, target: WakeTarget, due: Due) -> JoinHandle<()> {
+    let sender = cluster.clone();
+    cluster.instance().runtime.spawn(async move {
+        wake(sender.clone(), target.grain.clone(), &due).await;
+        sender.instance().wakes.finish(&target);
+    })
+}

@@ -1,0 +1,357 @@
+//! Admission control: decides when work that needs the storage backend may begin on a member. This module is shared by
+//! the crates of Gristmill and is not a stable API.
+//!
+//! Work takes a permit before it begins, and returns it when its commit ends. A member has only as many permits as keep
+//! the backend's queue short. The rest of the work waits here, where it has not run yet and costs the backend nothing.
+//!
+//! # Rules
+//! 1. **The window** is the number of permits that were returned in the last [`TARGET`], plus a floor. By Little's law
+//!    it grows while the latency is below that target, and shrinks while it is above. Members need not coordinate,
+//!    because they all measure the same backend.
+//! 2. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always hold as many
+//!    permits as calls do, so calls cannot starve it.
+//! 3. **Each kind and method has a queue.** A free permit goes to the class that holds fewer, and there to the queue
+//!    that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies. Slow
+//!    SQL therefore neither blocks other methods nor uses their window.
+//! 4. **Work that is stuck does not count**, once later work of its queue has overtaken it. A queue that gets no permit
+//!    admits one probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
+//! 5. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
+//!    cannot, its queue is overloaded: it stays short, and sheds further calls at once.
+//!
+//! There is no deadlock, because work that awaits anything but the backend [suspends](Admission::suspend) its permit.
+//!
+//! # Source
+//! The place of the queues follows the admission control of CockroachDB. The window follows Wei et al., "FAST TCP"
+//! (IEEE/ACM Transactions on Networking 14.6, 2006), with a fixed target in place of the base round-trip time. The
+//! short queue under overload follows Maurer, "Fail at Scale" (ACM Queue 13.8, 2015).
+
+mod queue;
+#[cfg(test)]
+mod tests;
+mod window;
+mod work;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+pub use self::queue::{PROBE_INTERVAL, QueueReport};
+use self::queue::{Queue, Waiter};
+pub use self::window::TARGET;
+use self::window::Window;
+pub use self::work::{Class, Deadline, Grant, MethodId, Outcome, WaiterId, Work};
+use self::work::{Micros, QueueId, micros};
+use crate::time::Timestamp;
+
+/// The shortest time over which the throughput of the queues is measured.
+const MIN_ROUND: Micros = 1_000_000;
+
+/// A longer round has included a stall, or a time in which the backend was not the limit.
+const MAX_ROUND: Micros = 3_000_000;
+
+/// A longer wait for a permit shows that the backend is the limit.
+const LONG_WAIT: Micros = 250_000;
+
+/// How long that has to last before it is reported as an overload, and for how long it is reported afterwards.
+const MIN_OVERLOAD: Micros = 2_000_000;
+const OVERLOAD_RETENTION: Micros = 15_000_000;
+
+/// Unused queues are dropped whenever their number reaches a multiple of this.
+const CLEANUP_BATCH: usize = 256;
+
+/// The admission controller of a member. `T` is whatever the driver needs to notify a waiter.
+#[derive(Debug)]
+pub struct Admission<T> {
+    now: Micros,
+    window: Window,
+    queues: BTreeMap<QueueId, Queue<T>>,
+    /// The queues that have waiters.
+    backlogged: BTreeSet<QueueId>,
+    /// The number of queues that have set each bit of `limited`.
+    limited_queues: [u32; 64],
+    limited: u64,
+    /// The waiters that are shed, until they are polled.
+    shed: VecDeque<T>,
+    /// Increases with each input. It numbers the waiters.
+    sequence: u64,
+    last_success: Option<Micros>,
+    round_began: Option<Micros>,
+    overload: Option<Period>,
+}
+
+/// The immediate answer to a request.
+#[derive(Debug, PartialEq)]
+pub enum Decision {
+    /// The work may begin.
+    Granted(Grant),
+    /// [`Admission::poll`] has the answer later.
+    Queued(WaiterId),
+    /// The call must not run.
+    Shed,
+}
+
+/// The state of the controller, for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// The number of permits.
+    pub window: usize,
+    /// For how long the backend has been the limit, if it is or recently was.
+    pub overloaded_for: Option<Duration>,
+    /// The queues that hold permits, wait for them or recently did.
+    pub queues: Vec<QueueReport>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Period {
+    first: Micros,
+    last: Micros,
+}
+
+impl<T> Default for Admission<T> {
+    fn default() -> Self {
+        Self {
+            now: 0,
+            window: Window::default(),
+            queues: BTreeMap::new(),
+            backlogged: BTreeSet::new(),
+            limited_queues: [0; 64],
+            limited: 0,
+            shed: VecDeque::new(),
+            sequence: 0,
+            last_success: None,
+            round_began: None,
+            overload: None,
+        }
+    }
+}
+
+impl<T> Admission<T> {
+    /// Has the [bit](MethodId::bit) of each method that has to [request](Self::request) its permit. Other work may
+    /// begin at once, and is [counted](Self::count) if it turns out to need the backend.
+    #[must_use]
+    pub const fn limited(&self) -> u64 {
+        self.limited
+    }
+
+    /// Whether the driver has to [poll](Self::poll), after each input and at least once in a [`PROBE_INTERVAL`].
+    #[must_use]
+    pub fn has_waiters(&self) -> bool {
+        !self.backlogged.is_empty() || !self.shed.is_empty()
+    }
+
+    /// Grants a permit if that needs no wait.
+    pub fn try_request(&mut self, now: Timestamp, work: &Work<'_>) -> Option<Grant> {
+        let now = self.advance(now);
+        self.update_for(now, work, |queue, window| {
+            queue.admits(now, work, window).then(|| queue.grant(now, work, window))
+        })
+    }
+
+    /// Requests a permit. `behind` is the number of messages that wait behind this work in its mailbox.
+    pub fn request(&mut self, now: Timestamp, work: &Work<'_>, behind: usize, waiter: T) -> Decision {
+        if let Some(grant) = self.try_request(now, work) {
+            return Decision::Granted(grant);
+        }
+        if self.sheds(now, work) {
+            return Decision::Shed;
+        }
+        let now = self.advance(now);
+        let id = WaiterId { queue: work.queue(), number: self.sequence };
+        self.update_for(now, work, |queue, _| queue.push(now, id.number, Waiter::new(now, work, behind, waiter)));
+        self.backlogged.insert(id.queue);
+        Decision::Queued(id)
+    }
+
+    /// Sheds a call if its queue is overloaded and has no place for it. Returns whether it has.
+    pub fn sheds(&mut self, now: Timestamp, work: &Work<'_>) -> bool {
+        let now = self.advance(now);
+        let sheds =
+            |queue: &mut Queue<T>, window: &mut Window| !queue.admits(now, work, window) && queue.sheds(now, work);
+        let is_shed = self.update(now, work.queue(), sheds) == Some(true);
+        if is_shed {
+            self.note_overload(now);
+        }
+        is_shed
+    }
+
+    /// Grants a permit to work that has already begun, even if the window is full.
+    pub fn count(&mut self, now: Timestamp, work: &Work<'_>) -> Grant {
+        let now = self.advance(now);
+        self.update_for(now, work, |queue, window| queue.grant(now, work, window))
+    }
+
+    /// Withdraws a request, unless it has been answered.
+    pub fn cancel(&mut self, now: Timestamp, WaiterId { queue, number }: WaiterId) -> Option<T> {
+        let now = self.advance(now);
+        let waiter = self.update(now, queue, |queue, _| queue.remove(number))?;
+        self.forget_if_served(queue);
+        waiter
+    }
+
+    /// Returns a permit.
+    pub fn finish(&mut self, now: Timestamp, grant: Grant, outcome: Outcome) {
+        let now = self.advance(now);
+        self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window));
+        if outcome == Outcome::Succeeded {
+            self.last_success = Some(now);
+            if grant.is_slow(now) {
+                self.advance_round(now, grant.latency(now));
+            }
+        }
+    }
+
+    /// Notes that work waits for something other than the backend. The permit is released at once, or else the driver
+    /// has to [release](Self::release) it after the returned time. Without that delay, a whole backlog could begin at
+    /// once, and commit together.
+    pub fn suspend(&mut self, now: Timestamp, grant: Grant) -> Option<Duration> {
+        let hold = self.queues.get(&grant.queue)?.hold_time(micros(now));
+        if hold == 0 {
+            self.release(now, grant);
+            return None;
+        }
+        Some(Duration::from_micros(hold))
+    }
+
+    /// Stops counting a suspended permit. It does nothing after that has been resumed or released.
+    pub fn release(&mut self, now: Timestamp, grant: Grant) {
+        let now = self.advance(now);
+        self.update(now, grant.queue, |queue, window| queue.uncount(grant, window));
+    }
+
+    /// Counts a suspended permit again, because its work commits.
+    pub fn resume(&mut self, now: Timestamp, grant: Grant) -> Grant {
+        let now = self.advance(now);
+        self.update(now, grant.queue, |queue, window| queue.resume(now, grant, window)).unwrap_or(grant)
+    }
+
+    /// Returns the next waiter that has an answer: its permit, or `None` if it is shed.
+    pub fn poll(&mut self, now: Timestamp) -> Option<(T, Option<Grant>)> {
+        if let Some(waiter) = self.shed.pop_front() {
+            return Some((waiter, None));
+        }
+        let now = self.advance(now);
+        let id = self.next_queue(now)?;
+        let (waiter, grant) = self.update(now, id, |queue, window| queue.pop(now, window))??;
+        self.forget_if_served(id);
+        // In an outage, work waits too.
+        if now - waiter.since >= LONG_WAIT && self.last_success.is_some_and(|last| now - last < LONG_WAIT) {
+            self.note_overload(now);
+        }
+        Some((waiter.notify, grant))
+    }
+
+    /// The number of activations and items of background work of a kind that wait for a permit.
+    #[must_use]
+    pub fn backlog_of(&self, kind: &str) -> usize {
+        let queues = self.backlogged.iter().filter_map(|id| self.queues.get(id));
+        queues.filter(|queue| queue.class != Class::Call && queue.kind == kind).map(Queue::waiting).sum()
+    }
+
+    /// Describes the window and the queues.
+    pub fn report(&mut self, now: Timestamp) -> Report {
+        let now = self.advance(now);
+        let overload = self.overload.filter(|overload| overload.is_reported(now));
+        Report {
+            window: self.window.size(),
+            overloaded_for: overload.map(|overload| Duration::from_micros(now - overload.first)),
+            queues: self.queues.values().filter_map(|queue| queue.report(now, OVERLOAD_RETENTION)).collect(),
+        }
+    }
+
+    /// Threads read the clock before they take the driver's lock, so their times may arrive out of order.
+    #[inline]
+    fn advance(&mut self, now: Timestamp) -> Micros {
+        self.now = self.now.max(micros(now));
+        self.window.advance(self.now);
+        self.now
+    }
+
+    fn next_queue(&mut self, now: Micros) -> Option<QueueId> {
+        let Self { backlogged, queues, window, .. } = self;
+        let rank = |id: &QueueId| Some((queues.get_mut(id)?.rank(now, window)?, *id));
+        backlogged.iter().filter_map(rank).min().map(|(_, id)| id)
+    }
+
+    /// A round begins and ends with a slow success. The window is then at its limit, so the throughput of a queue
+    /// predicts its waits. It would not during an outage, or while the window is still growing.
+    fn advance_round(&mut self, now: Micros, latency: Micros) {
+        let length = self.round_began.map(|began| now - began).filter(|length| *length <= MAX_ROUND);
+        if length.is_some_and(|length| length < MIN_ROUND) {
+            return;
+        }
+        self.round_began = Some(now);
+        for (id, queue) in &mut self.queues {
+            if let Some(length) = length {
+                queue.end_round(now, length, latency, &mut self.shed);
+            }
+            queue.begin_round();
+            if queue.waiting() == 0 {
+                self.backlogged.remove(id);
+            }
+        }
+    }
+
+    fn note_overload(&mut self, now: Micros) {
+        let continues = |overload: &Period| now - overload.last < MIN_OVERLOAD || overload.is_reported(now);
+        let first = self.overload.filter(continues).map_or(now, |overload| overload.first);
+        self.overload = Some(Period { first, last: now });
+    }
+
+    fn forget_if_served(&mut self, id: QueueId) {
+        if self.queues.get(&id).is_none_or(|queue| queue.waiting() == 0) {
+            self.backlogged.remove(&id);
+        }
+    }
+
+    /// Like [`update`](Self::update), but creates the queue if necessary.
+    #[inline]
+    fn update_for<R>(
+        &mut self,
+        now: Micros,
+        work: &Work<'_>,
+        change: impl FnOnce(&mut Queue<T>, &mut Window) -> R,
+    ) -> R {
+        let id = work.queue();
+        if !self.queues.contains_key(&id) {
+            self.add_queue(now, work);
+        }
+        self.update(now, id, change).unwrap_or_else(|| unreachable!("the queue has just been created"))
+    }
+
+    #[cold]
+    fn add_queue(&mut self, now: Micros, work: &Work<'_>) {
+        // A peer can name methods that do not exist.
+        if self.queues.len().is_multiple_of(CLEANUP_BATCH) {
+            self.queues.retain(|_, queue| queue.is_in_use(now));
+        }
+        self.queues.insert(work.queue(), Queue::new(work, self.sequence));
+    }
+
+    /// Changes a queue, and keeps its bit of `limited` up to date.
+    #[inline]
+    fn update<R>(
+        &mut self,
+        now: Micros,
+        id: QueueId,
+        change: impl FnOnce(&mut Queue<T>, &mut Window) -> R,
+    ) -> Option<R> {
+        self.sequence += 1;
+        let queue = self.queues.get_mut(&id)?;
+        queue.advance(now);
+        let result = change(queue, &mut self.window);
+
+        if let Some(is_limited) = queue.update_limit(now, &self.window)
+            && let Some(queues) = self.limited_queues.get_mut(queue.id.bit().trailing_zeros() as usize)
+        {
+            *queues = if is_limited { *queues + 1 } else { *queues - 1 };
+            self.limited = if *queues > 0 { self.limited | queue.id.bit() } else { self.limited & !queue.id.bit() };
+        }
+        Some(result)
+    }
+}
+
+impl Period {
+    const fn is_reported(self, now: Micros) -> bool {
+        self.last - self.first >= MIN_OVERLOAD && now - self.last < OVERLOAD_RETENTION
+    }
+}

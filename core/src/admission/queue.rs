@@ -1,0 +1,335 @@
+//! The permits and the waiters of one kind and method, and the shedding of its calls.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use core::mem::replace;
+use core::time::Duration;
+
+use super::window::{FLOOR, Returned, TARGET_MICROS, Window, target_of};
+use super::work::{Class, Deadline, Grant, MethodId, Micros, Outcome, QueueId, Work};
+
+/// A queue that has waited for this long gets a permit even if the window is full.
+pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
+const PROBE_MICROS: Micros = 250_000;
+
+/// The wait that an overloaded queue allows.
+const SHORT_WAIT: Micros = 250_000;
+
+/// A queue stays overloaded for this long after a round in which it was.
+const OVERLOAD_LIFETIME: Micros = 2_500_000;
+
+/// A queue counts as congested for this long after a slow success.
+const CONGESTION_LIFETIME: Micros = 10_000_000;
+
+/// How long the suspended permit of background work still counts.
+const BACKGROUND_HOLD: Micros = 20_000;
+
+#[derive(Debug)]
+pub(super) struct Queue<T> {
+    pub(super) kind: String,
+    method: String,
+    pub(super) id: MethodId,
+    pub(super) class: Class,
+    key: QueueId,
+    /// The grants from the oldest one that still counts. `None` for one that does not.
+    grants: VecDeque<Option<Counted>>,
+    /// The number of the first of them.
+    first_grant: u64,
+    in_flight: u32,
+    returned: Returned,
+    waiters: BTreeMap<u64, Waiter<T>>,
+    /// When it last got a permit, or began to wait.
+    served: Micros,
+    /// When work last had to wait, or was shed.
+    last_delay: Option<Micros>,
+    congested_until: Micros,
+    /// It has set its bit in [`Admission::limited`](super::Admission::limited).
+    is_limited: bool,
+    round: Round,
+    overload: Option<Overload>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Counted {
+    since: Micros,
+    is_read: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Waiter<T> {
+    pub(super) notify: T,
+    pub(super) since: Micros,
+    deadline: Option<Deadline>,
+    is_read: bool,
+    /// The number of messages behind it in its mailbox.
+    behind: usize,
+}
+
+/// What has happened in the current round of measurement.
+#[derive(Debug, Default)]
+struct Round {
+    began_with_waiters: bool,
+    /// The requests that were granted.
+    admitted: u64,
+    has_shed: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Overload {
+    until: Micros,
+    max_waiters: usize,
+    /// The time that a call needs after it has got its permit.
+    latency: Micros,
+}
+
+/// The state of a queue, for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct QueueReport {
+    pub kind: String,
+    pub method: String,
+    pub class: Class,
+    pub in_flight: usize,
+    pub waiting: usize,
+    pub is_shedding: bool,
+}
+
+impl<T> Waiter<T> {
+    pub(super) const fn new(now: Micros, work: &Work<'_>, behind: usize, notify: T) -> Self {
+        Self { notify, since: now, deadline: work.deadline, is_read: work.is_read, behind }
+    }
+}
+
+impl<T> Queue<T> {
+    /// `first_grant` is higher than the number of any grant of an earlier queue.
+    pub(super) fn new(work: &Work<'_>, first_grant: u64) -> Self {
+        Self {
+            kind: work.kind.into(),
+            method: work.method.into(),
+            id: work.id,
+            class: work.class,
+            key: work.queue(),
+            grants: VecDeque::new(),
+            first_grant,
+            in_flight: 0,
+            returned: Returned::default(),
+            waiters: BTreeMap::new(),
+            served: 0,
+            last_delay: None,
+            congested_until: 0,
+            is_limited: false,
+            round: Round::default(),
+            overload: None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn advance(&mut self, now: Micros) {
+        self.returned.advance(now);
+        self.overload.take_if(|overload| overload.until <= now);
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiters.len()
+    }
+
+    pub(super) fn is_in_use(&self, now: Micros) -> bool {
+        self.is_limited || self.in_flight > 0 || now - self.served < CONGESTION_LIFETIME
+    }
+
+    /// Whether new work gets a permit at once.
+    #[inline]
+    pub(super) fn admits(&self, now: Micros, work: &Work<'_>, window: &Window) -> bool {
+        self.waiters.is_empty() && self.has_room(window) && !self.is_too_late(now, work.deadline)
+    }
+
+    /// Returns whether new work has to request its permit, if that has changed.
+    #[inline]
+    pub(super) fn update_limit(&mut self, now: Micros, window: &Window) -> Option<bool> {
+        let is_limited = !self.waiters.is_empty() || !self.has_room(window) || now < self.congested_until;
+        (replace(&mut self.is_limited, is_limited) != is_limited).then_some(is_limited)
+    }
+
+    /// The queue with the lowest rank gets the next permit. `None` if this one may not have it.
+    pub(super) fn rank(&mut self, now: Micros, window: &mut Window) -> Option<(u32, u32, Micros)> {
+        self.advance(now);
+        let is_eligible = self.has_room(window) || now - self.served >= PROBE_MICROS;
+        is_eligible.then_some((*window.held_by(self.class), self.in_flight, self.served))
+    }
+
+    #[inline]
+    pub(super) fn grant(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Grant {
+        self.round.admitted += u64::from(!work.is_read);
+        self.add(now, work.deadline, work.is_read, window)
+    }
+
+    pub(super) fn push(&mut self, now: Micros, number: u64, waiter: Waiter<T>) {
+        if self.waiters.is_empty() {
+            self.served = now;
+        }
+        self.last_delay = Some(now);
+        self.waiters.insert(number, waiter);
+    }
+
+    pub(super) fn remove(&mut self, number: u64) -> Option<T> {
+        self.waiters.remove(&number).map(|waiter| waiter.notify)
+    }
+
+    /// Takes the next waiter. It gets no permit if it is shed.
+    pub(super) fn pop(&mut self, now: Micros, window: &mut Window) -> Option<(Waiter<T>, Option<Grant>)> {
+        let (_, waiter) =
+            if self.class == Class::Activation { self.waiters.pop_last() } else { self.waiters.pop_first() }?;
+        self.last_delay = Some(now);
+        if self.is_too_late(now, waiter.deadline) {
+            self.round.has_shed = true;
+            return Some((waiter, None));
+        }
+        self.round.admitted += 1;
+        let grant = self.add(now, waiter.deadline, waiter.is_read, window);
+        Some((waiter, Some(grant)))
+    }
+
+    /// Sheds a call that would have to wait, unless there is a place for it. Its time in the mailbox counts too.
+    pub(super) fn sheds(&mut self, now: Micros, work: &Work<'_>) -> bool {
+        let Some((overload, deadline)) = self.overload.zip(work.deadline) else { return false };
+        let has_waited = now.saturating_sub(deadline.begin) > SHORT_WAIT;
+        let sheds = has_waited || self.waiters.len() >= overload.max_waiters || self.is_too_late(now, work.deadline);
+        if sheds {
+            self.round.has_shed = true;
+            self.last_delay = Some(now);
+        }
+        sheds
+    }
+
+    #[inline]
+    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: Outcome, window: &mut Window) {
+        self.uncount(grant, window);
+        self.returned.permits += window.record(now, grant, self.class, outcome);
+        if outcome == Outcome::Succeeded {
+            self.uncount_overtaken(now, grant, window);
+            if grant.is_slow(now) {
+                self.congested_until = now + CONGESTION_LIFETIME;
+            }
+        }
+    }
+
+    /// How long a suspended permit still counts.
+    pub(super) fn hold_time(&self, now: Micros) -> Micros {
+        match self.class {
+            Class::Background => BACKGROUND_HOLD,
+            Class::Call | Class::Activation if now < self.congested_until => TARGET_MICROS / 2,
+            Class::Call | Class::Activation => 0,
+        }
+    }
+
+    /// The latency of the new grant includes the time for which the suspended one has counted.
+    pub(super) fn resume(&mut self, now: Micros, grant: Grant, window: &mut Window) -> Grant {
+        self.uncount(grant, window);
+        let began = now - grant.latency(now).min(self.hold_time(now));
+        Grant { began, target: grant.target, ..self.add(now, None, grant.is_read, window) }
+    }
+
+    #[inline]
+    pub(super) fn uncount(&mut self, grant: Grant, window: &mut Window) {
+        if let Some(position) = grant.number.checked_sub(self.first_grant) {
+            self.uncount_at(position as usize, window);
+        }
+    }
+
+    pub(super) fn begin_round(&mut self) {
+        self.round = Round { began_with_waiters: !self.waiters.is_empty(), ..Round::default() };
+    }
+
+    /// Predicts the waits from the throughput of a round. The queue is overloaded if a call would miss its deadline.
+    /// Only the calls that would miss it by far are shed at once, because the throughput may rise.
+    pub(super) fn end_round(&mut self, now: Micros, length: Micros, latency: Micros, shed: &mut VecDeque<T>) {
+        if self.class != Class::Call || !self.round.began_with_waiters && !self.round.has_shed {
+            return;
+        }
+        let admitted = self.round.admitted.max(1);
+        let time_for = |calls: usize| calls as Micros * length / admitted;
+        let latency = latency.min(2 * TARGET_MICROS);
+
+        let mut is_overloaded = self.round.has_shed;
+        let mut ahead = 0;
+        let mut in_mailboxes = 0;
+        let hopeless = self.waiters.extract_if(.., |_, waiter| {
+            let Some(deadline) = waiter.deadline else { return false };
+            let wait = time_for(ahead);
+            in_mailboxes += waiter.behind;
+            is_overloaded |= now + wait + latency > deadline.end;
+            is_overloaded |= time_for(ahead + in_mailboxes) + latency > deadline.timeout();
+            let is_hopeless = now + wait * 3 / 4 > deadline.end;
+            ahead += usize::from(!is_hopeless);
+            is_hopeless
+        });
+        shed.extend(hopeless.map(|(_, waiter)| waiter.notify));
+
+        if is_overloaded {
+            let max_waiters = (admitted * SHORT_WAIT).div_ceil(length) as usize;
+            self.overload = Some(Overload { until: now + OVERLOAD_LIFETIME, max_waiters, latency });
+        }
+    }
+
+    /// `None` if it holds no permit, and has delayed no work within `retention`.
+    pub(super) fn report(&self, now: Micros, retention: Micros) -> Option<QueueReport> {
+        let is_relevant = self.in_flight > 0 || self.last_delay.is_some_and(|last| now - last < retention);
+        is_relevant.then(|| QueueReport {
+            kind: self.kind.clone(),
+            method: self.method.clone(),
+            class: self.class,
+            in_flight: self.in_flight as usize,
+            waiting: self.waiters.len(),
+            is_shedding: self.overload.is_some_and(|overload| now < overload.until),
+        })
+    }
+
+    #[inline]
+    fn has_room(&self, window: &Window) -> bool {
+        let in_flight = self.in_flight as f32;
+        let own = self.returned.permits;
+        let is_guaranteed = in_flight <= own * window.scale(self.class) / 2.0;
+        is_guaranteed || in_flight < FLOOR as f32 + 2.0 * own && window.has_room(self.class)
+    }
+
+    /// Whether an overloaded queue could not answer a call in time. A call that has just arrived gets its chance.
+    #[inline]
+    fn is_too_late(&self, now: Micros, deadline: Option<Deadline>) -> bool {
+        let Some((overload, deadline)) = self.overload.zip(deadline) else { return false };
+        now + (overload.latency * 3 / 2).min(deadline.timeout() * 3 / 4) > deadline.end
+    }
+
+    #[inline]
+    fn add(&mut self, now: Micros, deadline: Option<Deadline>, is_read: bool, window: &mut Window) -> Grant {
+        let number = self.first_grant + self.grants.len() as u64;
+        self.grants.push_back(Some(Counted { since: now, is_read }));
+        self.in_flight += 1;
+        self.served = now;
+        *window.held_by(self.class) += 1;
+        let is_baseline = window.is_baseline();
+        Grant { queue: self.key, number, began: now, target: target_of(deadline), is_read, is_baseline }
+    }
+
+    /// Work that has taken twice as long as a later success does not wait in the same queue of the backend.
+    #[inline]
+    fn uncount_overtaken(&mut self, now: Micros, later: Grant, window: &mut Window) {
+        while let Some(Some(oldest)) = self.grants.front()
+            && now - oldest.since > 2 * later.latency(now)
+            && (oldest.is_read || !later.is_read)
+        {
+            self.uncount_at(0, window);
+        }
+    }
+
+    #[inline]
+    fn uncount_at(&mut self, position: usize, window: &mut Window) {
+        if self.grants.get_mut(position).and_then(Option::take).is_none() {
+            return;
+        }
+        self.in_flight -= 1;
+        *window.held_by(self.class) -= 1;
+        while self.grants.pop_front_if(|grant| grant.is_none()).is_some() {
+            self.first_grant += 1;
+        }
+    }
+}

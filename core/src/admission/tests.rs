@@ -1,0 +1,210 @@
+use alloc::vec::Vec;
+use core::hash::BuildHasher as _;
+use core::iter::from_fn;
+
+use super::*;
+
+/// A waiter is the name of its method.
+type Controller = Admission<&'static str>;
+
+fn at(milliseconds: u64) -> Timestamp {
+    Timestamp::from_millis(milliseconds)
+}
+
+fn work(method: &'static str, class: Class) -> Work<'static> {
+    let id = MethodId::new(fnv::FnvBuildHasher::default().hash_one(method));
+    Work { kind: "kind", method, id, class, deadline: None, is_read: false }
+}
+
+fn call(method: &'static str, now: u64) -> Work<'static> {
+    Work { deadline: Some(Deadline::new(at(now), at(now + 5_000))), ..work(method, Class::Call) }
+}
+
+/// Takes all permits that the work can get at once.
+fn fill(controller: &mut Controller, now: u64, work: &Work<'_>) -> Vec<Grant> {
+    from_fn(|| controller.try_request(at(now), work)).collect()
+}
+
+/// A member whose backend completes one commit in each 10 ms, in order.
+#[derive(Default)]
+struct Member {
+    controller: Controller,
+    now: u64,
+    backend: VecDeque<(&'static str, Grant)>,
+    completed: Vec<&'static str>,
+    shed: usize,
+}
+
+impl Member {
+    fn offer(&mut self, work: Work<'static>, count: usize) {
+        for _ in 0..count {
+            match self.controller.request(at(self.now), &work, 0, work.method) {
+                Decision::Granted(grant) => self.backend.push_back((work.method, grant)),
+                Decision::Queued(_) => {}
+                Decision::Shed => self.shed += 1,
+            }
+        }
+    }
+
+    /// Calls `arrive` before each commit.
+    fn run(&mut self, commits: usize, arrive: impl Fn(&mut Self)) {
+        for _ in 0..commits {
+            arrive(self);
+            self.now += 10;
+            if let Some((method, grant)) = self.backend.pop_front() {
+                self.controller.finish(at(self.now), grant, Outcome::Succeeded);
+                self.completed.push(method);
+            }
+            while let Some((method, grant)) = self.controller.poll(at(self.now)) {
+                self.shed += usize::from(grant.is_none());
+                self.backend.extend(grant.map(|grant| (method, grant)));
+            }
+        }
+    }
+
+    fn completed(&self, method: &str) -> usize {
+        self.completed.iter().filter(|other| **other == method).count()
+    }
+
+    fn report(&mut self) -> Report {
+        self.controller.report(at(self.now))
+    }
+}
+
+/// The window after 20 round trips to a backend that completes any number of commits together.
+fn window_after_batches(class: Class, latency: impl Fn(usize) -> u64) -> usize {
+    let mut controller = Controller::default();
+    let mut now = 0;
+    let mut size = 0;
+    for _ in 0..20 {
+        let batch: Vec<_> = from_fn(|| controller.try_request(at(now), &work("add", class))).take(1_000).collect();
+        size = batch.len();
+        now += latency(size);
+        for grant in batch {
+            controller.finish(at(now), grant, Outcome::Succeeded);
+        }
+    }
+    size
+}
+
+#[test]
+fn window_opens_for_a_distant_backend() {
+    assert_eq!([Class::Call, Class::Background].map(|class| window_after_batches(class, |_| 150)), [1_000; 2]);
+}
+
+#[test]
+fn batches_that_grow_slower_do_not_open_the_window() {
+    let size = window_after_batches(Class::Call, |size| 10 * size as u64);
+    assert!((50..100).contains(&size), "{size}");
+}
+
+#[test]
+fn flood_keeps_the_backend_busy_and_both_queues_short() {
+    let mut member = Member::default();
+    member.run(1_000, |member| member.offer(call("add", member.now), 10));
+    assert_eq!(member.completed("add"), 1_000);
+    assert!(member.backend.len() < 70);
+    let report = member.report();
+    assert!(report.overloaded_for.is_some());
+    assert!(matches!(report.queues[..], [QueueReport { is_shedding: true, waiting: ..=30, .. }]), "{report:?}");
+
+    member.run(2_000, |_| {});
+    assert_eq!(member.report(), Report { window: 16, overloaded_for: None, queues: Vec::new() });
+}
+
+#[test]
+fn burst_that_fits_its_deadline_is_not_shed() {
+    let mut member = Member::default();
+    member.offer(call("add", 0), 480);
+    member.run(480, |_| {});
+    assert_eq!([member.completed("add"), member.shed], [480, 0]);
+}
+
+#[test]
+fn outage_is_no_overload() {
+    let mut member = Member::default();
+    for _ in 0..100 {
+        member.offer(call("add", member.now), 1);
+        member.now += 30;
+    }
+    assert_eq!(member.report().overloaded_for, None);
+    member.run(100, |_| {});
+    assert_eq!([member.completed("add"), member.shed], [100, 0]);
+}
+
+#[test]
+fn flood_of_calls_leaves_half_to_background_work() {
+    let mut member = Member::default();
+    member.offer(work("remind", Class::Background), 1_000);
+    member.run(1_000, |member| member.offer(call("add", member.now), 10));
+    assert!((450..=550).contains(&member.completed("remind")), "{}", member.completed("remind"));
+}
+
+#[test]
+fn backlog_leaves_room_for_calls_and_other_methods() {
+    let mut member = Member::default();
+    member.offer(work("remind", Class::Background), 1_000);
+    member.run(500, |_| {});
+    member.offer(work("pay", Class::Background), 1);
+    member.offer(call("add", member.now), 10);
+    member.run(30, |_| {});
+    assert_eq!([member.completed("pay"), member.completed("add")], [1, 10]);
+}
+
+#[test]
+fn slow_method_neither_blocks_others_nor_takes_their_window() {
+    let mut controller = Controller::default();
+    assert_eq!(fill(&mut controller, 0, &call("slow", 0)).len(), 16);
+    for now in 0..100 {
+        let grant = controller.try_request(at(now), &call("fast", now)).unwrap();
+        controller.finish(at(now + 1), grant, Outcome::Succeeded);
+    }
+    assert_eq!(fill(&mut controller, 100, &call("slow", 100)), []);
+    assert_eq!(controller.limited(), call("slow", 0).id.bit());
+}
+
+#[test]
+fn probe_that_overtakes_stuck_work_reopens_the_queue() {
+    let mut controller = Controller::default();
+    let stuck = fill(&mut controller, 0, &call("add", 0));
+    assert!(matches!(controller.request(at(0), &call("add", 0), 0, "add"), Decision::Queued(_)));
+    assert_eq!(controller.poll(at(249)), None);
+    let probe = controller.poll(at(250)).unwrap().1.unwrap();
+    controller.finish(at(251), probe, Outcome::Succeeded);
+    assert_eq!(fill(&mut controller, 251, &call("add", 251)).len(), stuck.len() + 1);
+}
+
+#[test]
+fn fast_read_does_not_overtake_commits() {
+    let mut controller = Controller::default();
+    let commits = fill(&mut controller, 0, &call("add", 0));
+    let read = controller.count(at(100), &Work { is_read: true, ..call("add", 100) });
+    controller.finish(at(101), read, Outcome::Succeeded);
+    assert_eq!(controller.report(at(101)).queues[0].in_flight, commits.len());
+}
+
+#[test]
+fn suspended_permit_counts_again_for_its_commit() {
+    let mut controller = Controller::default();
+    let in_flight = |controller: &mut Controller| controller.report(at(10)).queues.first().map(|it| it.in_flight);
+    let grant = controller.count(at(0), &call("add", 0));
+    assert_eq!(controller.suspend(at(0), grant), None);
+    assert_eq!(in_flight(&mut controller), None);
+
+    let resumed = controller.resume(at(10), grant);
+    controller.release(at(10), grant);
+    assert_eq!(in_flight(&mut controller), Some(1));
+    controller.finish(at(10), resumed, Outcome::Succeeded);
+    assert_eq!(in_flight(&mut controller), None);
+}
+
+#[test]
+fn unused_queues_are_dropped() {
+    let mut controller = Controller::default();
+    for second in 0..1_000 {
+        let unknown = Work { id: MethodId::new(second << 32), ..call("unknown", 1_000 * second) };
+        let grant = controller.count(at(1_000 * second), &unknown);
+        controller.finish(at(1_000 * second), grant, Outcome::Other);
+    }
+    assert!(controller.queues.len() <= CLEANUP_BATCH);
+}

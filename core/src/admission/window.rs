@@ -1,0 +1,120 @@
+//! The number of permits, and their division between calls and background work.
+
+use core::time::Duration;
+
+use super::work::{Class, Deadline, Grant, Micros, Outcome};
+
+/// The latency at which the window stops growing. It is a tenth of the default timeout of a call, and well above the
+/// latency of a database on another continent.
+pub const TARGET: Duration = Duration::from_micros(TARGET_MICROS);
+pub(super) const TARGET_MICROS: Micros = 500_000;
+
+/// The target of background work is twice the latency without it, but at least this.
+const MIN_BACKGROUND_TARGET: f32 = 50_000.0;
+
+/// The permits of an idle member, and the part of them that background work may take.
+pub(super) const FLOOR: u32 = 16;
+const BACKGROUND_FLOOR: u32 = 8;
+
+/// Work without a commit earns a whole permit if it has held its own for the target divided by this. Fast reads then
+/// keep their own permits, but do not open the window for slow commits.
+const READ_GAIN: f32 = 8.0;
+
+/// The estimate of a throughput is decayed at most this often.
+const DECAY_INTERVAL: Micros = 5_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    returned: Returned,
+    calls: u32,
+    background: u32,
+    /// The mean latency of commits while little background work is in flight, in microseconds.
+    baseline: f32,
+}
+
+/// The number of permits that were returned in the last [`TARGET`], as an exponential moving sum.
+#[derive(Debug, Default)]
+pub(super) struct Returned {
+    pub(super) permits: f32,
+    decayed: Micros,
+}
+
+impl Window {
+    #[inline]
+    pub(super) fn advance(&mut self, now: Micros) {
+        self.returned.advance(now);
+    }
+
+    pub(super) fn size(&self) -> usize {
+        FLOOR as usize + self.returned.permits as usize
+    }
+
+    #[inline]
+    pub(super) fn has_room(&self, class: Class) -> bool {
+        let is_within_share = || {
+            // The additional permit makes the shares of several members converge.
+            self.background < BACKGROUND_FLOOR.max(self.calls)
+                || (self.background as f32) < 1.0 + self.returned.permits * self.scale(class)
+        };
+        let is_full = (self.calls + self.background) as f32 >= FLOOR as f32 + self.returned.permits;
+        !is_full && (class != Class::Background || is_within_share())
+    }
+
+    /// The target of a class, as a fraction of [`TARGET`].
+    #[inline]
+    pub(super) fn scale(&self, class: Class) -> f32 {
+        match class {
+            Class::Call | Class::Activation => 1.0,
+            Class::Background => ((2.0 * self.baseline).max(MIN_BACKGROUND_TARGET) / TARGET_MICROS as f32).min(1.0),
+        }
+    }
+
+    /// The number of permits that a class holds.
+    #[inline]
+    pub(super) const fn held_by(&mut self, class: Class) -> &mut u32 {
+        match class {
+            Class::Call | Class::Activation => &mut self.calls,
+            Class::Background => &mut self.background,
+        }
+    }
+
+    #[inline]
+    pub(super) const fn is_baseline(&self) -> bool {
+        self.background <= BACKGROUND_FLOOR
+    }
+
+    /// Records the return of a permit. The result is the fraction of a permit that it has earned.
+    #[inline]
+    pub(super) fn record(&mut self, now: Micros, grant: Grant, class: Class, outcome: Outcome) -> f32 {
+        let latency = u32::try_from(grant.latency(now)).unwrap_or(u32::MAX) as f32;
+        let target = grant.target as f32;
+        let mut earned = target / TARGET_MICROS as f32;
+        // Otherwise a backend that completes the whole window in one batch would make it grow at any latency.
+        if latency > target {
+            earned *= target / latency;
+        }
+        if outcome == Outcome::Other || grant.is_read {
+            earned *= (READ_GAIN * latency / (target * self.scale(class))).min(1.0);
+        } else if grant.is_baseline || latency < self.baseline {
+            self.baseline += (latency.min(target) - self.baseline) / 8.0;
+        }
+        self.returned.permits += earned;
+        earned
+    }
+}
+
+impl Returned {
+    #[inline]
+    pub(super) fn advance(&mut self, now: Micros) {
+        if now - self.decayed >= DECAY_INTERVAL {
+            self.permits *= libm::expf(-((now - self.decayed) as f32) / TARGET_MICROS as f32);
+            self.decayed = now;
+        }
+    }
+}
+
+/// The target for the latency of work, in microseconds. A call with a short timeout needs a shorter one.
+#[inline]
+pub(super) fn target_of(deadline: Option<Deadline>) -> u32 {
+    deadline.map_or(TARGET_MICROS, |deadline| (deadline.timeout() / 2).clamp(1, TARGET_MICROS)) as u32
+}

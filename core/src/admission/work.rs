@@ -1,0 +1,139 @@
+//! What the controller knows about an item of work and its permit.
+
+use crate::time::Timestamp;
+
+/// A duration, or a time since the origin, in microseconds. Each commit does arithmetic on several of them.
+pub(super) type Micros = u64;
+
+/// Work that needs the storage backend.
+#[derive(Debug, Clone, Copy)]
+pub struct Work<'a> {
+    /// The kind of its grain.
+    pub kind: &'a str,
+    /// Its method, or the name of an activity of the library.
+    pub method: &'a str,
+    /// Identifies the two.
+    pub id: MethodId,
+    /// Its origin.
+    pub class: Class,
+    /// Only work with a deadline is ever shed.
+    pub deadline: Option<Deadline>,
+    /// It writes nothing, so its latency says nothing about that of commits.
+    pub is_read: bool,
+}
+
+/// The origin of work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    /// A direct call, a one-way message or a tick.
+    Call,
+    /// An activation. It shares the permits of calls. The newest goes first, because the member may not know whether
+    /// the caller of an older one still waits.
+    Activation,
+    /// Work that no caller outside the library waits for.
+    Background,
+}
+
+/// The interval during which a caller waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Deadline {
+    pub(super) begin: Micros,
+    pub(super) end: Micros,
+}
+
+/// How work has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The backend has stored its commit, or has answered its read.
+    Succeeded,
+    /// It has failed, or has needed no commit.
+    Other,
+}
+
+/// The hash of a kind and a method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MethodId(u64);
+
+/// A permit.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Grant {
+    pub(super) queue: QueueId,
+    /// Its position among the grants of that queue.
+    pub(super) number: u64,
+    pub(super) began: Micros,
+    /// The target for its latency, in microseconds.
+    pub(super) target: u32,
+    pub(super) is_read: bool,
+    /// Little background work was in flight when it began.
+    pub(super) is_baseline: bool,
+}
+
+/// A request that is queued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WaiterId {
+    pub(super) queue: QueueId,
+    pub(super) number: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueueId(u64);
+
+impl Work<'_> {
+    /// Calls whose timeouts differ by a factor of four have different queues. A batch program then neither delays
+    /// interactive calls, nor is shed because of them.
+    #[inline]
+    pub(super) fn queue(&self) -> QueueId {
+        let deadline = self.deadline.filter(|_| self.class == Class::Call);
+        let magnitude = deadline.map_or(0, |deadline| (deadline.timeout() | 2).ilog2().div_ceil(2));
+        QueueId(self.id.0 ^ (u64::from(magnitude) << 2 | self.class as u64))
+    }
+}
+
+impl Deadline {
+    /// `begin` is the time at which the call was sent, or arrived at this member.
+    #[inline]
+    #[must_use]
+    pub const fn new(begin: Timestamp, end: Timestamp) -> Self {
+        Self { begin: micros(begin), end: micros(end) }
+    }
+
+    #[inline]
+    pub(super) const fn timeout(self) -> Micros {
+        self.end.saturating_sub(self.begin)
+    }
+}
+
+impl MethodId {
+    /// The driver chooses the hash function.
+    #[inline]
+    #[must_use]
+    pub const fn new(hash: u64) -> Self {
+        Self(hash)
+    }
+
+    /// Its bit in [`Admission::limited`](super::Admission::limited), which it shares with other methods.
+    #[inline]
+    #[must_use]
+    pub const fn bit(self) -> u64 {
+        1 << (self.0 % 64)
+    }
+}
+
+impl Grant {
+    #[inline]
+    pub(super) const fn latency(self, now: Micros) -> Micros {
+        now - self.began
+    }
+
+    /// Whether its latency is so close to the target that the window has stopped growing.
+    #[inline]
+    pub(super) const fn is_slow(self, now: Micros) -> bool {
+        5 * self.latency(now) >= 4 * self.target as Micros
+    }
+}
+
+#[inline]
+pub(super) const fn micros(time: Timestamp) -> Micros {
+    let time = time.since_origin();
+    time.as_secs().saturating_mul(1_000_000).saturating_add(time.subsec_micros() as u64)
+}
