@@ -20,6 +20,7 @@ mod lateness;
 mod listing;
 mod named;
 mod order;
+mod overload;
 mod poison;
 mod reordering;
 mod schedule;

@@ -1,0 +1,206 @@
+//! Background work shares the database with calls, and waits at no cost.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use gristmill::Kind;
+use gristmill_support::wait::{Wait, eventually};
+use gristmill_testkit::TestCluster;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::database::{CAPACITY, LIMITED};
+use super::grains::{NEWS, Worker};
+use super::load::{Form, Load};
+use super::{Fixture, MILLISECOND, MINUTE, SECOND, prepare};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Work {
+    Jobs,
+    Deliveries,
+    Flushes,
+    ScheduledCalls,
+}
+
+impl Work {
+    /// Returns when the work of all workers becomes due.
+    pub(super) async fn begin(self, fixture: &Fixture, workers: u32) {
+        match self {
+            Self::Jobs => sleep_until(schedule_jobs(fixture, workers, 10 * MILLISECOND).await).await,
+            Self::Deliveries => {
+                prepare(workers, async |number| fixture.worker(number).listen().await).await;
+                // Subscriptions reach the topic in the background.
+                sleep(20 * SECOND).await;
+                NEWS.publish(fixture.context(), &true).await.unwrap();
+            }
+            Self::Flushes => {
+                prepare(workers, async |number| fixture.worker(number).is_done().await).await;
+                prepare(workers, async |number| fixture.worker(number).finish_in_memory().await).await;
+                eventually("a flush has ended", async || fixture.database.done() > 0).await;
+            }
+            Self::ScheduledCalls => sleep_until(schedule_calls(fixture, workers).await).await,
+        }
+        fixture.database.begin_measurement();
+    }
+}
+
+/// Leaves enough time to schedule the work.
+fn due_time(workers: u32) -> Instant {
+    Instant::now() + 10 * SECOND + 40 * MILLISECOND * workers
+}
+
+async fn schedule_jobs(fixture: &Fixture, workers: u32, step: Duration) -> Instant {
+    let due = due_time(workers);
+    prepare(workers, async |number| fixture.worker(number).schedule_job(due - Instant::now(), step).await).await;
+    assert!(Instant::now() < due);
+    due
+}
+
+/// Leaves the workers inactive, and returns when their calls are due.
+async fn schedule_calls(fixture: &Fixture, workers: u32) -> Instant {
+    let due = due_time(workers);
+    prepare(workers, async |number| {
+        let worker = fixture.worker(number);
+        worker.schedule_call(due - Instant::now()).await?;
+        worker.as_ref().deactivate().await.unwrap();
+        Ok(())
+    })
+    .await;
+    assert!(Instant::now() < due);
+    fixture.database.begin_measurement();
+    due
+}
+
+async fn assert_calls_succeed_beside(work: Work, workers: u32) {
+    const SHARE: f64 = 0.3;
+
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, Form::Keyed, 200).await;
+    work.begin(&fixture, workers).await;
+    let measure = async {
+        let time = fixture.until_done(workers).await;
+        let used = (fixture.database.usage().busy.div_duration_f64(time) - SHARE) / (1.0 - SHARE);
+        println!("{work:?}: {workers} take {time:?}, and {:.0} % of the spare capacity", 100.0 * used);
+        used
+    };
+    let (outcomes, used) = tokio::join!(load.open_loop(SHARE * CAPACITY, fixture.until_done(workers)), measure);
+    outcomes.assert_success(99);
+    assert!(used > 0.5, "the database idles while work waits");
+}
+
+/// Background work must keep an eighth of the speed that it has alone.
+async fn assert_not_starved(schedule: impl AsyncFn(&Fixture, u32) -> Instant) {
+    const WORKERS: u32 = 200;
+
+    let mut idle = Fixture::start(LIMITED).await;
+    sleep_until(schedule(&idle, WORKERS).await).await;
+    let alone = idle.until_done(WORKERS).await;
+    idle.cluster.crash(0).await;
+
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, Form::Keyed, 600).await;
+    let due = schedule(&fixture, WORKERS).await;
+    sleep_until(due - 3 * SECOND).await;
+    let mut done = 0;
+    let end = async {
+        _ = timeout_at(due + 8 * alone, fixture.until_done(WORKERS)).await;
+        done = fixture.database.done();
+        println!("{done} of {WORKERS} are done after {:?}; alone, all take {alone:?}", due.elapsed());
+    };
+    println!("{}", load.open_loop(3.0 * CAPACITY, end).await);
+    assert_eq!(done, WORKERS);
+}
+
+async fn transactions_of_scheduled_calls(lateness: Duration) -> u32 {
+    let mut fixture = Fixture::start(LIMITED).await;
+    let due = schedule_calls(&fixture, 1_000).await;
+    sleep_until(due - 5 * SECOND).await;
+    fixture.cluster.jump(lateness);
+    fixture.until_done(1_000).await;
+    let usage = fixture.database.usage();
+    println!("1,000 calls that are about {lateness:?} late: {usage:?}");
+    fixture.cluster.crash(0).await;
+    usage.transactions
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_beside_400_jobs() {
+    assert_calls_succeed_beside(Work::Jobs, 400).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_beside_1000_subscribers() {
+    assert_calls_succeed_beside(Work::Deliveries, 1_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_beside_1600_flushes() {
+    assert_calls_succeed_beside(Work::Flushes, 1_600).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_beside_1000_scheduled_calls() {
+    assert_calls_succeed_beside(Work::ScheduledCalls, 1_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_does_not_starve_scheduled_calls() {
+    assert_not_starved(schedule_calls).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn flood_does_not_starve_jobs() {
+    assert_not_starved(async |fixture, workers| schedule_jobs(fixture, workers, 10 * MILLISECOND).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn durable_call_passes_the_backlog_of_another_kind() {
+    let fixture = Fixture::start(LIMITED).await;
+    Work::ScheduledCalls.begin(&fixture, 1_000).await;
+    sleep(2 * SECOND).await;
+    let began = Instant::now();
+    fixture.counter(0).forward(1).deadline(MINUTE).await.unwrap();
+    eventually("the call has committed", async || fixture.database.has_state(&("counter", "1").into())).await;
+    println!("the call commits after {:?}, behind {} of 1,000", began.elapsed(), fixture.database.done());
+    assert!(began.elapsed() <= 5 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_that_wait_for_their_limit_cost_no_writes() {
+    let workers = Kind::of::<Worker>().max_concurrent_jobs(NonZeroUsize::new(4));
+    let fixture = Fixture::start_with(LIMITED, TestCluster::builder().kind(workers)).await;
+    sleep_until(schedule_jobs(&fixture, 400, 10 * SECOND).await + 30 * SECOND).await;
+    fixture.database.begin_measurement();
+    sleep(MINUTE).await;
+
+    let usage = fixture.database.usage();
+    println!("a minute of 4 running jobs among 400: {usage:?}; {} are done", fixture.database.done());
+    // The running jobs record 24 steps, renew their wake-ups 24 times, and begin and end 8 times.
+    assert!(usage.transactions <= 120);
+    assert!(fixture.database.done() >= 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_calls_cost_as_many_writes_as_punctual_ones() {
+    let punctual = transactions_of_scheduled_calls(Duration::ZERO).await;
+    let late = transactions_of_scheduled_calls(10 * MINUTE).await;
+    assert!(late <= punctual + 50);
+    // Their own backlog makes most of the punctual calls late, too.
+    assert!(punctual <= 1_100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn backlog_activates_a_bounded_number_of_grains() {
+    const WORKERS: u32 = 3_000;
+
+    let fixture = Fixture::start(LIMITED).await;
+    sleep_until(schedule_calls(&fixture, WORKERS).await).await;
+    let mut most = 0;
+    let is_done = async || {
+        most = most.max(fixture.database.loaded() - fixture.database.done());
+        fixture.database.done() == WORKERS
+    };
+    Wait::up_to(5 * MINUTE).every(SECOND / 10).until("all are done", is_done).await;
+    println!("up to {most} of {WORKERS} workers are active and not done");
+    assert!(most <= 800);
+}

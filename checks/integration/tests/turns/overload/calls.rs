@@ -1,0 +1,200 @@
+//! More calls than the database can serve. *Goodput* is the rate of answers within the deadline.
+
+use std::time::Duration;
+
+use gristmill::{ClusterEvent, Kind};
+use gristmill_testkit::{TestCluster, TestNode};
+use tokio::time::{Instant, sleep};
+
+use super::database::{CAPACITY, LIMITED};
+use super::grains::{Worker, has_run};
+use super::load::{Form, Load, median_latency};
+use super::{Fixture, MILLISECOND, SECOND};
+
+/// So many that one commit for each takes longer than the deadline. With fewer, group commit would absorb the load.
+const GRAINS: u32 = 1_200;
+
+/// Goodput excludes the first calls, which find empty queues.
+const RAMP: Duration = Duration::from_secs(5);
+
+const MEASUREMENT: Duration = Duration::from_secs(8);
+
+/// The rate of a fixed number of callers, on a cluster of its own. The time includes the durable calls that they send.
+async fn peak(form: Form) -> f64 {
+    const CALLERS: u32 = 20;
+    const CALLS: u32 = 400;
+
+    let mut fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, form, 2 * CALLERS).await;
+    fixture.database.begin_measurement();
+    let began = Instant::now();
+    let successes = load.closed_loop(CALLERS, CALLS / CALLERS).await.successes().count() as u32;
+    if form == Form::Durable {
+        fixture.until_done(successes).await;
+    }
+    let elapsed = began.elapsed();
+    let peak = f64::from(successes) / elapsed.as_secs_f64();
+    let utilization = fixture.database.usage().busy.div_duration_f64(elapsed);
+    println!("{form:?}: the peak is {peak:.0}/s, with the database {:.0} % busy", 100.0 * utilization);
+    assert!(utilization >= 0.85, "the callers do not saturate the database");
+    fixture.cluster.crash(0).await;
+    peak
+}
+
+async fn assert_goodput(form: Form, factor: f64) {
+    let peak = peak(form).await;
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, form, GRAINS).await;
+    let steady = Instant::now() + RAMP;
+    let outcomes = load.open_loop(factor * peak, sleep(RAMP + MEASUREMENT)).await;
+    // A shed call must not run later either.
+    sleep(5 * SECOND).await;
+
+    let goodput = outcomes.successes().filter(|it| it.sent >= steady).count() as f64 / MEASUREMENT.as_secs_f64();
+    println!("goodput is {:.0} % at {factor} times the peak: {outcomes}", 100.0 * goodput / peak);
+    assert!(goodput >= 0.8 * peak, "goodput has collapsed");
+    assert!(100 * outcomes.shed().count() >= 95 * outcomes.failures().count(), "too few failures are `Overloaded`");
+    assert!(median_latency(outcomes.shed()) < SECOND, "calls are shed too late");
+    assert_eq!(outcomes.shed().filter(|it| has_run(it.id)).count(), 0, "shed calls have run");
+}
+
+/// Offers a multiple of the peak for 3 s, and then 70 % of it.
+async fn assert_recovery(form: Form, factor: f64) {
+    let peak = peak(form).await;
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, form, GRAINS).await;
+    let recovered = Instant::now() + 13 * SECOND;
+    let afterwards = async {
+        sleep(3 * SECOND).await;
+        load.open_loop(0.7 * peak, sleep(15 * SECOND)).await
+    };
+    let (_, outcomes) = tokio::join!(load.open_loop(factor * peak, sleep(3 * SECOND)), afterwards);
+    outcomes.only(|it| it.sent >= recovered).assert_success(99);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_changes_keep_goodput_at_2x() {
+    assert_goodput(Form::Keyed, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn keyed_changes_keep_goodput_at_10x() {
+    assert_goodput(Form::Keyed, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn plain_changes_keep_goodput_at_2x() {
+    assert_goodput(Form::Plain, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn plain_changes_keep_goodput_at_10x() {
+    assert_goodput(Form::Plain, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn saves_keep_goodput_at_2x() {
+    assert_goodput(Form::Save, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn saves_keep_goodput_at_10x() {
+    assert_goodput(Form::Save, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_changes_keep_goodput_at_2x() {
+    assert_goodput(Form::Slow(20 * MILLISECOND), 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn slow_changes_keep_goodput_at_10x() {
+    assert_goodput(Form::Slow(20 * MILLISECOND), 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_calls_keep_goodput_at_2x() {
+    assert_goodput(Form::First, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn first_calls_keep_goodput_at_10x() {
+    assert_goodput(Form::First, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn durable_senders_keep_goodput_at_2x() {
+    assert_goodput(Form::Durable, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn durable_senders_keep_goodput_at_10x() {
+    assert_goodput(Form::Durable, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn atomic_calls_keep_goodput_at_2x() {
+    assert_goodput(Form::Atomic, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn atomic_calls_keep_goodput_at_10x() {
+    assert_goodput(Form::Atomic, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn hot_grain_calls_keep_goodput_at_2x() {
+    assert_goodput(Form::Hot, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn hot_grain_calls_keep_goodput_at_10x() {
+    assert_goodput(Form::Hot, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn atomic_calls_recover_from_2x() {
+    assert_recovery(Form::Atomic, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn every_form_recovers_from_10x() {
+    for form in [
+        Form::Keyed,
+        Form::Plain,
+        Form::Save,
+        Form::Slow(20 * MILLISECOND),
+        Form::First,
+        Form::Durable,
+        Form::Atomic,
+        Form::Hot,
+    ] {
+        assert_recovery(form, 10.0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn overload_causes_no_eviction_or_withdrawal() {
+    let fixture = Fixture::start_with(LIMITED, TestCluster::builder().members(3).kind(Kind::of::<Worker>())).await;
+    let load = Load::new(&fixture, Form::Keyed, GRAINS).await;
+    let is_change =
+        |event: &ClusterEvent| matches!(event, ClusterEvent::TopologyUpdated(_) | ClusterEvent::Fenced { .. });
+    let changes = || fixture.cluster.running().flat_map(TestNode::events).filter(is_change).count();
+    let before = changes();
+    let steady = Instant::now() + RAMP;
+    let outcomes = load.open_loop(3.0 * CAPACITY, sleep(RAMP + 15 * SECOND)).await.only(|it| it.sent >= steady);
+    sleep(15 * SECOND).await;
+
+    println!("{} changes of membership: {outcomes}", changes() - before);
+    assert!(changes() == before && fixture.cluster.all_agree(), "{}", fixture.cluster.describe());
+    assert!(outcomes.successes().count() as f64 >= 0.8 * CAPACITY * 15.0, "goodput has collapsed");
+}

@@ -1,0 +1,131 @@
+//! Bursts, slow calls and faults that resemble overload, but must cause no load shedding.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::background::Work;
+use super::database::{CAPACITY, LIMITED, Model};
+use super::load::{Form, Load, median_latency};
+use super::{Fixture, MILLISECOND, SECOND, prepare};
+
+const DISTANT: Model = Model::Distant(Duration::from_millis(100));
+
+async fn assert_no_fence(model: Model) {
+    let fixture = Fixture::start(model).await;
+    let load = Load::new(&fixture, Form::Atomic, 60).await;
+    fixture.database.begin_measurement();
+    let outcomes = load.closed_loop(30, 10).await;
+    let fences = fixture.context().metrics().unwrap().atomic_fences;
+    println!("{fences} fences, {} transactions", fixture.database.usage().transactions);
+    outcomes.assert_success(100);
+    assert_eq!(fences, 0);
+}
+
+async fn assert_burst_is_served(model: Model, form: Form, calls: u32) {
+    let fixture = Fixture::start(model).await;
+    Load::new(&fixture, form, calls).await.burst(calls).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batched_commits_of_150_ms_cause_no_fence() {
+    assert_no_fence(Model::Batches(150 * MILLISECOND)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn commits_of_400_ms_cause_no_fence() {
+    assert_no_fence(Model::Distant(400 * MILLISECOND)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn burst_of_slow_calls_to_one_grain_is_served() {
+    let fixture = Fixture::start(LIMITED).await;
+    Load::new(&fixture, Form::Slow(300 * MILLISECOND), 1).await.burst(15).await.assert_success(100);
+}
+
+/// The database needs 3.5 s for it.
+#[tokio::test(start_paused = true)]
+async fn burst_of_350_calls_is_served() {
+    assert_burst_is_served(LIMITED, Form::Keyed, 350).await;
+}
+
+/// The database needs 3.5 s for it.
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn burst_of_10000_calls_is_served() {
+    assert_burst_is_served(Model::Fifo { per_row: Duration::from_micros(350) }, Form::Plain, 10_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_who_wait_3_s_for_the_database_are_served() {
+    let fixture = Fixture::start(LIMITED).await;
+    Load::new(&fixture, Form::Keyed, 300).await.closed_loop(300, 5).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_whose_methods_take_3_s_are_served() {
+    let fixture = Fixture::start(Model::Fifo { per_row: MILLISECOND }).await;
+    Load::new(&fixture, Form::Slow(3 * SECOND), 300).await.closed_loop(300, 5).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_wait_out_a_failover() {
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, Form::Keyed, 300).await;
+    let failover = async {
+        sleep(3 * SECOND).await;
+        fixture.database.pause(3 * SECOND);
+        sleep(10 * SECOND).await;
+    };
+    load.open_loop(0.5 * CAPACITY, failover).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn grains_that_await_each_other_are_served() {
+    let fixture = Fixture::start(LIMITED).await;
+    Load::new(&fixture, Form::Nested, 150).await.closed_loop(150, 4).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_database_serves_a_burst_of_calls() {
+    assert_burst_is_served(DISTANT, Form::First, 2_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_database_serves_a_high_rate_of_calls() {
+    let fixture = Fixture::start(DISTANT).await;
+    let load = Load::new(&fixture, Form::Keyed, 500).await;
+    load.open_loop(1_000.0, sleep(4 * SECOND)).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_database_serves_bursts_of_background_work() {
+    for work in [Work::ScheduledCalls, Work::Flushes, Work::Deliveries, Work::Jobs] {
+        let mut fixture = Fixture::start(DISTANT).await;
+        work.begin(&fixture, 500).await;
+        let time = fixture.until_done(500).await;
+        println!("{work:?}: 500 take {time:?}");
+        assert!(time <= 5 * SECOND);
+        fixture.cluster.crash(0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn mass_activation_after_a_restart_is_served() {
+    let mut fixture = Fixture::start(Model::Fifo { per_row: MILLISECOND / 2 }).await;
+    prepare(2_000, async |number| fixture.counter(number).add(number).await).await;
+    fixture.cluster.shutdown(0).await.unwrap();
+    fixture.cluster.restart(0).await;
+    Load::new(&fixture, Form::First, 2_000).await.burst(2_000).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hanging_commits_do_not_affect_healthy_grains() {
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, Form::Keyed, 1_000).await;
+    let hangs = |number: u32| number.is_multiple_of(4);
+    fixture.database.hang(hangs);
+    let healthy = load.open_loop(0.6 * CAPACITY, sleep(20 * SECOND)).await.only(|it| !hangs(it.id));
+    healthy.assert_success(100);
+    assert!(median_latency(healthy.successes()) < SECOND / 2);
+}
