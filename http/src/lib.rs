@@ -30,6 +30,7 @@
 mod events;
 mod failure;
 mod limits;
+mod member;
 mod method;
 mod openapi;
 mod problem;

@@ -13,6 +13,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::member::member;
 use crate::method::{GrainName, Method, Parameter};
 use crate::schemas::Encoding;
 use crate::validation::Constraints;
@@ -108,8 +109,11 @@ async fn argument_in_body<'a>(missing: &[&'a Parameter], body: Body, limit: usiz
     if missing.is_empty() {
         return None;
     }
-    let sent: Value = serde_json::from_slice(&read_body(body, limit).await.ok()?).ok()?;
-    missing.iter().map(|argument| argument.name.as_str()).find(|name| sent.get(name).is_some_and(|it| !it.is_null()))
+    let sent = String::from_utf8(read_body(body, limit).await.ok()?).ok()?;
+    missing
+        .iter()
+        .map(|argument| argument.name.as_str())
+        .find(|name| member(&sent, name).is_some_and(|it| it != "null"))
 }
 
 async fn read_body(body: Body, limit: usize) -> Result<Vec<u8>, Failure> {
@@ -120,12 +124,18 @@ async fn read_body(body: Body, limit: usize) -> Result<Vec<u8>, Failure> {
         if chunk.len() > limit - bytes.len() {
             return Err(Failure::too_large(limit));
         }
+        // A slow client makes the buffer last, so it must not double beyond the limit.
+        if chunk.len() > bytes.capacity() - bytes.len() {
+            bytes.reserve_exact(bytes.len().clamp(chunk.len(), limit - bytes.len()));
+        }
         bytes.extend_from_slice(&chunk);
     }
     Ok(bytes)
 }
 
 /// Returns the message for the grain, if it can decode the arguments and they satisfy their constraints.
+///
+/// It is synchronous, so each thread has the decoded arguments and the index of only one request at a time.
 fn accept(method: &Method, json: &[u8]) -> Result<Bytes, Failure> {
     let text = String::from_utf8_lossy(json);
     let message =

@@ -5,9 +5,12 @@
 //! its type writes it after decoding. Design decision 39 has the reasons.
 
 mod check;
+mod document;
+mod equality;
 mod probe;
-mod reader;
+mod representation;
 mod schema;
+mod value;
 mod violation;
 
 use std::collections::BTreeMap;
@@ -15,12 +18,14 @@ use std::sync::LazyLock;
 
 use gristmill::generated::contract::{Described, decode_value};
 use schemars::generate::Contract;
-use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
 
 use self::check::Coverage;
+use self::document::Document;
 use self::schema::Schema;
+use self::value::Value;
 pub(crate) use self::violation::Violation;
+use crate::member::member;
 
 /// The constraints of one type.
 pub(crate) struct Constraints {
@@ -30,7 +35,7 @@ pub(crate) struct Constraints {
     reencode: Reencode,
 }
 
-type Reencode = fn(&str) -> Result<Option<String>, Violation>;
+type Reencode = fn(&str) -> Result<Option<Box<str>>, Violation>;
 
 /// The constraints of the arguments of a method, by name.
 #[derive(Default)]
@@ -47,25 +52,22 @@ impl Constraints {
 
     /// Checks JSON that the type can decode.
     pub(crate) fn check(&self, json: &str) -> Result<(), Violation> {
-        self.check_value(&reader::read(json)?, || Some(json))
+        self.check_value(Document::read(json)?.root(), || Some(json))
     }
 
     pub(crate) fn can_decode(&self, json: &str) -> bool {
         (self.reencode)(json).is_ok()
     }
 
-    fn check_value<'a>(
-        &self,
-        sent: &serde_json::Value,
-        json: impl FnOnce() -> Option<&'a str>,
-    ) -> Result<(), Violation> {
+    fn check_value<'a>(&self, sent: Value<'_>, json: impl FnOnce() -> Option<&'a str>) -> Result<(), Violation> {
         if let Some(verdict) = check::as_sent(&self.input, sent) {
             return verdict;
         }
 
         let written = json().map(self.reencode).transpose()?.flatten();
-        let decoded = written.and_then(|json| reader::read(&json).ok());
-        let check = |schema: &Schema| check::with_decoded(schema, sent, decoded.as_ref(), self.reencode);
+        let decoded = written.as_deref().and_then(|json| Document::read(json).ok());
+        let decoded = decoded.as_ref().map(Document::root);
+        let check = |schema: &Schema| check::with_decoded(schema, sent, decoded, self.reencode);
         match check(&self.input) {
             Ok(Coverage::Complete) => Ok(()),
             Ok(Coverage::Partial) => match check(&self.output) {
@@ -89,9 +91,9 @@ impl ArgumentConstraints {
 
     /// Checks an object of arguments that the grain can decode.
     pub(crate) fn check(&self, json: &str) -> Result<(), Violation> {
-        let arguments = reader::read(json)?;
+        let arguments = Document::read(json)?;
         for (name, constraints) in &self.0 {
-            let Some(sent) = arguments.get(name) else { continue };
+            let Some(sent) = arguments.root().get(name) else { continue };
             constraints.check_value(sent, || member(json, name)).map_err(|violation| violation.in_member(name))?;
         }
         Ok(())
@@ -110,15 +112,10 @@ impl ArgumentConstraints {
     }
 }
 
-fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
-    let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(object).ok()?;
-    members.remove(name).map(RawValue::get)
-}
-
 /// Returns `None` for a value that can be decoded, but not encoded.
-fn reencode<T: Described>(json: &str) -> Result<Option<String>, Violation> {
+fn reencode<T: Described>(json: &str) -> Result<Option<Box<str>>, Violation> {
     let error = match decode_value::<T>(json) {
-        Ok(value) => return Ok(serde_json::to_string(&value).ok()),
+        Ok(value) => return Ok(serde_json::to_string(&value).ok().map(String::into_boxed_str)),
         Err(error) => error,
     };
 

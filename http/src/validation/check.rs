@@ -11,13 +11,13 @@
 //!
 //! Because another type is tolerated, several variants of an untagged enum may pass. One without `has_other_type` wins.
 
-use jsonschema::Validator;
-use serde_json::{Map, Value};
-
+use super::Reencode;
+use super::document::{Array, Object};
 use super::probe::{Probe, Reading};
+use super::representation::Validator;
 use super::schema::{Node, NodeId, Schema};
+use super::value::Value;
 use super::violation::Violation;
-use super::{Reencode, reader};
 
 type Verdict = Result<(), Violation>;
 
@@ -30,14 +30,14 @@ pub(super) enum Coverage {
 }
 
 /// Returns `None` if the verdict depends on how the value is decoded.
-pub(super) fn as_sent(schema: &Schema, sent: &Value) -> Option<Verdict> {
+pub(super) fn as_sent(schema: &Schema, sent: Value<'_>) -> Option<Verdict> {
     part_as_sent(schema, Schema::ROOT, sent)
 }
 
 pub(super) fn with_decoded(
     schema: &Schema,
-    sent: &Value,
-    decoded: Option<&Value>,
+    sent: Value<'_>,
+    decoded: Option<Value<'_>>,
     reencode: Reencode,
 ) -> Result<Coverage, Violation> {
     let probe = Probe::new(sent, decoded, reencode);
@@ -46,7 +46,7 @@ pub(super) fn with_decoded(
     Ok(check.coverage)
 }
 
-fn part_as_sent(schema: &Schema, id: NodeId, sent: &Value) -> Option<Verdict> {
+fn part_as_sent(schema: &Schema, id: NodeId, sent: Value<'_>) -> Option<Verdict> {
     let mut check = Check::new(schema, None);
     let verdict = check.part(id, Part { value: sent, decoded: None, is_sent: true });
     (!check.needs_decoded).then_some(verdict)
@@ -55,19 +55,19 @@ fn part_as_sent(schema: &Schema, id: NodeId, sent: &Value) -> Option<Verdict> {
 /// A part of a request.
 #[derive(Clone, Copy)]
 struct Part<'a> {
-    value: &'a Value,
+    value: Value<'a>,
     /// What its type writes after decoding it.
-    decoded: Option<&'a Value>,
+    decoded: Option<Value<'a>>,
     /// Otherwise, `value` is the decoded one, which includes defaults.
     is_sent: bool,
 }
 
 impl<'a> Part<'a> {
-    const fn from_decoded(value: &'a Value) -> Self {
+    const fn from_decoded(value: Value<'a>) -> Self {
         Self { value, decoded: Some(value), is_sent: false }
     }
 
-    fn decoded_member(self, key: &str) -> Option<&'a Value> {
+    fn decoded_member(self, key: &str) -> Option<Value<'a>> {
         self.decoded?.get(key)
     }
 }
@@ -125,9 +125,9 @@ impl<'a> Check<'a> {
             }
             Value::Array(items) => self.items(node, items, part)?,
             // A decimal is a number or a string, and JSON Schema applies its range only to the number.
-            Value::String(text) if node.types.is_some() && passes(&node.types, &0.into()) => {
-                if let Some(number) = reader::number(&text.replace('_', "")) {
-                    validate(&node.limits, &number)?;
+            Value::String(text) if node.types.is_some() && passes(&node.types, Value::ZERO) => {
+                if let Some(number) = Value::parse_number(&text.replace('_', "")) {
+                    validate(&node.limits, number)?;
                 }
             }
             _ => {}
@@ -141,8 +141,8 @@ impl<'a> Check<'a> {
         let value = part.decoded.filter(|_| !passes(&node.types, part.value)).unwrap_or(part.value);
         if !passes(&node.types, value) {
             // The schema has the wrong type, usually for a number that is read and written as a string.
-            let number = value.as_str().and_then(reader::number);
-            return validate(&node.limits, number.as_ref().unwrap_or(value));
+            let number = value.as_str().and_then(Value::parse_number);
+            return validate(&node.limits, number.unwrap_or(value));
         }
 
         let reading = || self.probe.map_or(Reading::Kept, |probe| probe.reading(id, value));
@@ -166,18 +166,19 @@ impl<'a> Check<'a> {
         !keeps_positions(node, sent, decoded) && sent.iter().any(|item| part_as_sent(self.schema, id, item).is_none())
     }
 
-    fn items(&mut self, node: &Node, items: &[Value], part: Part<'_>) -> Verdict {
+    fn items(&mut self, node: &Node, items: Array<'_>, part: Part<'_>) -> Verdict {
         let decoded = part.decoded.and_then(Value::as_array);
-        let decoded = decoded.filter(|decoded| !part.is_sent || keeps_positions(node, items, decoded));
+        let decoded = decoded.filter(|decoded| !part.is_sent || keeps_positions(node, items, *decoded));
+        let mut decoded = decoded.map(Array::iter);
         for (index, value) in items.iter().enumerate() {
             let Some(id) = node.prefix_items.get(index).copied().or(node.items) else { break };
-            let item = Part { value, decoded: decoded.and_then(|decoded| decoded.get(index)), ..part };
+            let item = Part { value, decoded: decoded.as_mut().and_then(Iterator::next), ..part };
             self.part(id, item).map_err(|violation| violation.in_item(index))?;
         }
         Ok(())
     }
 
-    fn properties(&mut self, node: &Node, members: &Map<String, Value>, part: Part<'_>) -> Verdict {
+    fn properties(&mut self, node: &Node, members: Object<'_>, part: Part<'_>) -> Verdict {
         let mut absent = Vec::new();
         for (name, id) in &node.properties {
             match members.get(name) {
@@ -188,25 +189,30 @@ impl<'a> Check<'a> {
         }
 
         // The values of aliases and of ignored fields.
-        let mut unknown = Vec::new();
-        if !absent.is_empty() {
-            let undeclared = members.iter().filter(|(key, _)| !node.properties.contains_key(*key));
-            unknown.extend(undeclared.filter(|(key, _)| part.decoded_member(key).is_none()).map(|(_, value)| value));
+        let has_absent = !absent.is_empty();
+        let is_unknown = |key: &str| !node.properties.contains_key(key) && part.decoded_member(key).is_none();
+        let candidates = has_absent.then(|| members.iter()).into_iter().flatten();
+        let unknown = candidates.filter(|(key, _)| is_unknown(key)).map(|(_, value)| value);
+        if unknown.clone().next().is_some() {
+            self.aliases(absent, unknown.clone(), part)?;
         }
-        if !unknown.is_empty() {
-            self.aliases(absent, &unknown, part)?;
-        }
-        node.required.iter().try_for_each(|name| self.required(node, name, &unknown, part))
+        node.required.iter().try_for_each(|name| self.required(node, name, unknown.clone(), part))
     }
 
     /// Checks the absent properties that have a decoded value nevertheless.
-    fn aliases(&mut self, mut absent: Vec<(&str, NodeId)>, unknown: &[&Value], part: Part<'_>) -> Verdict {
+    fn aliases<'v>(
+        &mut self,
+        mut absent: Vec<(&str, NodeId)>,
+        mut unknown: impl Iterator<Item = Value<'v>>,
+        part: Part<'_>,
+    ) -> Verdict {
         self.needs_decoded = true;
         absent.retain(|(name, id)| part.decoded_member(name).is_some_and(|value| !self.is_default(*id, value)));
         // If the alias is unambiguous, its value is checked as sent. A default may differ each time, like a random id.
         if let [(name, id)] = absent.as_slice()
-            && let [value] = unknown
-            && self.schema.node(*id).default.as_ref().is_none_or(Value::is_null)
+            && let Some(value) = unknown.next()
+            && unknown.next().is_none()
+            && self.schema.node(*id).default.as_ref().is_none_or(serde_json::Value::is_null)
         {
             return self.member(*id, name, value, part);
         }
@@ -217,10 +223,16 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn required(&mut self, node: &Node, name: &str, unknown: &[&Value], part: Part<'_>) -> Verdict {
+    fn required<'v>(
+        &mut self,
+        node: &Node,
+        name: &str,
+        unknown: impl Iterator<Item = Value<'v>>,
+        part: Part<'_>,
+    ) -> Verdict {
         let id = node.properties.get(name).copied();
         let schema = self.schema;
-        let is_given = |value: &Value| !value.is_null() || id.is_some_and(|id| fits(schema, id, value, Fit::Type));
+        let is_given = |value: Value<'_>| !value.is_null() || id.is_some_and(|id| fits(schema, id, value, Fit::Type));
         if part.value.get(name).is_some_and(is_given) {
             return Ok(());
         }
@@ -228,18 +240,19 @@ impl<'a> Check<'a> {
         if part.decoded_member(name).is_some_and(is_given) {
             return Ok(());
         }
+        let mut unknown = unknown.peekable();
         // The decoded value does not show which of the unknown keys is the alias.
-        if let Some(id) = id.filter(|id| schema.node(*id).is_write_only && !unknown.is_empty()) {
-            return unknown.iter().try_for_each(|value| self.member(id, name, value, part));
+        if let Some(id) = id.filter(|id| schema.node(*id).is_write_only && unknown.peek().is_some()) {
+            return unknown.try_for_each(|value| self.member(id, name, value, part));
         }
 
         let violation = Violation::new("a value is required").in_member(name);
-        let mut written = part.decoded.and_then(Value::as_object).into_iter().flat_map(Map::keys);
+        let mut written = part.decoded.and_then(Value::as_object).into_iter().flat_map(Object::keys);
         Err(if written.all(|key| node.properties.contains_key(key)) { violation } else { violation.by_unknown_name() })
     }
 
     /// Checks the entries of a map, and the unknown fields of a struct that denies them.
-    fn other_members(&mut self, node: &Node, members: &Map<String, Value>, part: Part<'_>) -> Verdict {
+    fn other_members(&mut self, node: &Node, members: Object<'_>, part: Part<'_>) -> Verdict {
         if node.other_properties.is_none() && node.pattern_properties.is_empty() && !node.is_closed {
             return Ok(());
         }
@@ -266,7 +279,7 @@ impl<'a> Check<'a> {
             && has_respelled_key
             && let Some(decoded) = decoded
         {
-            for (key, value) in decoded {
+            for (key, value) in decoded.iter() {
                 if !members.contains_key(key) && !declares(schema, node, key) {
                     self.entry(node, key, Part::from_decoded(value))?;
                 }
@@ -276,7 +289,7 @@ impl<'a> Check<'a> {
     }
 
     fn entry(&mut self, node: &Node, key: &str, value: Part<'_>) -> Verdict {
-        let matching = node.pattern_properties.iter().filter(|(pattern, _)| passes(pattern, &key.into()));
+        let matching = node.pattern_properties.iter().filter(|(pattern, _)| passes(pattern, Value::String(key)));
         let mut ids: Vec<_> = matching.map(|(_, id)| *id).collect();
         if ids.is_empty() {
             if node.is_closed {
@@ -291,14 +304,14 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn member(&mut self, id: NodeId, name: &str, value: &Value, object: Part<'_>) -> Verdict {
+    fn member(&mut self, id: NodeId, name: &str, value: Value<'_>, object: Part<'_>) -> Verdict {
         let member = Part { value, decoded: object.decoded_member(name), ..object };
         self.part(id, member).map_err(|violation| violation.in_member(name))
     }
 
     /// A default need not satisfy the constraints, because a valid request also results in it.
-    fn is_default(&self, id: NodeId, value: &Value) -> bool {
-        value.is_null() || self.schema.node(id).default.as_ref() == Some(value)
+    fn is_default(&self, id: NodeId, value: Value<'_>) -> bool {
+        value.is_null() || self.schema.node(id).default.as_ref().is_some_and(|default| value == *default)
     }
 
     /// Checks the cases that fit best. The decoded value shows which variant serde has chosen.
@@ -331,8 +344,8 @@ impl<'a> Check<'a> {
             return Ok(());
         }
         // A field may be a constant too.
-        let is_named =
-            |id: &&NodeId| self.schema.node(**id).tags.iter().any(|(key, it)| part.value.get(key) == Some(it));
+        let is_sent = |key: &str, constant: &serde_json::Value| part.value.get(key).is_some_and(|it| it == *constant);
+        let is_named = |id: &&NodeId| self.schema.node(**id).tags.iter().any(|(key, constant)| is_sent(key, constant));
         if let Some(id) = variants.iter().find(is_named) {
             return self.part(*id, part);
         }
@@ -344,7 +357,7 @@ impl<'a> Check<'a> {
     fn has_only_unlisted_keys(&self, variants: &[NodeId], part: Part<'_>) -> bool {
         let Some(sent) = part.value.as_object() else { return false };
         let Some(Value::Object(decoded)) = part.decoded else { return false };
-        let is_listed = |key: &String| variants.iter().any(|id| declares(self.schema, self.schema.node(*id), key));
+        let is_listed = |key: &str| variants.iter().any(|id| declares(self.schema, self.schema.node(*id), key));
         sent.keys().any(|key| decoded.contains_key(key)) && !sent.keys().chain(decoded.keys()).any(is_listed)
     }
 
@@ -395,7 +408,7 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn fitting(&self, cases: &[NodeId], value: &Value, fit: Fit) -> Vec<NodeId> {
+    fn fitting(&self, cases: &[NodeId], value: Value<'_>, fit: Fit) -> Vec<NodeId> {
         cases.iter().copied().filter(|id| fits(self.schema, *id, value, fit)).collect()
     }
 }
@@ -410,10 +423,11 @@ enum Fit {
     Fields,
 }
 
-fn fits(schema: &Schema, id: NodeId, value: &Value, fit: Fit) -> bool {
+fn fits(schema: &Schema, id: NodeId, value: Value<'_>, fit: Fit) -> bool {
     let node = schema.node(id);
-    let has_tag =
-        || passes(&node.names, value) && node.tags.iter().all(|(name, tag)| value.get(name).is_none_or(|it| it == tag));
+    let has_tag = || {
+        passes(&node.names, value) && node.tags.iter().all(|(name, tag)| value.get(name).is_none_or(|it| it == *tag))
+    };
     let has_fields = || !value.is_object() || node.required.iter().all(|name| value.get(name).is_some());
     let fits_any = |cases: &[NodeId]| cases.is_empty() || cases.iter().any(|id| fits(schema, *id, value, fit));
     passes(&node.types, value)
@@ -429,7 +443,7 @@ fn declares(schema: &Schema, node: &Node, key: &str) -> bool {
 }
 
 /// Whether a type can write an object with this member.
-fn may_write(schema: &Schema, id: NodeId, key: &str, value: &Value) -> bool {
+fn may_write(schema: &Schema, id: NodeId, key: &str, value: Value<'_>) -> bool {
     let node = schema.node(id);
     if let Some(property) = node.properties.get(key) {
         return fits(schema, *property, value, Fit::Tag);
@@ -439,33 +453,36 @@ fn may_write(schema: &Schema, id: NodeId, key: &str, value: &Value) -> bool {
 }
 
 /// Whether a value satisfies the keywords that its type may be more lenient about.
-fn is_described(node: &Node, value: &Value) -> bool {
-    let has_type = passes(&node.types, value) || (value.is_number() && passes(&node.types, &0.into()));
+fn is_described(node: &Node, value: Value<'_>) -> bool {
+    let has_type = passes(&node.types, value) || (value.is_number() && passes(&node.types, Value::ZERO));
     has_type
         && passes(&node.names, value)
         && passes(&node.format, value)
         && (passes(&node.unique_items, value) || has_rounded_number(value))
 }
 
-fn keeps_positions(node: &Node, sent: &[Value], decoded: &[Value]) -> bool {
-    node.unique_items.is_none() && sent.len() == decoded.len()
+fn keeps_positions(node: &Node, sent: Array<'_>, decoded: Array<'_>) -> bool {
+    node.unique_items.is_none() && sent.iter().count() == decoded.iter().count()
 }
 
 /// Different integers of more than 64 bits may be equal as a `Value`.
-fn has_rounded_number(value: &Value) -> bool {
+fn has_rounded_number(value: Value<'_>) -> bool {
     match value {
         Value::Array(items) => items.iter().any(has_rounded_number),
-        Value::Object(members) => members.values().any(has_rounded_number),
-        _ => value.is_f64() && value.as_f64().is_some_and(|number| number.abs() >= i64::MAX as f64),
+        Value::Object(members) => members.iter().any(|(_, member)| has_rounded_number(member)),
+        _ => {
+            let float = value.to_number().filter(|number| number.is_f64()).and_then(|number| number.as_f64());
+            float.is_some_and(|float| float.abs() >= i64::MAX as f64)
+        }
     }
 }
 
-fn passes<'a>(validators: impl IntoIterator<Item = &'a Validator>, value: &Value) -> bool {
+fn passes<'a>(validators: impl IntoIterator<Item = &'a Validator>, value: Value<'_>) -> bool {
     validators.into_iter().all(|validator| validator.is_valid(value))
 }
 
 /// The message does not quote the value, which may be long or secret.
-fn validate<'a>(validators: impl IntoIterator<Item = &'a Validator>, value: &Value) -> Verdict {
+fn validate<'a>(validators: impl IntoIterator<Item = &'a Validator>, value: Value<'_>) -> Verdict {
     let verdict = validators.into_iter().try_for_each(|validator| validator.validate(value));
     verdict.map_err(|error| Violation::new(error.masked_with("the value")))
 }

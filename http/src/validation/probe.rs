@@ -2,12 +2,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ptr;
-
-use serde_json::Value;
 
 use super::Reencode;
 use super::schema::NodeId;
+use super::value::{Edited, Replacement, Value};
 
 const NONSENSE: &str = "~?~";
 
@@ -23,41 +21,34 @@ pub(super) enum Reading {
 /// Decodes a request with another text in one place, at most once for each subschema.
 pub(super) struct Probe<'a> {
     /// The request as sent and as decoded.
-    roots: Vec<&'a Value>,
+    roots: Vec<Value<'a>>,
     reencode: Reencode,
     known: RefCell<BTreeMap<NodeId, Reading>>,
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn new(sent: &'a Value, decoded: Option<&'a Value>, reencode: Reencode) -> Self {
+    pub(super) fn new(sent: Value<'a>, decoded: Option<Value<'a>>, reencode: Reencode) -> Self {
         Self { roots: [sent].into_iter().chain(decoded).collect(), reencode, known: RefCell::default() }
     }
 
     /// `part` is a reference into the request. In doubt, its text counts as kept, so that its constraints apply.
-    pub(super) fn reading(&self, id: NodeId, part: &Value) -> Reading {
-        let probe = || self.roots.iter().find_map(|root| self.reading_in(root, part)).unwrap_or(Reading::Kept);
+    pub(super) fn reading(&self, id: NodeId, part: Value<'_>) -> Reading {
+        let probe = || self.roots.iter().find_map(|root| self.reading_in(*root, part)).unwrap_or(Reading::Kept);
         *self.known.borrow_mut().entry(id).or_insert_with(probe)
     }
 
-    fn reading_in(&self, root: &Value, part: &Value) -> Option<Reading> {
-        let changed = with_nonsense(root, part);
+    fn reading_in(&self, root: Value<'_>, part: Value<'_>) -> Option<Reading> {
+        let replacement = Some(Replacement { old: part.as_str()?, new: NONSENSE });
+        let changed = serde_json::to_string(&Edited { value: root, replacement }).ok()?.into_boxed_str();
+        let original = serde_json::to_string(&Edited { value: root, replacement: None }).ok()?.into_boxed_str();
         // A `Value` rounds large numbers, and a type need not read what it writes.
-        if !part.is_string() || changed == *root || (self.reencode)(&root.to_string()).is_err() {
+        if changed == original || (self.reencode)(&original).is_err() {
             return None;
         }
-        Some(match (self.reencode)(&changed.to_string()) {
+        Some(match (self.reencode)(&changed) {
             Err(_) => Reading::Refused,
             Ok(Some(written)) if written.contains(NONSENSE) => Reading::Kept,
             Ok(_) => Reading::Dropped,
         })
-    }
-}
-
-fn with_nonsense(value: &Value, part: &Value) -> Value {
-    match value {
-        _ if ptr::eq(value, part) => NONSENSE.into(),
-        Value::Array(items) => items.iter().map(|item| with_nonsense(item, part)).collect(),
-        Value::Object(members) => members.iter().map(|(key, member)| (key, with_nonsense(member, part))).collect(),
-        _ => value.clone(),
     }
 }

@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gristmill_messages::logging;
-use jsonschema::{Draft, PatternOptions, PatternSyntax, Validator};
+use jsonschema::{Draft, PatternOptions, PatternSyntax};
 use percent_encoding::percent_decode_str;
 use schemars::generate::{Contract, SchemaSettings};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
+use super::representation::{Indexed, Validator};
+use super::value;
 use crate::limits::schema_with_limits;
 use crate::schemas::refined;
 
@@ -187,7 +189,7 @@ impl Compiler<'_> {
     }
 
     fn format(&self, format: &Value, node: &Node) -> Option<Validator> {
-        let may_be_string = node.types.as_ref().is_none_or(|types| types.is_valid(&"".into()));
+        let may_be_string = node.types.as_ref().is_none_or(|types| types.is_valid(value::Value::String("")));
         if let Some(format) = format.as_str().filter(|format| may_be_string && !is_known(format)) {
             let name = self.type_name;
             logging::warn!("the format `{format}` in `{name}` is unknown and not enforced: replace it with a pattern");
@@ -250,7 +252,7 @@ impl Compiler<'_> {
 
     fn validator(&self, schema: Value) -> Option<Validator> {
         // `offline` holds even if another crate enables the features that resolve references.
-        let options = jsonschema::options()
+        let options = jsonschema::options_for::<Indexed>()
             .with_draft(Draft::Draft202012)
             .offline()
             .should_validate_formats(true)

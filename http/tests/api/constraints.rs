@@ -201,6 +201,10 @@ struct Form {
     flat: Option<Flat>,
     login: Option<Login>,
     any: Value,
+    #[schemars(extend("uniqueItems" = true))]
+    unique: Vec<Value>,
+    #[schemars(extend("not" = { "const": { "a": [1] } }, "propertyNames" = { "maxLength": 1 }, "maxProperties" = 2))]
+    short: BTreeMap<String, Value>,
 }
 
 fn lenient<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
@@ -285,6 +289,8 @@ const ACCEPTED: &[&str] = &[
     r#""flat":{"qty":1,"memo":"A","Single":{"qty":1},"more":"a"}"#,
     r#""flat":{"count":1,"Nothing":null}"#,
     r#""login":{"pin":"1234","user":1}"#,
+    r#""unique":[9007199254740992,9007199254740993,"1",1,[[],1],[[1]],{"a":1},{"a":2},{},[],null,false]"#,
+    r#""short" : { "\u0061" : [ 1 , 1 ] } , "unit" : "k\u0067" , "size" : 1 "#,
 ];
 
 /// Members of a `Form` that serde accepts, and the path of the violation.
@@ -349,6 +355,14 @@ const REJECTED: &[(&str, &str)] = &[
     (r#""login":{"pin":"1","user":1}"#, "login._secret"),
     (r#""login":{"_secret":"1234"}"#, "login.user"),
     (r#""login":{"_secret":"1234","user":null}"#, "login.user"),
+    (r#""unique":[1,1.0]"#, "unique"),
+    (r#""unique":[0,-0.0]"#, "unique"),
+    (r#""unique":[{"a":"b","b":[1]},0,{"b":[1e0],"a":"\u0062"}]"#, "unique"),
+    (r#""short":{"a":[1.0]}"#, "short"),
+    (r#""short":{"ab":1}"#, "short"),
+    (r#""short":{"a":1,"b":1,"c":1}"#, "short"),
+    (r#""any":{"a":1,"b":1,"b":{"c":1,"c":1},"a":1}"#, "any.b"),
+    (r#""any":{"a":{"c":1,"c":1},"a":1}"#, "any.a.c"),
 ];
 
 const SUBMIT: &str = "/desk/1/a/submit";

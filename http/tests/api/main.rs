@@ -10,6 +10,7 @@ mod grains;
 mod ignored_input;
 mod keys;
 mod named_types;
+mod overload;
 mod streams;
 mod values;
 
