@@ -19,12 +19,14 @@ use serde::de::IgnoredAny;
 use super::{MAX_DEPTH, is_object};
 
 /// A value, or the key of a member. The tokens of its contents follow an array or an object.
-struct Token<'a> {
+///
+/// A client can send one for every two bytes, so it is small.
+struct Token {
     kind: Kind,
-    /// A string with its quotes, or another scalar.
-    text: &'a [u8],
-    /// The number of tokens, including this one and its contents.
-    size: usize,
+    /// The offset of a scalar in the text.
+    start: u32,
+    /// The bytes of a scalar, with the quotes of a string. For an array or an object, its tokens including this one.
+    length: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,7 +44,7 @@ enum Kind {
 struct Member<'a> {
     /// Without quotes and escapes. Only a key that had escapes is owned.
     key: Cow<'a, [u8]>,
-    value: &'a [Token<'a>],
+    value: &'a [Token],
 }
 
 /// Returns the form of a message that is hashed, so that the order of a `HashMap` does not make a repeated call a
@@ -59,35 +61,50 @@ pub(super) fn canonical_value(json: &str) -> Option<Vec<u8>> {
     convert(json, MAX_DEPTH - 1)
 }
 
+impl Token {
+    fn text<'a>(&self, json: &'a [u8]) -> Option<&'a [u8]> {
+        json.get(self.start as usize..self.start as usize + self.length as usize)
+    }
+
+    /// The number of tokens, including this one and its contents.
+    const fn size(&self) -> usize {
+        if matches!(self.kind, Kind::Object | Kind::Array) { self.length as usize } else { 1 }
+    }
+}
+
 fn convert(json: &str, depth: usize) -> Option<Vec<u8>> {
     serde_json::from_str::<IgnoredAny>(json).ok()?;
     let mut form = Vec::with_capacity(json.len());
-    write_value(&tokenize(json.as_bytes())?, depth, &mut form)?;
+    write_value(json.as_bytes(), &tokenize(json.as_bytes())?, depth, &mut form)?;
     Some(form)
 }
 
 /// The text must be valid JSON.
-fn tokenize(mut rest: &[u8]) -> Option<Vec<Token<'_>>> {
+fn tokenize(json: &[u8]) -> Option<Vec<Token>> {
+    // No offset or count is larger.
+    let end = u32::try_from(json.len()).ok()?;
+    let mut rest = json;
     let mut tokens = Vec::with_capacity(32);
-    // The innermost open container. Until one is closed, its `size` is the index of its parent.
+    // The innermost open container. Until one is closed, its `length` is the index of its parent.
     let mut open = 0;
     while let Some((first, after)) = rest.split_first() {
         match first {
             b',' | b':' | ..=b' ' => rest = after,
             b'{' | b'[' => {
                 let kind = if *first == b'{' { Kind::Object } else { Kind::Array };
-                let parent = replace(&mut open, tokens.len());
-                tokens.push(Token { kind, text: &[], size: parent });
+                let parent = replace(&mut open, tokens.len() as u32);
+                tokens.push(Token { kind, start: 0, length: parent });
                 rest = after;
             }
             b'}' | b']' => {
-                let size = tokens.len() - open;
-                open = replace(&mut tokens.get_mut(open)?.size, size);
+                let size = tokens.len() as u32 - open;
+                open = replace(&mut tokens.get_mut(open as usize)?.length, size);
                 rest = after;
             }
             _ => {
                 let (kind, length) = if *first == b'"' { measure_string(rest)? } else { measure_literal(rest) };
-                tokens.push(Token { kind, text: rest.split_off(..length)?, size: 1 });
+                tokens.push(Token { kind, start: end - rest.len() as u32, length: length as u32 });
+                rest = rest.get(length..)?;
                 rest = rest.strip_prefix(b":").or_else(|| rest.strip_prefix(b",")).unwrap_or(rest);
             }
         }
@@ -141,31 +158,31 @@ fn measure_literal(text: &[u8]) -> (Kind, usize) {
 
 /// `depth` is the number of levels that may be below this value.
 #[inline]
-fn write_value(value: &[Token<'_>], depth: usize, to: &mut Vec<u8>) -> Option<()> {
-    let (Token { kind, text, .. }, contents) = value.split_first()?;
-    match kind {
-        Kind::Object => write_object(contents, depth, to)?,
-        Kind::Array => write_array(contents, depth, to)?,
-        Kind::Plain | Kind::Escaped => to.extend_from_slice(text),
-        Kind::Signed => to.extend(text.iter().filter(|byte| **byte != b'+')),
+fn write_value(json: &[u8], value: &[Token], depth: usize, to: &mut Vec<u8>) -> Option<()> {
+    let (token, contents) = value.split_first()?;
+    match token.kind {
+        Kind::Object => write_object(json, contents, depth, to)?,
+        Kind::Array => write_array(json, contents, depth, to)?,
+        Kind::Plain | Kind::Escaped => to.extend_from_slice(token.text(json)?),
+        Kind::Signed => to.extend(token.text(json)?.iter().filter(|byte| **byte != b'+')),
     }
     Some(())
 }
 
-fn write_array(contents: &[Token<'_>], depth: usize, to: &mut Vec<u8>) -> Option<()> {
+fn write_array(json: &[u8], contents: &[Token], depth: usize, to: &mut Vec<u8>) -> Option<()> {
     to.push(b'[');
     for element in values(contents) {
-        write_value(element, depth.checked_sub(1)?, to)?;
+        write_value(json, element, depth.checked_sub(1)?, to)?;
         to.push(b',');
     }
     close(b']', to);
     Some(())
 }
 
-fn write_object(contents: &[Token<'_>], depth: usize, to: &mut Vec<u8>) -> Option<()> {
+fn write_object(json: &[u8], contents: &[Token], depth: usize, to: &mut Vec<u8>) -> Option<()> {
     to.push(b'{');
-    for Member { key, value } in &sorted_members(contents)? {
-        if depth == MAX_DEPTH && value.first()?.text == b"null" {
+    for Member { key, value } in &sorted_members(json, contents)? {
+        if depth == MAX_DEPTH && matches!(value, [token] if token.kind == Kind::Plain && token.text(json)? == b"null") {
             continue;
         }
         match key {
@@ -177,7 +194,7 @@ fn write_object(contents: &[Token<'_>], depth: usize, to: &mut Vec<u8>) -> Optio
             Cow::Owned(key) => serde_json::to_writer(&mut *to, str::from_utf8(key).ok()?).ok()?,
         }
         to.push(b':');
-        write_value(value, depth.checked_sub(1)?, to)?;
+        write_value(json, value, depth.checked_sub(1)?, to)?;
         to.push(b',');
     }
     close(b'}', to);
@@ -190,11 +207,12 @@ fn close(bracket: u8, to: &mut Vec<u8>) {
 }
 
 /// `None` if a key is not a valid string, because it has half of a surrogate pair.
-fn sorted_members<'a>(contents: &'a [Token<'a>]) -> Option<Vec<Member<'a>>> {
+fn sorted_members<'a>(json: &'a [u8], contents: &'a [Token]) -> Option<Vec<Member<'a>>> {
     let mut members = Vec::with_capacity(16);
     let mut values = values(contents);
-    while let Some([Token { kind, text, .. }]) = values.next() {
-        let key = match (kind, text) {
+    while let Some([token]) = values.next() {
+        let text = token.text(json)?;
+        let key = match (token.kind, text) {
             (Kind::Plain, [_, key @ .., _]) => Cow::Borrowed(key),
             _ => Cow::Owned(serde_json::from_slice::<String>(text).ok()?.into_bytes()),
         };
@@ -213,6 +231,6 @@ fn sorted_members<'a>(contents: &'a [Token<'a>]) -> Option<Vec<Member<'a>>> {
 }
 
 /// Splits the contents of an array or an object into its direct children.
-fn values<'a>(mut contents: &'a [Token<'a>]) -> impl Iterator<Item = &'a [Token<'a>]> {
-    iter::from_fn(move || contents.split_off(..contents.first()?.size))
+fn values(mut contents: &[Token]) -> impl Iterator<Item = &[Token]> {
+    iter::from_fn(move || contents.split_off(..contents.first()?.size()))
 }

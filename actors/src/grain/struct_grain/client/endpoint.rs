@@ -4,12 +4,13 @@
 //! also re-encoded, but only to compare it by value. Design decision 38 has the reasons.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use bytes::Bytes;
 use gristmill_core::transaction::OriginalHashes;
 use gristmill_messages::Payload;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Deserializer as _, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
 
@@ -66,7 +67,10 @@ impl Endpoint {
         let mut arguments: Members<'_> = serde_json::from_slice(json).map_err(|error| json::describe(&error))?;
         // A missing argument is decoded from `null`, and a member with an older program may not know its name.
         arguments.retain(|_, value| value.get() != "null");
-        serde_json::to_vec(&arguments).map(Bytes::from).map_err(|error| error.to_string())
+        // The call keeps this buffer while it waits, so it must not double.
+        let mut message = Vec::with_capacity(json.len());
+        serde_json::to_writer(&mut message, &arguments).map_err(|error| error.to_string())?;
+        Ok(message.into())
     }
 
     /// Calls the method with an [accepted](Self::accept) message. `write_only` names the fields whose values are not
@@ -174,7 +178,11 @@ fn reencode<A: Arguments + Serialize>(names: Names, json: &[u8]) -> Option<Reenc
 /// Appends the values of the fields with these names, each within the keys and indexes that lead to it.
 fn append_fields(json: &str, names: &BTreeSet<String>, depth: usize, to: &mut String) {
     let Some(depth) = depth.checked_sub(1) else { return };
-    for (key, value) in parts(json) {
+    if !json.starts_with(['{', '[']) {
+        return;
+    }
+    let mut fields = Vec::new();
+    let search = |key: String, value: &RawValue| {
         let mut found = String::new();
         if !names.contains(&key) {
             append_fields(value.get(), names, depth, &mut found);
@@ -183,20 +191,42 @@ fn append_fields(json: &str, names: &BTreeSet<String>, depth: usize, to: &mut St
             found = serde_json::from_str(value.get()).map_or_else(|_| value.get().into(), quoted);
         }
         if !found.is_empty() {
-            to.extend([&quoted(key), "(", &found, ")"]);
+            fields.push((key, found));
         }
+    };
+    if serde_json::Deserializer::from_str(json).deserialize_any(EachPart(search)).is_err() {
+        return;
+    }
+    // Stored hashes depend on this order, in which indexes are sorted as texts.
+    fields.sort_unstable();
+    for (key, found) in fields {
+        to.extend([&quoted(key), "(", &found, ")"]);
     }
 }
 
-/// Returns the members of an object, or the elements of an array by index.
-fn parts(json: &str) -> Members<'_> {
-    match json.as_bytes().first() {
-        Some(b'{') => serde_json::from_str(json).unwrap_or_default(),
-        Some(b'[') => {
-            let elements: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
-            elements.into_iter().enumerate().map(|(index, element)| (index.to_string(), element)).collect()
+/// Passes on the members of an object, or the elements of an array by index, without storing them.
+struct EachPart<F>(F);
+
+impl<'de, F: FnMut(String, &RawValue)> Visitor<'de> for EachPart<F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object or an array")
+    }
+
+    fn visit_map<M: MapAccess<'de>>(mut self, mut members: M) -> Result<(), M::Error> {
+        while let Some((key, value)) = members.next_entry()? {
+            (self.0)(key, value);
         }
-        _ => Members::new(),
+        Ok(())
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(mut self, mut elements: S) -> Result<(), S::Error> {
+        for index in 0_usize.. {
+            let Some(element) = elements.next_element()? else { break };
+            (self.0)(index.to_string(), element);
+        }
+        Ok(())
     }
 }
 
