@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill::ClusterIdentity;
+use gristmill::generated::simulation::SYSTEM_KIND;
 use gristmill::storage::{GrainStorage, StorageError};
 use tokio::sync::oneshot;
 
@@ -22,12 +23,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time until a process notices that a connection has broken.
 const BROKEN_CONNECTION_DELAY: Duration = Duration::from_millis(3);
 
+/// The service time of a commit while the capacity is limited.
+const SERVICE_TIME: Duration = Duration::from_millis(100);
+
 pub(super) type Response = Result<Box<dyn Any + Send>, StorageError>;
 type Execute = Box<dyn FnOnce(&dyn GrainStorage) -> Response + Send>;
 
 pub(super) struct Database {
     conditions: Vec<Period>,
     grain_outage: Option<GrainOutage>,
+    limit: CapacityLimit,
     random: Random,
     pub(super) requests: Queue<Request>,
     pub(super) replies: Queue<Reply>,
@@ -78,14 +83,33 @@ struct GrainOutage {
     until: Duration,
 }
 
+/// The commits of all members are served one at a time, in the order of their arrival.
+#[derive(Default)]
+struct CapacityLimit {
+    until: Duration,
+    /// When the last queued commit has been served.
+    free_at: Duration,
+}
+
 impl Database {
     pub(super) fn new(seed: u64) -> Self {
         let random = Random::new(seed, "database");
-        Self { conditions: Vec::new(), grain_outage: None, random, requests: Queue::new(), replies: Queue::new() }
+        Self {
+            conditions: Vec::new(),
+            grain_outage: None,
+            limit: CapacityLimit::default(),
+            random,
+            requests: Queue::new(),
+            replies: Queue::new(),
+        }
     }
 
     pub(super) fn degrade(&mut self, period: Period) {
         self.conditions.push(period);
+    }
+
+    pub(super) fn limit_capacity(&mut self, until: Duration) {
+        self.limit.until = self.limit.until.max(until);
     }
 
     /// A run has at most one such outage: the first call counts.
@@ -99,9 +123,11 @@ impl Database {
         outage.saturating_sub(self.random.log_milliseconds(unit..=32 * unit))
     }
 
+    /// Requests that are in flight keep their due times.
     pub(super) fn heal(&mut self) {
         self.conditions.clear();
         self.grain_outage = None;
+        self.limit = CapacityLimit::default();
     }
 
     /// Whether a commit whose caller has received an error may still be applied.
@@ -131,7 +157,8 @@ impl Database {
             }
             Some(Condition::Slow | Condition::UnreliableCommits) | None => {
                 let latency = self.latency(now, &request);
-                self.requests.push(now + latency, request);
+                let served = self.limit.enqueue(now, &request);
+                self.requests.push(served + latency, request);
             }
         }
     }
@@ -200,6 +227,17 @@ impl Database {
     }
 }
 
+impl CapacityLimit {
+    /// Returns when a request has been served. The queue drains at once when the limit ends.
+    fn enqueue(&mut self, now: Duration, request: &Request) -> Duration {
+        if now >= self.until || !request.is_commit() || request.is_control_plane() {
+            return now;
+        }
+        self.free_at = self.until.min(self.free_at.max(now) + SERVICE_TIME);
+        self.free_at
+    }
+}
+
 impl Request {
     pub(super) fn summaries(&self) -> impl Iterator<Item = &CommitSummary> {
         self.commits.iter().filter_map(|commit| commit.summary.as_ref())
@@ -207,6 +245,11 @@ impl Request {
 
     const fn is_commit(&self) -> bool {
         !self.commits.is_empty()
+    }
+
+    /// On PostgreSQL, the cluster's own records have a reserved connection.
+    fn is_control_plane(&self) -> bool {
+        self.commits.iter().filter_map(|sent| sent.commit.state.as_ref()).any(|state| state.grain.kind == SYSTEM_KIND)
     }
 
     fn entries(&self, at: Duration, outcome: CommitOutcome) -> impl Iterator<Item = Entry> {

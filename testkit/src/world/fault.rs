@@ -118,6 +118,7 @@ actions! {
     RollbackAll: "rollback-all", Some(FaultKind::Rollback);
     RefuseLink: "refuse-link", Some(FaultKind::Network);
     HangDataLane: "hang-data-lane", Some(FaultKind::Network);
+    LimitedDatabase: "limited-database", Some(FaultKind::Outage);
 }
 
 impl Action {
@@ -130,7 +131,7 @@ impl Action {
     #[must_use]
     pub const fn is_random(self) -> bool {
         !matches!(self, Self::CrashInRealTime | Self::CallerCrash | Self::GrainOutage)
-            && !matches!(self, Self::RefuseLink | Self::HangDataLane)
+            && !matches!(self, Self::RefuseLink | Self::HangDataLane | Self::LimitedDatabase)
     }
 
     /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
@@ -208,6 +209,7 @@ impl fmt::Display for Fault {
             Action::GrainOutage => write!(f, "the commits of one grain fail for {time:?}"),
             Action::LoseDatabase => write!(f, "{member} cannot reach the database for {time:?}"),
             Action::SlowDatabase => write!(f, "the database is slow for {time:?}"),
+            Action::LimitedDatabase => write!(f, "the database serves one commit at a time for {time:?}"),
             Action::Restart => write!(f, "{member} restarts gracefully"),
             Action::RollingRestart => write!(f, "a rolling restart begins with {member}"),
             Action::RestartAll => write!(f, "all members restart gracefully at once"),

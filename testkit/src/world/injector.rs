@@ -67,7 +67,9 @@ impl Injector {
 
     pub(super) fn random(seed: u64, space: &FaultSpace) -> Self {
         let plan = Plan { seed, faults: Vec::from_iter(draw_caller_crash(seed, space)) };
-        Self { drawn: draw_faults(seed, space), ..Self::planned(&plan, space.numbering) }
+        let mut drawn = draw_faults(seed, space);
+        drawn.extend(draw_limited_database(seed, space));
+        Self { drawn, ..Self::planned(&plan, space.numbering) }
     }
 
     /// Returns the faults that this event triggers.
@@ -108,6 +110,12 @@ impl Injector {
     }
 }
 
+impl FaultSpace {
+    fn random_positions(&self) -> usize {
+        self.points.iter().filter(|reached| reached.point.kind.is_random()).count()
+    }
+}
+
 /// A caller that may crash does so in half of the seeds, in addition to the faults of the cluster.
 fn draw_caller_crash(seed: u64, space: &FaultSpace) -> Option<PlannedFault> {
     let mut random = Random::new(seed, "caller");
@@ -117,6 +125,18 @@ fn draw_caller_crash(seed: u64, space: &FaultSpace) -> Option<PlannedFault> {
     let points: Vec<_> = space.points.iter().filter(|reached| reached.point.kind == PointKind::Caller).collect();
     let point = points.get(random.below(points.len()))?.point;
     Some(PlannedFault { point, delay: Duration::ZERO, fault: Fault::new(Action::CallerCrash, 0, Duration::ZERO) })
+}
+
+/// It has its own random numbers, so that a seed draws the same other faults with and without it.
+fn draw_limited_database(seed: u64, space: &FaultSpace) -> Option<DrawnFault> {
+    let mut random = Random::new(seed, "capacity");
+    if !space.actions.contains(&Action::LimitedDatabase) || !random.one_in(4) {
+        return None;
+    }
+    // A queue needs time and further work to build up.
+    let position = random.below(space.random_positions() / 2);
+    let duration = random.milliseconds(2_000..=MAX_SHORT_FAULT.as_millis() as u64);
+    Some(DrawnFault { position, delay: Duration::ZERO, fault: Fault::new(Action::LimitedDatabase, 0, duration) })
 }
 
 fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {
@@ -129,7 +149,7 @@ fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {
         kinds.remove(random.below(kinds.len()));
     }
 
-    let positions = space.points.iter().filter(|reached| reached.point.kind.is_random()).count();
+    let positions = space.random_positions();
     let mut faults: Vec<DrawnFault> = Vec::new();
     let count = 1 + random.below(MAX_RANDOM_FAULTS);
     while faults.len() < count

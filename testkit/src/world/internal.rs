@@ -30,6 +30,12 @@ pub fn search(builder: WorldBuilder, test: &(impl AsyncFn(&World) + Sync)) -> Se
     Search::new(builder.0, test)
 }
 
+/// Adds [`Action::LimitedDatabase`] to the random faults of a quarter of the seeds.
+pub fn with_limited_database(mut builder: WorldBuilder) -> WorldBuilder {
+    builder.0.has_limited_database = true;
+    builder
+}
+
 /// Runs a test once, with only the faults that it [injects](Internals::inject) itself.
 ///
 /// # Panics

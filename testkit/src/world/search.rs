@@ -164,6 +164,7 @@ impl<'a> Search<'a> {
             && (action.is_rolling() || !self.settings.has_only_rolling_restarts)
             && (action != Action::Disconnect || is_included(FaultKind::Outage))
             && (action != Action::StaggeredOutage || self.settings.has_long_faults)
+            && (action != Action::LimitedDatabase || self.settings.has_limited_database)
             && (self.settings.has_database || !action.needs_database())
             && (run.has_next_version || !action.needs_next_version())
     }

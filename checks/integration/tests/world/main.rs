@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod callers;
+mod capacity;
 mod faults;
 mod hangs;
 mod history;

@@ -132,7 +132,12 @@ impl Summary {
         assert!(self.failures.is_empty(), "these rules are violated by these seeds: {:?}", self.failures);
         // The rules do much of the counting.
         if self.seeds >= SEEDS_FOR_COVERAGE && workload::only_rule().is_none() {
-            let faults = Action::ALL.iter().copied().filter(|action| action.is_random()).map(fault_name);
+            let faults = Action::ALL
+                .iter()
+                .copied()
+                .filter(|action| action.is_random())
+                .chain([Action::LimitedDatabase])
+                .map(fault_name);
             let expected = workload::expected_counts().map(String::from).chain(faults);
             let missing: Vec<_> = expected.filter(|name| !self.counts.contains(name)).collect();
             assert!(missing.is_empty(), "no seed has reached {missing:?}");

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 
 use gristmill::Kind;
 use gristmill::OnEviction::{self, Rejoin, Stop};
+use gristmill_testkit::internal::with_limited_database;
 use gristmill_testkit::{World, WorldBuilder};
 
 use self::Database::{Memory, Sqlite};
@@ -93,6 +94,6 @@ impl Setup {
         if self.has_long_faults {
             builder = builder.long_faults();
         }
-        builder
+        with_limited_database(builder)
     }
 }

@@ -20,6 +20,7 @@ pub(super) const fn may_lose_runner(fault: Fault) -> bool {
             | Action::UnacknowledgedCommit
             | Action::ResetConnections
             | Action::SlowDatabase
+            | Action::LimitedDatabase
             | Action::ClockFast
             | Action::ClockSlow
     )
