@@ -10,7 +10,7 @@ mod within_capacity;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use gristmill::{CallError, ClusterContext, Kind, Timing};
+use gristmill::{CallError, ClusterConfigBuilder, ClusterContext, Kind, Timing};
 use gristmill_support::wait::Wait;
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::Instant;
@@ -21,6 +21,8 @@ use crate::journal::{MINUTE, SECOND};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
+type Configure = fn(ClusterConfigBuilder) -> ClusterConfigBuilder;
+
 struct Fixture {
     cluster: TestCluster,
     database: Database,
@@ -28,16 +30,16 @@ struct Fixture {
 
 impl Fixture {
     async fn start(model: Model) -> Self {
-        Self::start_with(model, TestCluster::builder().kind(Kind::of::<Worker>())).await
+        Self::start_with(model, TestCluster::builder().kind(Kind::of::<Worker>()), |config| config).await
     }
 
     /// The model applies from the start, so that no member has ever seen a faster database.
-    async fn start_with(model: Model, builder: TestClusterBuilder) -> Self {
+    async fn start_with(model: Model, builder: TestClusterBuilder, configure: Configure) -> Self {
         grains::forget_executions();
         let database = Database::new(model);
         let storage = database.storage();
         let builder = builder.kind(Kind::of::<Counter>()).kind(SavedCount::kind(SavedCount::default));
-        let builder = builder.timing(Timing::lan()).configure(move |config| config.storage(storage.clone()));
+        let builder = builder.timing(Timing::lan()).configure(move |config| configure(config).storage(storage.clone()));
         Self { cluster: builder.start().await, database }
     }
 

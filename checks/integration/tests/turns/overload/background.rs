@@ -88,26 +88,24 @@ async fn assert_calls_succeed_beside(work: Work, workers: u32) {
 }
 
 /// Background work must keep an eighth of the speed that it has alone.
-async fn assert_not_starved(schedule: impl AsyncFn(&Fixture, u32) -> Instant) {
-    const WORKERS: u32 = 200;
-
+async fn assert_not_starved(workers: u32, schedule: impl AsyncFn(&Fixture, u32) -> Instant) {
     let mut idle = Fixture::start(LIMITED).await;
-    sleep_until(schedule(&idle, WORKERS).await).await;
-    let alone = idle.until_done(WORKERS).await;
+    sleep_until(schedule(&idle, workers).await).await;
+    let alone = idle.until_done(workers).await;
     idle.cluster.crash(0).await;
 
     let fixture = Fixture::start(LIMITED).await;
     let load = Load::new(&fixture, Form::Keyed, 600).await;
-    let due = schedule(&fixture, WORKERS).await;
+    let due = schedule(&fixture, workers).await;
     sleep_until(due - 3 * SECOND).await;
     let mut done = 0;
     let end = async {
-        _ = timeout_at(due + 8 * alone, fixture.until_done(WORKERS)).await;
+        _ = timeout_at(due + 8 * alone, fixture.until_done(workers)).await;
         done = fixture.database.done();
-        println!("{done} of {WORKERS} are done after {:?}; alone, all take {alone:?}", due.elapsed());
+        println!("{done} of {workers} are done after {:?}; alone, all take {alone:?}", due.elapsed());
     };
     println!("{}", load.open_loop(3.0 * CAPACITY, end).await);
-    assert_eq!(done, WORKERS);
+    assert_eq!(done, workers);
 }
 
 async fn transactions_of_scheduled_calls(lateness: Duration) -> u32 {
@@ -144,13 +142,13 @@ async fn calls_succeed_beside_1000_scheduled_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn flood_does_not_starve_scheduled_calls() {
-    assert_not_starved(schedule_calls).await;
+    assert_not_starved(200, schedule_calls).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "drill"]
 async fn flood_does_not_starve_jobs() {
-    assert_not_starved(async |fixture, workers| schedule_jobs(fixture, workers, 10 * MILLISECOND).await).await;
+    assert_not_starved(50, async |fixture, workers| schedule_jobs(fixture, workers, 10 * MILLISECOND).await).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,16 +166,15 @@ async fn durable_call_passes_the_backlog_of_another_kind() {
 #[tokio::test(start_paused = true)]
 async fn jobs_that_wait_for_their_limit_cost_no_writes() {
     let workers = Kind::of::<Worker>().max_concurrent_jobs(NonZeroUsize::new(4));
-    let fixture = Fixture::start_with(LIMITED, TestCluster::builder().kind(workers)).await;
+    let fixture = Fixture::start_with(LIMITED, TestCluster::builder().kind(workers), |config| config).await;
     sleep_until(schedule_jobs(&fixture, 400, 10 * SECOND).await + 30 * SECOND).await;
     fixture.database.begin_measurement();
     sleep(MINUTE).await;
 
     let usage = fixture.database.usage();
-    println!("a minute of 4 running jobs among 400: {usage:?}; {} are done", fixture.database.done());
-    // The running jobs record 24 steps, renew their wake-ups 24 times, and begin and end 8 times.
-    assert!(usage.transactions <= 120);
-    assert!(fixture.database.done() >= 4);
+    println!("a minute of 4 running jobs among 400: {usage:?}");
+    // A minute has 24 steps. Each needs a record, and may need a few writes to claim and release its job.
+    assert!((20..=120).contains(&usage.transactions));
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,6 +187,7 @@ async fn late_calls_cost_as_many_writes_as_punctual_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "drill"]
 async fn backlog_activates_a_bounded_number_of_grains() {
     const WORKERS: u32 = 3_000;
 

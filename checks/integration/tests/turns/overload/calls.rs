@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use gristmill::{ClusterEvent, Kind};
+use gristmill::{ClusterConfigBuilder, ClusterEvent};
 use gristmill_testkit::{TestCluster, TestNode};
 use tokio::time::{Instant, sleep};
 
 use super::database::{CAPACITY, LIMITED};
-use super::grains::{Worker, has_run};
+use super::grains::has_run;
 use super::load::{Form, Load, median_latency};
-use super::{Fixture, MILLISECOND, SECOND};
+use super::{Configure, Fixture, MILLISECOND, SECOND};
 
 /// So many that one commit for each takes longer than the deadline. With fewer, group commit would absorb the load.
 const GRAINS: u32 = 1_200;
@@ -184,7 +184,17 @@ async fn every_form_recovers_from_10x() {
 
 #[tokio::test(start_paused = true)]
 async fn overload_causes_no_eviction_or_withdrawal() {
-    let fixture = Fixture::start_with(LIMITED, TestCluster::builder().members(3).kind(Kind::of::<Worker>())).await;
+    assert_stable_membership(|config| config).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn overload_causes_no_eviction_with_the_witness() {
+    assert_stable_membership(ClusterConfigBuilder::witness).await;
+}
+
+async fn assert_stable_membership(configure: Configure) {
+    let fixture = Fixture::start_with(LIMITED, TestCluster::builder().members(3), configure).await;
     let load = Load::new(&fixture, Form::Keyed, GRAINS).await;
     let is_change =
         |event: &ClusterEvent| matches!(event, ClusterEvent::TopologyUpdated(_) | ClusterEvent::Fenced { .. });

@@ -37,7 +37,7 @@ pub(super) struct Database(Arc<Mutex<State>>);
 pub(super) struct Usage {
     /// Excludes the records of the cluster itself.
     pub(super) transactions: u32,
-    /// The service time in [`Model::Fifo`].
+    /// The elapsed service time in [`Model::Fifo`].
     pub(super) busy: Duration,
 }
 
@@ -100,12 +100,13 @@ impl Database {
     /// Resets [`usage`](Self::usage) and [`loaded`](Self::loaded).
     pub(super) fn begin_measurement(&self) {
         let mut state = self.state();
-        state.usage = Usage::default();
+        state.usage = Usage { transactions: 0, busy: state.backlog() };
         state.loaded_workers.clear();
     }
 
     pub(super) fn usage(&self) -> Usage {
-        self.state().usage
+        let state = self.state();
+        Usage { busy: state.usage.busy.saturating_sub(state.backlog()), ..state.usage }
     }
 
     /// The number of workers whose activation has begun.
@@ -128,6 +129,10 @@ impl Database {
 }
 
 impl State {
+    fn backlog(&self) -> Duration {
+        self.free_at - Instant::now()
+    }
+
     /// Returns when the operation ends, unless it hangs.
     fn submit(&mut self, operation: &StorageOperation) -> Option<Instant> {
         if changes(operation).any(|change| change.grain.identity.parse().is_ok_and(self.hangs)) {
