@@ -90,6 +90,12 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of a member's storage reads or writes are failing"
 
+      - alert: GristmillStorageIsOverloaded
+        expr: max by (job) (gristmill_storage_overload_seconds) > 60
+        labels: { severity: ticket }
+        annotations:
+          summary: "The cluster has had more work than its database completes for {{ $value | humanizeDuration }}"
+
       - alert: GristmillStorageIsSlow
         expr: |
           max by (job, type) (histogram_quantile(0.5, rate(gristmill_storage_operation_duration_seconds_bucket[1m])))

@@ -8,6 +8,7 @@ mod losses;
 mod members;
 mod memory;
 mod obstacle;
+mod overload;
 mod problem;
 mod storage;
 mod symptom;
@@ -38,7 +39,8 @@ impl Facts<'_> {
     /// Returns all problems, one for each cause and the most severe first.
     pub(super) fn problems(&self) -> Vec<Problem> {
         // A problem can only be the cause of later ones.
-        let mut all = Vec::from_iter(storage::problem(self));
+        let mut all = Vec::from_iter(overload::problem(self));
+        all.extend(storage::problem(self));
         all.extend(members::outages(self));
         all.extend(unsaved::problems(self));
         all.extend(grains::failing_versions(self));

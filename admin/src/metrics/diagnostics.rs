@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use gristmill::report::internal::{Diagnostics, LiveCounts, MemoryReport, MethodCalls, StorageReport, TopicBacklog};
+use gristmill::report::internal::{
+    AdmissionReport, Diagnostics, LiveCounts, MemoryReport, MethodCalls, StorageReport, TopicBacklog,
+};
 use gristmill::report::{NodeReport, Outcome};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
@@ -30,6 +32,9 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     memory(out, &diagnostics.memory.clone().unwrap_or_default())?;
     if let Some(report) = &diagnostics.storage {
         storage(out, report, age)?;
+    }
+    if let Some(report) = &diagnostics.admission {
+        admission(out, report, age(report.overloaded_since))?;
     }
     Ok(())
 }
@@ -152,4 +157,14 @@ fn storage(out: &mut DescriptorEncoder<'_>, report: &StorageReport, age: impl Fn
     let limit = report.connection_limit as f64;
     single(out, "storage_connections_in_use", Gauge, "Database connections that are in use.", in_use)?;
     single(out, "storage_connections_limit", Gauge, "The most database connections that this node opens.", limit)
+}
+
+fn admission(out: &mut DescriptorEncoder<'_>, report: &AdmissionReport, overloaded_for: f64) -> fmt::Result {
+    let help = "Time for which this member has had more work than the storage backend completes.";
+    single(out, "storage_overload_seconds", Gauge, help, overloaded_for)?;
+    let help = "Calls that have not run because they got no permit for the storage backend.";
+    single(out, "storage_shed_calls", Counter, help, report.shed_calls as f64)?;
+    single(out, "storage_permits_limit", Gauge, "Current window of the admission controller.", report.window as f64)?;
+    single(out, "storage_permits_in_use", Gauge, "Work that is using the storage backend.", report.in_flight as f64)?;
+    single(out, "storage_permits_awaited", Gauge, "Work that waits for the storage backend.", report.waiting as f64)
 }

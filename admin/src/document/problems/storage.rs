@@ -25,7 +25,9 @@ pub(super) fn problem(facts: &Facts<'_>) -> Option<Problem> {
         StorageState::Slow => (new(Level::Warning, "storage_slow", "is slow"), latencies(storage)),
     };
     let outage = (storage.state == StorageState::Down).then(Symptom::of_cluster);
-    Some(problem.effect(with_details(effect, storage)).explains(outage))
+    // Only an overload precedes this problem, and it explains no errors.
+    let slowness = (storage.state == StorageState::Slow).then(|| Symptom::of_cluster().waiting());
+    Some(problem.effect(with_details(effect, storage)).explains(outage).symptoms(slowness))
 }
 
 fn error_rates(storage: &Storage<'_>) -> String {

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill::report::internal::{
-    BETWEEN_STEPS, BrokenLink, CountedCalls, Diagnostics, Group, HotGrain, Increase, MethodCalls, OperationsReport,
-    RunningCall, Status, TopicBacklog, Withdrawal, event_text,
+    AdmissionQueue, BETWEEN_STEPS, BrokenLink, CountedCalls, Diagnostics, Group, HotGrain, Increase, MethodCalls,
+    OperationsReport, RunningCall, Status, TopicBacklog, Withdrawal, event_text,
 };
 use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
 use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion, Unhealthy};
@@ -64,6 +64,21 @@ impl Cluster {
 
     fn writes(&mut self) -> &mut OperationsReport {
         &mut self.diagnostics().storage.as_mut().unwrap().writes
+    }
+
+    fn shed_payments(&mut self, overloaded_since: Option<u64>) {
+        let admission = self.diagnostics().admission.get_or_insert_default();
+        admission.overloaded_since = overloaded_since;
+        let kind = "account".into();
+        let method = "pay".into();
+        admission.queues.push(AdmissionQueue {
+            kind,
+            method,
+            is_background: false,
+            in_flight: 60,
+            waiting: 25,
+            is_shedding: true,
+        });
     }
 
     fn silence(&mut self, number: usize) {
@@ -206,6 +221,9 @@ impl Cases {
         self.check(&[], |it| it.writes().recent = counts(10, 2));
         self.check(&[], |it| it.writes().recent = counts(400, 3));
         self.check(&[("storage_failing", "0 % of reads and 5 % of writes")], |it| it.writes().recent = counts(57, 3));
+        self.check(&[], |it| it.shed_payments(None));
+        let shed = "have not run. Most of the work is from account pay: 60 in flight, 25 waiting.";
+        self.check(&[("overloaded", shed)], |it| it.shed_payments(Some(NOW)));
         self.check(&[("storage_slow", "affects only m0:1")], |it| it.writes().slow_since = Some(NOW));
         self.check(&[("storage_down", "does not complete writes")], |it| it.writes().down_since = Some(NOW));
     }

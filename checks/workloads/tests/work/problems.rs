@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::join_all;
 use gristmill::durable::{DurableCallStatus, Job};
 use gristmill::{Call, Grain, GrainContext, GrainError, Kind, Reply, Turn};
 use gristmill_testkit::World;
@@ -47,6 +48,22 @@ async fn failing_work_is_listed_retried_and_discarded(world: &World, work: Work)
     world.settle().await;
     assert_eq!(worker.done().await.unwrap().len(), 3);
     world.jump(MINUTE);
+    admin.wait_for("cluster", |cluster| cluster["problems"] == json!([])).await;
+}
+
+matrix!(overload_is_one_problem_that_names_its_work);
+async fn overload_is_one_problem_that_names_its_work(world: &World, work: Work) {
+    let context = world.start(1, [Service::taking(world, SECOND / 100).kind()]).await;
+    let admin = AdminApi::new(world);
+    world.inject(Fault::new(Action::LimitedDatabase, 0, MINUTE));
+    let submit = async |task: Task| {
+        WorkerClient::new(&context, task.to_string()).submit(work, vec![task]).deadline(MINUTE).await.unwrap();
+    };
+    let texts = ["overloaded", "worker submit: ", " in the background: ", "storage_slow"];
+    let (_, problem) = tokio::join!(join_all((0..120).map(submit)), admin.only_problem(&texts));
+    assert_eq!([&problem["condition"], &problem["level"]], ["overloaded", "warn"]);
+
+    world.heal();
     admin.wait_for("cluster", |cluster| cluster["problems"] == json!([])).await;
 }
 

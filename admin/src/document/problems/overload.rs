@@ -1,0 +1,60 @@
+//! Members that have more work than the storage backend completes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use gristmill::report::Level;
+use gristmill::report::internal::AdmissionQueue;
+
+use super::problem::{About, Facts, Problem};
+use super::symptom::Symptom;
+use crate::document::storage::StorageState;
+
+/// The number of methods that the problem names.
+const MAX_METHODS: usize = 3;
+
+const CALLS_FAIL: &str = "Some calls fail as overloaded, and have not run.";
+const WORK_WAITS: &str = "Work waits for it, and none is lost.";
+const REMEDY: &str = "Reduce that work, or give the database more capacity.";
+
+/// The work of one kind and method, on all overloaded members.
+#[derive(Default)]
+struct Load {
+    in_flight: u64,
+    waiting: u64,
+}
+
+pub(super) fn problem(facts: &Facts<'_>) -> Option<Problem> {
+    facts.storage.filter(|storage| storage.state != StorageState::Down)?;
+    let reports = facts.view.reports().filter_map(|(_, node)| node.report.diagnostics.as_ref()?.admission.as_ref());
+    let overloaded = Vec::from_iter(reports.filter(|report| report.overloaded_since.is_some()));
+    let since = overloaded.iter().filter_map(|report| report.overloaded_since).min()?;
+    let queues = Vec::from_iter(overloaded.iter().flat_map(|report| &report.queues));
+
+    let shedding = || queues.iter().filter(|queue| queue.is_shedding);
+    let (level, effect) =
+        if shedding().count() > 0 { (Level::Error, CALLS_FAIL) } else { (Level::Warning, WORK_WAITS) };
+    let problem = Problem::new(level, "overloaded", About::Storage, "is overloaded")
+        .since(since)
+        .effect(format!("{effect} Most of the work is from {}. {REMEDY}", busiest(&queues)))
+        .explains([Symptom::of_cluster().waiting()])
+        .explains(shedding().map(|queue| Symptom::of_kind(&queue.kind).failing()));
+    Some(problem)
+}
+
+fn busiest(queues: &[&AdmissionQueue]) -> String {
+    let mut loads = BTreeMap::<_, Load>::new();
+    for queue in queues {
+        let load = loads.entry((&queue.kind, &queue.method, queue.is_background)).or_default();
+        load.in_flight += queue.in_flight;
+        load.waiting += queue.waiting;
+    }
+    let mut loads = Vec::from_iter(loads);
+    loads.sort_by_key(|(_, load)| Reverse(load.in_flight + load.waiting));
+
+    let describe = |((kind, method, is_background), Load { in_flight, waiting })| {
+        let class = if is_background { " in the background" } else { "" };
+        format!("{kind} {method}{class}: {in_flight} in flight, {waiting} waiting")
+    };
+    Vec::from_iter(loads.into_iter().take(MAX_METHODS).map(describe)).join("; ")
+}
