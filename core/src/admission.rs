@@ -16,7 +16,7 @@
 //! 4. **Work that is stuck does not count**, once later work of its queue has overtaken it. A queue that gets no permit
 //!    admits one probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
 //! 5. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
-//!    cannot, its queue is overloaded: it stays short, and sheds further calls at once.
+//!    cannot, its queue is overloaded: it serves new calls first, keeps few of them, and sheds the others at once.
 //!
 //! There is no deadlock, because work that awaits anything but the backend [suspends](Admission::suspend) its permit.
 //!
@@ -142,9 +142,7 @@ impl<T> Admission<T> {
     /// Grants a permit if that needs no wait.
     pub fn try_request(&mut self, now: Timestamp, work: &Work<'_>) -> Option<Grant> {
         let now = self.advance(now);
-        self.update_for(now, work, |queue, window| {
-            queue.admits(now, work, window).then(|| queue.grant(now, work, window))
-        })
+        self.update_for(now, work, |queue, window| queue.admit(now, work, window))
     }
 
     /// Requests a permit. `behind` is the number of messages that wait behind this work in its mailbox.
@@ -152,32 +150,27 @@ impl<T> Admission<T> {
         if let Some(grant) = self.try_request(now, work) {
             return Decision::Granted(grant);
         }
-        if self.sheds(now, work) {
+        let now = self.advance(now);
+        if self.update_for(now, work, |queue, _| queue.sheds(now, work, behind)) {
+            self.note_overload(now);
             return Decision::Shed;
         }
-        let now = self.advance(now);
         let id = WaiterId { queue: work.queue(), number: self.sequence };
         self.update_for(now, work, |queue, _| queue.push(now, id.number, Waiter::new(now, work, behind, waiter)));
         self.backlogged.insert(id.queue);
         Decision::Queued(id)
     }
 
-    /// Sheds a call if its queue is overloaded and has no place for it. Returns whether it has.
-    pub fn sheds(&mut self, now: Timestamp, work: &Work<'_>) -> bool {
-        let now = self.advance(now);
-        let sheds =
-            |queue: &mut Queue<T>, window: &mut Window| !queue.admits(now, work, window) && queue.sheds(now, work);
-        let is_shed = self.update(now, work.queue(), sheds) == Some(true);
-        if is_shed {
-            self.note_overload(now);
-        }
-        is_shed
+    /// Whether the queue of a call sheds calls.
+    #[must_use]
+    pub fn is_overloaded(&self, now: Timestamp, work: &Work<'_>) -> bool {
+        self.queues.get(&work.queue()).is_some_and(|queue| queue.is_overloaded(micros(now)))
     }
 
     /// Grants a permit to work that has already begun, even if the window is full.
     pub fn count(&mut self, now: Timestamp, work: &Work<'_>) -> Grant {
         let now = self.advance(now);
-        self.update_for(now, work, |queue, window| queue.grant(now, work, window))
+        self.update_for(now, work, |queue, window| queue.count(now, work, window))
     }
 
     /// Withdraws a request, unless it has been answered.
@@ -240,11 +233,10 @@ impl<T> Admission<T> {
         Some((waiter.notify, grant))
     }
 
-    /// The number of activations and items of background work of a kind that wait for a permit.
+    /// The number of grains of a kind that are being activated, or whose background work waits for a permit.
     #[must_use]
     pub fn backlog_of(&self, kind: &str) -> usize {
-        let queues = self.backlogged.iter().filter_map(|id| self.queues.get(id));
-        queues.filter(|queue| queue.class != Class::Call && queue.kind == kind).map(Queue::waiting).sum()
+        self.queues.values().filter(|queue| queue.kind == kind).map(Queue::backlog).sum()
     }
 
     /// Describes the window and the queues.

@@ -6,14 +6,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use gristmill_core::admission::PROBE_INTERVAL;
 use gristmill_core::transaction::{Due, StoredCall};
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::effects::wake;
 use crate::node::context::ClusterContext;
@@ -66,18 +64,17 @@ fn enqueue(cluster: &ClusterContext, method: String, target: WakeTarget, due: Du
 async fn serve(cluster: ClusterContext, lane: WakeLane) {
     let node = cluster.instance();
     let waiting = || node.admission.backlog_of(&lane.kind) + node.permits.waiting_durable_calls(&lane.kind);
-    let mut in_flight = FuturesUnordered::new();
+    let mut in_flight = Vec::new();
+    let mut last_sent = Instant::now();
     loop {
-        let began = Instant::now();
-        while waiting() + in_flight.len() >= MAX_WAITING_GRAINS && began.elapsed() < PROBE_INTERVAL {
-            tokio::select! {
-                biased;
-                Some(_) = in_flight.next() => {}
-                () = sleep(POLL_INTERVAL) => {}
-            }
+        let room = MAX_WAITING_GRAINS.saturating_sub(waiting() + in_flight.len());
+        for _ in 0..room.max(usize::from(last_sent.elapsed() >= PROBE_INTERVAL)) {
+            let Some((target, due)) = node.wakes.pop(&lane) else { return };
+            last_sent = Instant::now();
+            in_flight.push((last_sent, send(&cluster, target, due)));
         }
-        let Some((target, due)) = node.wakes.pop(&lane) else { return };
-        in_flight.push(timeout(DELIVERY_TIME, send(&cluster, target, due)));
+        sleep(POLL_INTERVAL).await;
+        in_flight.retain(|(sent, wake)| !wake.is_finished() && sent.elapsed() < DELIVERY_TIME);
     }
 }
 

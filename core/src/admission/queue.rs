@@ -2,7 +2,7 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
-use core::mem::replace;
+use core::mem::{replace, take};
 use core::time::Duration;
 
 use super::window::{FLOOR, Returned, TARGET_MICROS, Window, target_of};
@@ -29,7 +29,7 @@ pub(super) struct Queue<T> {
     pub(super) kind: String,
     method: String,
     pub(super) id: MethodId,
-    pub(super) class: Class,
+    class: Class,
     key: QueueId,
     /// The grants from the oldest one that still counts. `None` for one that does not.
     grants: VecDeque<Option<Counted>>,
@@ -38,6 +38,8 @@ pub(super) struct Queue<T> {
     in_flight: u32,
     returned: Returned,
     waiters: BTreeMap<u64, Waiter<T>>,
+    /// The calls that had waited for long when an overload began. They get the permits that newer calls leave.
+    stale: BTreeMap<u64, Waiter<T>>,
     /// When it last got a permit, or began to wait.
     served: Micros,
     /// When work last had to wait, or was shed.
@@ -68,7 +70,7 @@ pub(super) struct Waiter<T> {
 /// What has happened in the current round of measurement.
 #[derive(Debug, Default)]
 struct Round {
-    began_with_waiters: bool,
+    waiters_at_start: usize,
     /// The requests that were granted.
     admitted: u64,
     has_shed: bool,
@@ -114,6 +116,7 @@ impl<T> Queue<T> {
             in_flight: 0,
             returned: Returned::default(),
             waiters: BTreeMap::new(),
+            stale: BTreeMap::new(),
             served: 0,
             last_delay: None,
             congested_until: 0,
@@ -126,27 +129,46 @@ impl<T> Queue<T> {
     #[inline]
     pub(super) fn advance(&mut self, now: Micros) {
         self.returned.advance(now);
-        self.overload.take_if(|overload| overload.until <= now);
+        if self.overload.take_if(|overload| overload.until <= now).is_some() {
+            self.waiters.append(&mut self.stale);
+        }
     }
 
     pub(super) fn waiting(&self) -> usize {
-        self.waiters.len()
+        self.waiters.len() + self.stale.len()
+    }
+
+    /// The number of grains that it keeps in memory, other than for a call that waits or for a commit.
+    pub(super) fn backlog(&self) -> usize {
+        match self.class {
+            Class::Call => 0,
+            Class::Activation => self.waiting() + self.in_flight as usize,
+            Class::Background => self.waiting(),
+        }
+    }
+
+    pub(super) fn is_overloaded(&self, now: Micros) -> bool {
+        self.overload.is_some_and(|overload| now < overload.until)
     }
 
     pub(super) fn is_in_use(&self, now: Micros) -> bool {
         self.is_limited || self.in_flight > 0 || now - self.served < CONGESTION_LIFETIME
     }
 
-    /// Whether new work gets a permit at once.
+    /// Grants a permit to new work, if that needs no wait.
     #[inline]
-    pub(super) fn admits(&self, now: Micros, work: &Work<'_>, window: &Window) -> bool {
-        self.waiters.is_empty() && self.has_room(window) && !self.is_too_late(now, work.deadline)
+    pub(super) fn admit(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Option<Grant> {
+        if !self.waiters.is_empty() || !self.has_room(window) || self.is_too_late(now, work.deadline) {
+            return None;
+        }
+        self.round.admitted += 1;
+        Some(self.add(now, work.deadline, work.is_read, window))
     }
 
     /// Returns whether new work has to request its permit, if that has changed.
     #[inline]
     pub(super) fn update_limit(&mut self, now: Micros, window: &Window) -> Option<bool> {
-        let is_limited = !self.waiters.is_empty() || !self.has_room(window) || now < self.congested_until;
+        let is_limited = self.waiting() > 0 || !self.has_room(window) || now < self.congested_until;
         (replace(&mut self.is_limited, is_limited) != is_limited).then_some(is_limited)
     }
 
@@ -157,14 +179,15 @@ impl<T> Queue<T> {
         is_eligible.then_some((*window.held_by(self.class), self.in_flight, self.served))
     }
 
+    /// Grants a permit to work that has begun. A read belongs to work that was admitted before.
     #[inline]
-    pub(super) fn grant(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Grant {
+    pub(super) fn count(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Grant {
         self.round.admitted += u64::from(!work.is_read);
         self.add(now, work.deadline, work.is_read, window)
     }
 
     pub(super) fn push(&mut self, now: Micros, number: u64, waiter: Waiter<T>) {
-        if self.waiters.is_empty() {
+        if self.waiting() == 0 {
             self.served = now;
         }
         self.last_delay = Some(now);
@@ -172,16 +195,15 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn remove(&mut self, number: u64) -> Option<T> {
-        self.waiters.remove(&number).map(|waiter| waiter.notify)
+        self.waiters.remove(&number).or_else(|| self.stale.remove(&number)).map(|waiter| waiter.notify)
     }
 
     /// Takes the next waiter. It gets no permit if it is shed.
     pub(super) fn pop(&mut self, now: Micros, window: &mut Window) -> Option<(Waiter<T>, Option<Grant>)> {
-        let (_, waiter) =
-            if self.class == Class::Activation { self.waiters.pop_last() } else { self.waiters.pop_first() }?;
+        let next = if self.class == Class::Activation { self.waiters.pop_last() } else { self.waiters.pop_first() };
+        let (_, waiter) = next.or_else(|| self.stale.pop_first())?;
         self.last_delay = Some(now);
         if self.is_too_late(now, waiter.deadline) {
-            self.round.has_shed = true;
             return Some((waiter, None));
         }
         self.round.admitted += 1;
@@ -189,10 +211,11 @@ impl<T> Queue<T> {
         Some((waiter, Some(grant)))
     }
 
-    /// Sheds a call that would have to wait, unless there is a place for it. Its time in the mailbox counts too.
-    pub(super) fn sheds(&mut self, now: Micros, work: &Work<'_>) -> bool {
+    /// Sheds a call that would have to wait, unless there is a place for it. The calls of a hot grain wait
+    /// in its mailbox, so there the age of the first one decides.
+    pub(super) fn sheds(&mut self, now: Micros, work: &Work<'_>, behind: usize) -> bool {
         let Some((overload, deadline)) = self.overload.zip(work.deadline) else { return false };
-        let has_waited = now.saturating_sub(deadline.begin) > SHORT_WAIT;
+        let has_waited = behind > 0 && now.saturating_sub(deadline.begin) > SHORT_WAIT;
         let sheds = has_waited || self.waiters.len() >= overload.max_waiters || self.is_too_late(now, work.deadline);
         if sheds {
             self.round.has_shed = true;
@@ -237,38 +260,26 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn begin_round(&mut self) {
-        self.round = Round { began_with_waiters: !self.waiters.is_empty(), ..Round::default() };
+        self.round = Round { waiters_at_start: self.waiting(), ..Round::default() };
     }
 
-    /// Predicts the waits from the throughput of a round. The queue is overloaded if a call would miss its deadline.
-    /// Only the calls that would miss it by far are shed at once, because the throughput may rise.
+    /// Decides from the throughput of a round whether the queue is overloaded.
     pub(super) fn end_round(&mut self, now: Micros, length: Micros, latency: Micros, shed: &mut VecDeque<T>) {
-        if self.class != Class::Call || !self.round.began_with_waiters && !self.round.has_shed {
+        let admitted = self.round.admitted.max(1);
+        let latency = latency.min(2 * TARGET_MICROS);
+        let time_for = |calls: usize| calls as Micros * length / admitted + latency;
+        if self.round.has_shed {
+            // Newer calls leave no permits.
+            shed.extend(take(&mut self.stale).into_values().map(|waiter| waiter.notify));
+        } else if self.predicts_timeout(now, time_for) {
+            let is_stale =
+                |_: &u64, waiter: &mut Waiter<T>| waiter.deadline.is_some() && now - waiter.since > SHORT_WAIT;
+            self.stale.extend(self.waiters.extract_if(.., is_stale));
+        } else {
             return;
         }
-        let admitted = self.round.admitted.max(1);
-        let time_for = |calls: usize| calls as Micros * length / admitted;
-        let latency = latency.min(2 * TARGET_MICROS);
-
-        let mut is_overloaded = self.round.has_shed;
-        let mut ahead = 0;
-        let mut in_mailboxes = 0;
-        let hopeless = self.waiters.extract_if(.., |_, waiter| {
-            let Some(deadline) = waiter.deadline else { return false };
-            let wait = time_for(ahead);
-            in_mailboxes += waiter.behind;
-            is_overloaded |= now + wait + latency > deadline.end;
-            is_overloaded |= time_for(ahead + in_mailboxes) + latency > deadline.timeout();
-            let is_hopeless = now + wait * 3 / 4 > deadline.end;
-            ahead += usize::from(!is_hopeless);
-            is_hopeless
-        });
-        shed.extend(hopeless.map(|(_, waiter)| waiter.notify));
-
-        if is_overloaded {
-            let max_waiters = (admitted * SHORT_WAIT).div_ceil(length) as usize;
-            self.overload = Some(Overload { until: now + OVERLOAD_LIFETIME, max_waiters, latency });
-        }
+        let max_waiters = (admitted * SHORT_WAIT).div_ceil(length) as usize;
+        self.overload = Some(Overload { until: now + OVERLOAD_LIFETIME, max_waiters, latency });
     }
 
     /// `None` if it holds no permit, and has delayed no work within `retention`.
@@ -279,9 +290,22 @@ impl<T> Queue<T> {
             method: self.method.clone(),
             class: self.class,
             in_flight: self.in_flight as usize,
-            waiting: self.waiters.len(),
-            is_shedding: self.overload.is_some_and(|overload| now < overload.until),
+            waiting: self.waiting(),
+            is_shedding: self.is_overloaded(now),
         })
+    }
+
+    /// Whether a call will miss its deadline, or would at the end of the next round if the queue keeps growing.
+    fn predicts_timeout(&self, now: Micros, time_for: impl Fn(usize) -> Micros) -> bool {
+        // Without waiters, the throughput was that of the callers, and not that of the backend.
+        if self.class == Class::Background || self.round.waiters_at_start == 0 {
+            return false;
+        }
+        let waiters = || self.stale.values().chain(self.waiters.values());
+        let growth = self.waiting().saturating_sub(self.round.waiters_at_start);
+        let total = time_for(growth + waiters().map(|waiter| 1 + waiter.behind).sum::<usize>());
+        let mut deadlines = waiters().enumerate().filter_map(|(ahead, waiter)| Some((ahead, waiter.deadline?)));
+        deadlines.any(|(ahead, deadline)| now + time_for(ahead) > deadline.end || total > deadline.timeout())
     }
 
     #[inline]

@@ -12,11 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Cell;
 use crate::call::storage_error::outage;
-use crate::call::{Deadline, Envelope, KEYED, KeyedCall, ReplyTo};
-use crate::node::Work;
+use crate::call::{Envelope, KEYED, KeyedCall, ReplyTo};
+use crate::node::{AdmissionPermit, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
-use crate::runtime::timer::deadline_after;
 
 /// How often a grain that serves from memory checks whether it waits because of an outage.
 const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -33,55 +32,54 @@ impl Cell {
     /// Gets the permit for the turn of a dequeued message. Returns `false` if that is answered or queued again.
     pub(super) async fn admit(&self, driver: &Driver, message: &Envelope, work: Work<'_>) -> bool {
         let Some(permit) = driver.admission().try_acquire(work) else {
-            return Box::pin(self.await_admission(driver, message, work)).await;
+            return driver.has_permit() || Box::pin(self.await_admission(driver, message, work)).await;
         };
         driver.hold_permit(permit);
         true
     }
 
     /// Waits until the grain may load its state. The load has a permit of its own.
-    pub(super) async fn admit_activation(&self) -> Result<(), Unresolved> {
+    ///
+    /// If the first call may be shed, the load would be wasted. That call then gets its permit first, which is returned.
+    pub(super) async fn admit_activation(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
         let admission = &self.context.cluster.instance().admission;
-        // The memory of a grain that has moved is not at the mercy of a caller's deadline.
+        // A grain that has moved could lose its memory.
         if !admission.limits_any() || self.context.is_arriving() {
-            return Ok(());
+            return Ok(None);
         }
-        let kind = &self.context.identity.kind;
-        let first = self.lock().mailbox.front().map(|message| message.copy_for(ReplyTo::default()));
-        if first.as_ref().is_some_and(|call| self.would_be_shed(call)) {
-            return Err(Unresolved::Overloaded);
+        let first = self.first_call();
+        let call = first.as_ref().map(|call| self.work_of_call(call)).filter(|work| admission.is_overloaded(*work));
+        let deadline = first.as_ref().and_then(|call| call.origin.deadline);
+        let work = call.unwrap_or_else(|| Work::activation(&self.context.identity.kind, deadline).read());
+        if !admission.limits(|| work) {
+            return Ok(None);
         }
 
-        let begin = Instant::now();
-        let by_timeout =
-            self.settings.activation_timeout.map(|timeout| Deadline { begin, end: deadline_after(begin, timeout) });
-        let work = Work::activation(kind, first.and_then(|call| call.origin.deadline).or(by_timeout));
-        if !admission.limits(|| work) {
-            return Ok(());
-        }
-        let is_admitted = tokio::select! {
+        let timeout = self.settings.activation_timeout.unwrap_or(Duration::MAX);
+        self.watch_caller_deadline();
+        let admitted = tokio::select! {
             biased;
-            permit = admission.acquire(work.read(), 0) => permit.is_some(),
-            () = self.drained() => true,
+            permit = admission.acquire(work, 0) => permit.map(|permit| call.and(Some(permit))),
+            () = self.drained() => Some(None),
+            () = sleep(timeout) => None,
         };
         self.lock().awaits_admission = false;
-        match self.outage() {
-            _ if is_admitted => Ok(()),
-            Some(cause) => Err(Unresolved::Unavailable(cause)),
-            None => Err(Unresolved::Overloaded),
-        }
+        admitted.ok_or_else(|| self.outage().map_or(Unresolved::Overloaded, Unresolved::Unavailable))
     }
 
-    /// Whether the only call in the mailbox would be shed after the activation, whose load would then be wasted.
-    fn would_be_shed(&self, call: &Envelope) -> bool {
+    /// The message that causes the activation, if it is a direct call. Most calls from other nodes follow it.
+    fn first_call(&self) -> Option<Envelope> {
+        let inner = self.lock();
+        let first = inner.mailbox.front().filter(|message| !message.is_reserved() || message.message == KEYED)?;
+        Some(first.copy_for(ReplyTo::default()))
+    }
+
+    fn work_of_call<'a>(&'a self, call: &'a Envelope) -> Work<'a> {
         let kind = &self.context.identity.kind;
-        let keyed = (call.message == KEYED).then(|| KeyedCall::decode(&call.data)).flatten();
-        let work = match keyed {
+        match (call.message == KEYED).then(|| KeyedCall::decode(&call.data)).flatten() {
             Some(keyed) => Work::call(kind, keyed.method, call.origin.deadline).at_job_depth(keyed.job_depth),
             None => Work::call(kind, &call.message, call.origin.deadline),
-        };
-        let is_only_call = self.lock().mailbox.len() == 1;
-        is_only_call && self.context.cluster.instance().admission.sheds(work)
+        }
     }
 
     async fn await_admission(&self, driver: &Driver, message: &Envelope, work: Work<'_>) -> bool {

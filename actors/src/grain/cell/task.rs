@@ -107,12 +107,17 @@ impl Cell {
         if let Some(flush) = self.context.arrived_flush() {
             Box::pin(self.store_arrived_flush(flush)).await?;
         }
-        self.admit_activation().await.inspect_err(|refusal| self.refuse_callers(refusal))?;
+        let permit = self.admit_activation().await.inspect_err(|refusal| self.refuse_callers(refusal))?;
         let made = self.make_grain().await;
         let is_in_doubt =
             matches!(made, Err(Interruption::TimedOut(_)) | Ok(Err(GrainError { code: ErrorCode::Unknown, .. })));
         let refusal = match made {
             Ok(Ok(grain)) => {
+                if let Some((mut permit, driver)) = permit.zip(self.context.known_driver()) {
+                    // Its call may have been cancelled in the meantime.
+                    permit.suspend();
+                    driver.hold_permit(permit);
+                }
                 self.lock().activated = true;
                 self.context.activated();
                 return Ok(grain);

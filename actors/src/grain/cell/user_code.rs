@@ -137,7 +137,7 @@ impl Cell {
 
     /// Has the placement actor enforce the deadline of a local caller, once user code has to wait.
     #[inline]
-    fn watch_caller_deadline(&self) {
+    pub(super) fn watch_caller_deadline(&self) {
         let mut work = lock(&self.work);
         let mut inner = self.lock();
         let deadline = match &mut *work {

@@ -151,16 +151,15 @@ impl Admission {
                 }
             }
         };
-        self.count_shed(permit.is_none());
+        if permit.is_none() {
+            self.statistics.shed_calls.fetch_add(1, Ordering::Relaxed);
+        }
         permit
     }
 
-    /// Sheds a call at once if [`acquire`](Self::acquire) would. Returns whether it has.
-    pub(crate) fn sheds(self: &Arc<Self>, work: Work<'_>) -> bool {
-        let is_shed =
-            self.limits(|| work) && self.update(|controller, now| controller.sheds(now, &self.describe(work)));
-        self.count_shed(is_shed);
-        is_shed
+    /// Whether calls like this one are being shed.
+    pub(crate) fn is_overloaded(self: &Arc<Self>, work: Work<'_>) -> bool {
+        self.limits(|| work) && self.update(|controller, now| controller.is_overloaded(now, &self.describe(work)))
     }
 
     /// Returns a permit for work that has already begun, without a wait.
@@ -176,12 +175,6 @@ impl Admission {
 
     pub(crate) fn report(self: &Arc<Self>) -> AdmissionReport {
         AdmissionReport::new(self.update(Controller::report), self.statistics.shed_calls.load(Ordering::Relaxed))
-    }
-
-    fn count_shed(&self, is_shed: bool) {
-        if is_shed {
-            self.statistics.shed_calls.fetch_add(1, Ordering::Relaxed);
-        }
     }
 
     #[inline]

@@ -47,6 +47,11 @@ impl Driver {
         self.lock().permit = Some(TurnPermit { admission: Some(permit), limits: None });
     }
 
+    /// Whether the next turn was admitted together with the activation.
+    pub(crate) fn has_permit(&self) -> bool {
+        self.lock().permit.is_some()
+    }
+
     /// Called when a message has not led to a turn.
     pub(crate) fn release_permit(&self) {
         self.lock().permit = None;
