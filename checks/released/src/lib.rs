@@ -151,3 +151,13 @@ mod pages_0_1_3 {
     #[doc = include_str!("../0.1.3/docs/guide/transactions.md")]
     struct Transactions;
 }
+
+#[cfg(doctest)]
+mod pages_0_1_4 {
+    #[doc = include_str!("../0.1.4/docs/guide/scheduling.md")]
+    struct Scheduling;
+    #[doc = include_str!("../0.1.4/docs/guide/state.md")]
+    struct State;
+    #[doc = include_str!("../0.1.4/docs/guide/values.md")]
+    struct Values;
+}
