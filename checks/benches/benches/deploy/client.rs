@@ -14,7 +14,7 @@ use crate::member::Counted;
 use crate::node::{TIMEOUT, config, end_of_input, now};
 use crate::report::{Answer, Report};
 use crate::version::PROTOCOL;
-use crate::{alarm, live, structs, version};
+use crate::{alarm, atomic, live, structs, version};
 
 pub(crate) const GRAINS: usize = 1_000;
 
@@ -137,6 +137,7 @@ pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers
     }
     if directory.join(STRUCTS).exists() {
         tasks.push(tokio::spawn(structs::order(context.clone(), directory.to_owned(), Arc::clone(&stopped))));
+        tasks.push(tokio::spawn(atomic::run(context.clone(), client, Arc::clone(&stopped))));
     }
     if directory.join(LIVE).exists() {
         tasks.extend(live::spawn(&context, number, &stopped));

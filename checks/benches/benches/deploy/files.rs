@@ -13,6 +13,8 @@ pub(crate) const KEYED: &str = "keyed";
 pub(crate) const STRUCTS: &str = "structs";
 /// The file whose presence adds the load of `live.rs`.
 pub(crate) const LIVE: &str = "live";
+/// The file whose presence adds the load of `cron.rs`.
+pub(crate) const CRON: &str = "cron";
 
 pub(crate) fn append(file: &Path, line: impl Display) {
     // Write the line in one call, so that the lines of two processes do not interleave.

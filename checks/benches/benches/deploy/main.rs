@@ -20,14 +20,14 @@
 //! program, too, so code that needs more than 0.1.0 belongs in [`version`].
 //!
 //! If all builds have struct grains, the clients also start jobs, which publish to a durable topic: see [`structs`].
-//! A further client then makes [`atomic`] calls.
-//! From 0.1.3 on, the run also checks write-behind, live topics, singletons, recurring calls, and a kind that the
-//! upgrade makes movable: see [`live`].
+//! Those that have [`atomic`] calls then make them. From 0.1.3 on, the run also checks write-behind, live topics,
+//! singletons, recurring calls and movable grains: see [`live`]. From 0.1.4 on, it checks [`cron`] series.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
 mod atomic;
 mod client;
+mod cron;
 mod files;
 mod live;
 mod member;
@@ -46,7 +46,7 @@ use gristmill_benches::{OtherProcess, argument, run, say, setting, wanted};
 use prost::Message;
 
 use crate::client::GRAINS;
-use crate::files::{DATABASE, KEYED, LIVE, STRUCTS};
+use crate::files::{CRON, DATABASE, KEYED, LIVE, STRUCTS};
 use crate::member::longest_drain;
 use crate::node::now;
 use crate::report::{Answer, Report, Unanswered, row};
@@ -132,6 +132,10 @@ impl Members {
         })
     }
 
+    fn seed(&self) -> String {
+        self.processes[0].said.clone()
+    }
+
     /// Builds a command line: the folder, then `middle`, then the running members.
     fn argument(&self, middle: &[&str]) -> String {
         let seeds = self.processes.iter().map(|member| member.said.as_str());
@@ -163,7 +167,7 @@ fn calls_during<T>(
     if is_keyed {
         std::fs::write(directory.join(KEYED), "").unwrap();
     }
-    for load in [STRUCTS, LIVE] {
+    for load in [STRUCTS, LIVE, CRON] {
         if is_keyed && programs.iter().all(|program| supports(program, load)) {
             std::fs::write(directory.join(load), "").unwrap();
         }
@@ -175,11 +179,10 @@ fn calls_during<T>(
         OtherProcess::start_build(program, &members.argument(&["client", &client.to_string(), &clients, &callers]))
     });
     let started: Vec<_> = started.collect();
-    let has_old_members = programs.iter().any(|program| !supports(program, "atomic"));
-    let seeds = || members.processes.iter().map(|member| member.said.clone()).collect();
-    let atomic_calls = directory.join(STRUCTS).exists().then(|| atomic::Load::start(seeds()));
+    if directory.join(CRON).exists() {
+        run(cron::start(members.seed()));
+    }
     let changed = change(&mut members);
-    let mut audit_errors = atomic_calls.map_or(0, |load| load.audit(case, has_old_members));
     let mut report = Report::default();
     for (client, process) in started.into_iter().enumerate() {
         process.end();
@@ -187,6 +190,13 @@ fn calls_during<T>(
         report.add(Report::decode(&*written).unwrap());
     }
     let missed = alarm::missed(&directory);
+    let mut audit_errors = 0;
+    if directory.join(STRUCTS).exists() {
+        audit_errors += audit_atomic(case, &report, &programs);
+    }
+    if directory.join(CRON).exists() {
+        audit_errors += run(cron::audit(case.to_owned(), members.seed(), programs.len()));
+    }
     if directory.join(LIVE).exists() {
         audit_errors += audit_live(case, &directory, &report, programs.len());
     }
@@ -230,6 +240,24 @@ fn calls_during<T>(
     assert!(report.unanswered.len() <= CALLERS.max(report.answered as usize / 1_000), "{case}: too many got no answer");
     assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");
     (report, changed)
+}
+
+/// Prints the results of the load of [`atomic`], and returns the number of errors.
+fn audit_atomic(case: &str, report: &Report, programs: &[String]) -> u64 {
+    let is_supported = programs.iter().all(|program| supports(program, "atomic"));
+    let target = if is_supported { "0" } else { "" };
+    row(case, "atomic calls that committed", report.atomic_commits, "");
+    row(case, "atomic calls that an old member rejected", report.atomic_rejections, target);
+    row(case, "atomic calls that failed", report.atomic_failures.len(), target);
+    row(case, "pairs with a lost, repeated or partial atomic call", report.wrong_pairs, 0);
+    for failure in report.atomic_failures.iter().take(10) {
+        println!("{failure}");
+    }
+    if is_supported {
+        report.wrong_pairs + report.atomic_rejections + report.atomic_failures.len() as u64
+    } else {
+        report.wrong_pairs + u64::from(report.atomic_rejections == 0)
+    }
 }
 
 /// Prints the results of the load of [`live`], and returns the number of errors.
@@ -353,6 +381,7 @@ fn main() {
                 ["protocol"] => say(PROTOCOL),
                 [STRUCTS] => say(structs::IS_SUPPORTED),
                 ["atomic"] => say(atomic::IS_SUPPORTED),
+                [CRON] => say(cron::IS_SUPPORTED),
                 [LIVE] => say(live::IS_SUPPORTED),
                 [directory, "client", client, clients, callers, ref seeds @ ..] => {
                     client::run(directory.as_ref(), number(client), number(clients), number(callers), seeds).await;

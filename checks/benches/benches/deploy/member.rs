@@ -11,9 +11,9 @@ use gristmill::{
 };
 use gristmill_benches::{say, setting};
 
-use crate::files::{DATABASE, LIVE, STRUCTS, append};
+use crate::files::{CRON, DATABASE, LIVE, STRUCTS, append};
 use crate::node::{config, end_of_input, now};
-use crate::{alarm, live, structs, version};
+use crate::{alarm, cron, live, structs, version};
 
 /// One in this many grains persists each increment in the shared storage backend. The others save their sum when they
 /// deactivate.
@@ -151,16 +151,23 @@ pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&st
     if directory.join(LIVE).exists() {
         config = live::kinds(directory).into_iter().fold(config, |config, kind| config.kind(kind));
     }
+    if directory.join(CRON).exists() {
+        config = config.kind(cron::kind());
+    }
     // The restarts also turn the witness on and off, if the builds differ in having it.
     if uses_witness(listen) {
         config = config.witness();
     }
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     say(context.address());
+    let operator = directory.join(CRON).exists().then(|| tokio::spawn(cron::run_early(context.clone())));
     if pays && url.is_some() {
         version::pay(directory, &context).await;
     } else {
         end_of_input().await;
+    }
+    if let Some(operator) = operator {
+        operator.abort();
     }
     cluster.shutdown(Shutdown::graceful(Duration::from_secs(10))).await.unwrap();
     if directory.join(LIVE).exists() {

@@ -80,6 +80,16 @@ pub(crate) struct Report {
     /// The broken guarantees of write-behind, live topics and series.
     #[prost(string, repeated, tag = "15")]
     pub(crate) violations: Vec<String>,
+    #[prost(uint64, tag = "16")]
+    pub(crate) atomic_commits: u64,
+    /// Atomic calls that reached a member without that feature.
+    #[prost(uint64, tag = "17")]
+    pub(crate) atomic_rejections: u64,
+    #[prost(string, repeated, tag = "18")]
+    pub(crate) atomic_failures: Vec<String>,
+    /// Pairs of grains with a lost, repeated or partial atomic call.
+    #[prost(uint64, tag = "19")]
+    pub(crate) wrong_pairs: u64,
 }
 
 impl Report {
@@ -110,6 +120,10 @@ impl Report {
         self.written_behind += other.written_behind;
         self.series_runs += other.series_runs;
         self.violations.extend(other.violations);
+        self.atomic_commits += other.atomic_commits;
+        self.atomic_rejections += other.atomic_rejections;
+        self.atomic_failures.extend(other.atomic_failures);
+        self.wrong_pairs += other.wrong_pairs;
     }
 
     pub(crate) fn note(&mut self, answer: Answer) {

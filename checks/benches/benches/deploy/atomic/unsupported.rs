@@ -1,15 +1,14 @@
-//! Replaces `atomic.rs` in the builds before 0.1.4, which run only members and clients.
+//! Replaces `atomic.rs` in the builds before 0.1.4, whose clients make no atomic calls.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use gristmill::ClusterContext;
+
+use crate::report::Report;
 
 pub(crate) const IS_SUPPORTED: bool = false;
 
-pub(crate) struct Load;
-
-impl Load {
-    pub(crate) fn start(_: Vec<String>) -> Self {
-        unreachable!("this build has no atomic calls")
-    }
-
-    pub(crate) fn audit(self, _: &str, _: bool) -> u64 {
-        unreachable!("this build has no atomic calls")
-    }
+pub(crate) async fn run(_: ClusterContext, _: usize, _: Arc<AtomicBool>) -> Report {
+    Report::default()
 }

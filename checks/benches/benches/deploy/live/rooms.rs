@@ -1,7 +1,8 @@
-//! A memory kind that an upgrade makes movable. For 0.1.3, `.ci/update` removes the option from this file.
+//! A movable memory kind. For 0.1.3, `.ci/update` removes the option from this file.
 //!
 //! Each room has a file with a line for every activation and deactivation.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -64,6 +65,7 @@ pub(crate) fn audit_rooms(case: &str, directory: &Path) -> u64 {
     let mut from_old = 0;
     let mut to_old = 0;
     let mut wrong = 0;
+    let mut receiving_builds = BTreeSet::new();
     for room in 0..ROOMS {
         let history = histories.read(room);
         for (old, new) in history.iter().zip(&history[1..]).filter(|(_, new)| new.hook == Hook::OnActivate) {
@@ -71,6 +73,9 @@ pub(crate) fn audit_rooms(case: &str, directory: &Path) -> u64 {
             kept += u64::from(is_kept);
             from_old += u64::from(!old.is_movable);
             to_old += u64::from(old.is_movable && !new.is_movable);
+            if is_kept && old.build != new.build {
+                receiving_builds.insert(new.build.clone());
+            }
             let expected = if is_kept { old.state } else { Room::default() };
             if old.hook != Hook::OnDeactivate || new.state != expected {
                 println!("room {room}: {new:?} follows {old:?}");
@@ -80,11 +85,13 @@ pub(crate) fn audit_rooms(case: &str, directory: &Path) -> u64 {
     }
     let counts = std::fs::read_to_string(directory.join(DROPPED)).unwrap();
     let dropped: u64 = counts.lines().map(|count| count.parse::<u64>().unwrap()).sum();
-    row(case, "moves of rooms between new members", kept, "");
-    row(case, "moves of rooms from a new member to an old one", to_old, "");
-    row(case, "states that new members counted as dropped", dropped, format_args!("at least {to_old}"));
+    row(case, "moves of rooms with their state", kept, "");
+    row(case, "builds that received the state of a room from another", receiving_builds.len(), "");
+    row(case, "moves of rooms to a build in which they are not movable", to_old, "");
+    row(case, "states that members counted as dropped", dropped, format_args!("at least {to_old}"));
     row(case, "rooms that started from a wrong state", wrong, "0");
-    assert!(kept > 0 && (to_old > 0 || from_old == 0), "{case}: too few rooms have moved");
+    let has_moved_both_ways = if from_old > 0 { to_old > 0 } else { receiving_builds.len() > 1 };
+    assert!(kept > 0 && has_moved_both_ways, "{case}: too few rooms have moved");
     wrong + to_old.saturating_sub(dropped)
 }
 
@@ -94,6 +101,7 @@ struct Histories(PathBuf);
 #[derive(Debug, Serialize, Deserialize)]
 struct Line {
     hook: Hook,
+    build: PathBuf,
     is_movable: bool,
     state: Room,
 }
@@ -110,7 +118,8 @@ impl Histories {
     }
 
     fn write(&self, room: u64, hook: Hook, state: Room) {
-        append(&self.file(room), serde_json::to_string(&Line { hook, is_movable: IS_MOVABLE, state }).unwrap());
+        let line = Line { hook, build: std::env::current_exe().unwrap(), is_movable: IS_MOVABLE, state };
+        append(&self.file(room), serde_json::to_string(&line).unwrap());
     }
 
     /// Omits a line that is being written.
