@@ -1,0 +1,71 @@
+//! The grain that does the background work.
+
+use futures_util::FutureExt as _;
+use gristmill::Turn;
+use gristmill::durable::Job;
+use gristmill::pubsub::Topic;
+use tokio::sync::SetOnce;
+
+pub(super) const NEWS: Topic<u64> = Topic::durable("news");
+
+/// The number of changes that a job makes.
+pub(super) const UPDATES: i64 = 10;
+
+/// Holds jobs back, so that they can be created before the database is slowed.
+pub(super) static START: SetOnce<()> = SetOnce::const_new();
+
+#[gristmill::value]
+#[derive(Default, Clone)]
+pub(super) struct Worker {
+    changes: u64,
+}
+
+#[gristmill::grain(name_type = i64)]
+impl Worker {
+    pub(super) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    pub(super) fn subscribe(&mut self, turn: &Turn<Self>) {
+        turn.subscribe(&NEWS);
+    }
+
+    #[call(subscriber)]
+    fn notified(&mut self, changes: u64) {
+        self.changes += changes;
+    }
+
+    #[call(write_behind)]
+    pub(super) fn change_behind(&mut self) {
+        self.change();
+    }
+
+    pub(super) fn fan_out(&mut self, turn: &Turn<Self>, workers: i64) {
+        for name in 0..workers {
+            turn.send(WorkerClient::new(turn, name).change());
+        }
+    }
+
+    fn change(&mut self) {
+        self.changes += 1;
+    }
+
+    pub(super) fn start_busy_job(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().busy());
+    }
+
+    async fn busy(job: &Job<Self>) {
+        job.step("start", |_| START.wait().map(|()| Ok(()))).await;
+        for _ in 0..UPDATES {
+            job.update("change", |worker, _| worker.change()).await;
+        }
+    }
+
+    pub(super) fn start_endless_job(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().endless());
+    }
+
+    async fn endless(job: &Job<Self>) {
+        job.step("wait", |_| std::future::pending()).await
+    }
+}
