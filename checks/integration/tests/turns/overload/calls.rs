@@ -89,7 +89,7 @@ async fn plain_changes_keep_goodput_at_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn plain_changes_keep_goodput_at_10x() {
     assert_goodput(Form::Plain, 10.0).await;
 }
@@ -100,7 +100,7 @@ async fn saves_keep_goodput_at_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn saves_keep_goodput_at_10x() {
     assert_goodput(Form::Save, 10.0).await;
 }
@@ -111,7 +111,7 @@ async fn slow_changes_keep_goodput_at_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn slow_changes_keep_goodput_at_10x() {
     assert_goodput(Form::Slow(20 * MILLISECOND), 10.0).await;
 }
@@ -166,7 +166,7 @@ async fn atomic_calls_recover_from_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn every_form_recovers_from_10x() {
     for form in [
         Form::Keyed,
