@@ -18,7 +18,8 @@
 //! 5. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
 //!    cannot, its queue is overloaded: it serves new calls first, keeps few of them, and sheds the others at once.
 //!
-//! There is no deadlock, because work that awaits anything but the backend [suspends](Admission::suspend) its permit.
+//! A method that awaits anything [suspends](Admission::suspend) its permit. An atomic call keeps its permit while it
+//! waits for its next grain. Probes guarantee progress even then.
 //!
 //! # Source
 //! The place of the queues follows the admission control of CockroachDB. The window follows Wei et al., "FAST TCP"
@@ -35,8 +36,8 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use self::queue::{NEW_WORK, Queue, Waiter};
 pub use self::queue::{PROBE_INTERVAL, QueueReport};
-use self::queue::{Queue, Waiter};
 pub use self::window::TARGET;
 use self::window::Window;
 pub use self::work::{Class, Deadline, Grant, MethodId, Outcome, WaiterId, Work};
@@ -56,7 +57,7 @@ const LONG_WAIT: Micros = 250_000;
 const MIN_OVERLOAD: Micros = 2_000_000;
 const OVERLOAD_RETENTION: Micros = 15_000_000;
 
-/// Unused queues are dropped whenever their number reaches a multiple of this.
+/// Unused queues are dropped whenever the number of all queues reaches a multiple of this.
 const CLEANUP_BATCH: usize = 256;
 
 /// The admission controller of a member. `T` is whatever the driver needs to notify a waiter.
@@ -127,16 +128,25 @@ impl<T> Default for Admission<T> {
 
 impl<T> Admission<T> {
     /// Has the [bit](MethodId::bit) of each method that has to [request](Self::request) its permit. Other work may
-    /// begin at once, and is [counted](Self::count) if it turns out to need the backend.
+    /// begin at once, and [forces](Self::force) one if it turns out to need the backend.
     #[must_use]
     pub const fn limited(&self) -> u64 {
         self.limited
     }
 
-    /// Whether the driver has to [poll](Self::poll), after each input and at least once in a [`PROBE_INTERVAL`].
+    /// Whether the driver has to [poll](Self::poll) after each input, and to [tick](Self::tick).
     #[must_use]
-    pub fn has_waiters(&self) -> bool {
-        !self.backlogged.is_empty() || !self.shed.is_empty()
+    pub fn is_limiting(&self) -> bool {
+        self.limited != 0 || !self.shed.is_empty()
+    }
+
+    /// Ends the limits of queues that get no more work. It is due several times in each [`PROBE_INTERVAL`].
+    pub fn tick(&mut self, now: Timestamp) {
+        let now = self.advance(now);
+        let limited: Vec<_> = self.queues.iter().filter(|(_, queue)| queue.is_limited).map(|(id, _)| *id).collect();
+        for id in limited {
+            self.update(now, id, |_, _| ());
+        }
     }
 
     /// Grants a permit if that needs no wait.
@@ -155,7 +165,7 @@ impl<T> Admission<T> {
             self.note_overload(now);
             return Decision::Shed;
         }
-        let id = WaiterId { queue: work.queue(), number: self.sequence };
+        let id = WaiterId { queue: work.queue(), number: NEW_WORK + self.sequence };
         self.update_for(now, work, |queue, _| queue.push(now, id.number, Waiter::new(now, work, behind, waiter)));
         self.backlogged.insert(id.queue);
         Decision::Queued(id)
@@ -168,9 +178,9 @@ impl<T> Admission<T> {
     }
 
     /// Grants a permit to work that has already begun, even if the window is full.
-    pub fn count(&mut self, now: Timestamp, work: &Work<'_>) -> Grant {
+    pub fn force(&mut self, now: Timestamp, work: &Work<'_>) -> Grant {
         let now = self.advance(now);
-        self.update_for(now, work, |queue, window| queue.count(now, work, window))
+        self.update_for(now, work, |queue, window| queue.force(now, work, window))
     }
 
     /// Withdraws a request, unless it has been answered.
@@ -215,6 +225,19 @@ impl<T> Admission<T> {
     pub fn resume(&mut self, now: Timestamp, grant: Grant) -> Grant {
         let now = self.advance(now);
         self.update(now, grant.queue, |queue, window| queue.resume(now, grant, window)).unwrap_or(grant)
+    }
+
+    /// Like [`resume`](Self::resume), but waits for a new permit, ahead of work that has not begun. Returns `None` if
+    /// there is nothing to wait for.
+    pub fn request_again(&mut self, now: Timestamp, grant: Grant, waiter: T) -> Option<WaiterId> {
+        let now = self.advance(now);
+        let id = WaiterId { queue: grant.queue, number: self.sequence };
+        self.update(now, id.queue, |queue, window| {
+            queue.uncount(grant, window);
+            queue.push(now, id.number, Waiter::suspended(now, waiter));
+        })?;
+        self.backlogged.insert(id.queue);
+        Some(id)
     }
 
     /// Returns the next waiter that has an answer: its permit, or `None` if it is shed.
@@ -333,10 +356,11 @@ impl<T> Admission<T> {
         let result = change(queue, &mut self.window);
 
         if let Some(is_limited) = queue.update_limit(now, &self.window)
-            && let Some(queues) = self.limited_queues.get_mut(queue.id.bit().trailing_zeros() as usize)
+            && let Some(queues) = self.limited_queues.get_mut(queue.method_id.bit().trailing_zeros() as usize)
         {
             *queues = if is_limited { *queues + 1 } else { *queues - 1 };
-            self.limited = if *queues > 0 { self.limited | queue.id.bit() } else { self.limited & !queue.id.bit() };
+            self.limited =
+                if *queues > 0 { self.limited | queue.method_id.bit() } else { self.limited & !queue.method_id.bit() };
         }
         Some(result)
     }

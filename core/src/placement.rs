@@ -62,7 +62,7 @@ pub enum Unresolved {
     /// The owner has not started yet. Retried.
     #[error("the owner has not started")]
     NotStarted,
-    /// The owner runs too many grains, or too many requests wait for this one. Retried.
+    /// The owner runs too many grains, too many requests wait for this one, or its activation was shed. Retried.
     #[error("the owner is overloaded")]
     Overloaded,
     /// The owner could not be reached, or did not answer. Retried.

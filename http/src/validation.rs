@@ -21,9 +21,8 @@ use schemars::generate::Contract;
 use serde_path_to_error::Segment;
 
 use self::check::Coverage;
-use self::document::Document;
+use self::document::{Document, Value};
 use self::schema::Schema;
-use self::value::Value;
 pub(crate) use self::violation::Violation;
 use crate::member::member;
 

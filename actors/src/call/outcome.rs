@@ -11,7 +11,7 @@ pub enum Outcome {
     DeadlineExceeded = 1,
     /// The call did not reach the grain, or the grain failed to activate.
     NotDelivered = 2,
-    /// A mailbox or a queue was full.
+    /// A mailbox or a queue was full, or the call was shed.
     Overloaded = 3,
     /// The grain returned an error that is not final, it panicked, or its changes were not stored.
     Failed = 4,

@@ -294,7 +294,7 @@ impl Driver {
     /// Checks for pending durable calls.
     pub(crate) fn wake(self: &Arc<Self>, due: Due) {
         let is_wake_up = matches!(&*due.calls, [call] if call.id == transaction::job::wake_up_id()[..]);
-        if is_wake_up && self.job_hooks().is_some_and(|jobs| jobs.skips_wake_up()) {
+        if is_wake_up && self.job_hooks().is_some_and(|jobs| jobs.try_wake_up()) {
             return;
         }
         self.submit(self.lock(), Input::Wake(due));

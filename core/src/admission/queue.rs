@@ -12,13 +12,20 @@ use super::work::{Class, Deadline, Grant, MethodId, Micros, Outcome, QueueId, Wo
 pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
 const PROBE_MICROS: Micros = 250_000;
 
-/// The wait that an overloaded queue allows.
-const SHORT_WAIT: Micros = 250_000;
+/// An overloaded queue allows a wait of a tenth of the timeout, but at most this.
+const MAX_SHORT_WAIT: Micros = 250_000;
+
+/// Calls that cannot wait for the window to grow may exceed it, up to this number and within this time.
+const MAX_BURST: u32 = 512;
+const BURST_LENGTH: Micros = 25_000;
+
+/// Is added to the number of a waiter that has not run yet, so that suspended work precedes it.
+pub(super) const NEW_WORK: u64 = 1 << 63;
 
 /// A queue stays overloaded for this long after a round in which it was.
 const OVERLOAD_LIFETIME: Micros = 2_500_000;
 
-/// A queue counts as congested for this long after a slow success.
+/// A queue counts as congested for this long after a slow success at its limit.
 const CONGESTION_LIFETIME: Micros = 10_000_000;
 
 /// How long the suspended permit of background work still counts.
@@ -28,10 +35,11 @@ const BACKGROUND_HOLD: Micros = 20_000;
 pub(super) struct Queue<T> {
     pub(super) kind: String,
     method: String,
-    pub(super) id: MethodId,
+    pub(super) method_id: MethodId,
     class: Class,
-    key: QueueId,
-    /// The grants from the oldest one that still counts. `None` for one that does not.
+    id: QueueId,
+    /// The grants from the oldest one that still counts. `None` for one that does not. The oldest is dropped when it
+    /// is overtaken, or at the latest when its operation times out.
     grants: VecDeque<Option<Counted>>,
     /// The number of the first of them.
     first_grant: u64,
@@ -46,7 +54,7 @@ pub(super) struct Queue<T> {
     last_delay: Option<Micros>,
     congested_until: Micros,
     /// It has set its bit in [`Admission::limited`](super::Admission::limited).
-    is_limited: bool,
+    pub(super) is_limited: bool,
     round: Round,
     overload: Option<Overload>,
 }
@@ -82,6 +90,16 @@ struct Overload {
     max_waiters: usize,
     /// The time that a call needs after it has got its permit.
     latency: Micros,
+    /// The shortest timeout among the calls that would have missed their deadlines.
+    timeout: Micros,
+}
+
+/// The queue with the lowest rank gets the next permit.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    held_by_class: u32,
+    held_by_queue: u32,
+    served: Micros,
 }
 
 /// The state of a queue, for operators.
@@ -100,6 +118,21 @@ impl<T> Waiter<T> {
     pub(super) const fn new(now: Micros, work: &Work<'_>, behind: usize, notify: T) -> Self {
         Self { notify, since: now, deadline: work.deadline, is_read: work.is_read, behind }
     }
+
+    pub(super) const fn suspended(now: Micros, notify: T) -> Self {
+        Self { notify, since: now, deadline: None, is_read: false, behind: 0 }
+    }
+}
+
+impl Overload {
+    /// Activations share a queue, whatever their timeouts.
+    const fn affects(self, deadline: Deadline) -> bool {
+        deadline.timeout() / 4 <= self.timeout
+    }
+
+    fn short_wait(self) -> Micros {
+        (self.timeout / 10).clamp(1, MAX_SHORT_WAIT)
+    }
 }
 
 impl<T> Queue<T> {
@@ -108,9 +141,9 @@ impl<T> Queue<T> {
         Self {
             kind: work.kind.into(),
             method: work.method.into(),
-            id: work.id,
+            method_id: work.id,
             class: work.class,
-            key: work.queue(),
+            id: work.queue(),
             grants: VecDeque::new(),
             first_grant,
             in_flight: 0,
@@ -158,7 +191,8 @@ impl<T> Queue<T> {
     /// Grants a permit to new work, if that needs no wait.
     #[inline]
     pub(super) fn admit(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Option<Grant> {
-        if !self.waiters.is_empty() || !self.has_room(window) || self.is_too_late(now, work.deadline) {
+        let has_room = self.has_room(window) || self.allows_burst(now, work.deadline, window);
+        if !self.waiters.is_empty() || !has_room || self.is_too_late(now, work.deadline) {
             return None;
         }
         self.round.admitted += 1;
@@ -172,16 +206,17 @@ impl<T> Queue<T> {
         (replace(&mut self.is_limited, is_limited) != is_limited).then_some(is_limited)
     }
 
-    /// The queue with the lowest rank gets the next permit. `None` if this one may not have it.
-    pub(super) fn rank(&mut self, now: Micros, window: &mut Window) -> Option<(u32, u32, Micros)> {
+    /// `None` if this queue may not have the next permit.
+    pub(super) fn rank(&mut self, now: Micros, window: &mut Window) -> Option<Rank> {
         self.advance(now);
         let is_eligible = self.has_room(window) || now - self.served >= PROBE_MICROS;
-        is_eligible.then_some((*window.held_by(self.class), self.in_flight, self.served))
+        let held_by_class = *window.held_by(self.class);
+        is_eligible.then_some(Rank { held_by_class, held_by_queue: self.in_flight, served: self.served })
     }
 
     /// Grants a permit to work that has begun. A read belongs to work that was admitted before.
     #[inline]
-    pub(super) fn count(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Grant {
+    pub(super) fn force(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Grant {
         self.round.admitted += u64::from(!work.is_read);
         self.add(now, work.deadline, work.is_read, window)
     }
@@ -200,7 +235,10 @@ impl<T> Queue<T> {
 
     /// Takes the next waiter. It gets no permit if it is shed.
     pub(super) fn pop(&mut self, now: Micros, window: &mut Window) -> Option<(Waiter<T>, Option<Grant>)> {
-        let next = if self.class == Class::Activation { self.waiters.pop_last() } else { self.waiters.pop_first() };
+        // The oldest waiters are the most likely to get stuck like the work before them.
+        let is_probe = !self.has_room(window);
+        let next =
+            if is_probe || self.class == Class::Activation { self.pop_newest() } else { self.waiters.pop_first() };
         let (_, waiter) = next.or_else(|| self.stale.pop_first())?;
         self.last_delay = Some(now);
         if self.is_too_late(now, waiter.deadline) {
@@ -215,8 +253,9 @@ impl<T> Queue<T> {
     /// in its mailbox, so there the age of the first one decides.
     pub(super) fn sheds(&mut self, now: Micros, work: &Work<'_>, behind: usize) -> bool {
         let Some((overload, deadline)) = self.overload.zip(work.deadline) else { return false };
-        let has_waited = behind > 0 && now.saturating_sub(deadline.begin) > SHORT_WAIT;
-        let sheds = has_waited || self.waiters.len() >= overload.max_waiters || self.is_too_late(now, work.deadline);
+        let has_waited = behind > 0 && now.saturating_sub(deadline.begin) > overload.short_wait();
+        let has_no_place = overload.affects(deadline) && (has_waited || self.is_full(now, overload));
+        let sheds = has_no_place || self.is_too_late(now, work.deadline);
         if sheds {
             self.round.has_shed = true;
             self.last_delay = Some(now);
@@ -230,7 +269,7 @@ impl<T> Queue<T> {
         self.returned.permits += window.record(now, grant, self.class, outcome);
         if outcome == Outcome::Succeeded {
             self.uncount_overtaken(now, grant, window);
-            if grant.is_slow(now) {
+            if self.is_limited && grant.is_slow(now) {
                 self.congested_until = now + CONGESTION_LIFETIME;
             }
         }
@@ -268,18 +307,22 @@ impl<T> Queue<T> {
         let admitted = self.round.admitted.max(1);
         let latency = latency.min(2 * TARGET_MICROS);
         let time_for = |calls: usize| calls as Micros * length / admitted + latency;
-        if self.round.has_shed {
+        let ongoing = self.overload.filter(|_| self.round.has_shed).map(|overload| overload.timeout);
+        let Some(timeout) = ongoing.or_else(|| self.missed_timeout(now, time_for)) else { return };
+        let mut overload = Overload { until: now + OVERLOAD_LIFETIME, max_waiters: 0, latency, timeout };
+        overload.max_waiters = (admitted * overload.short_wait()).div_ceil(length) as usize;
+        self.overload = Some(overload);
+
+        if ongoing.is_some() {
             // Newer calls leave no permits.
             shed.extend(take(&mut self.stale).into_values().map(|waiter| waiter.notify));
-        } else if self.predicts_timeout(now, time_for) {
-            let is_stale =
-                |_: &u64, waiter: &mut Waiter<T>| waiter.deadline.is_some() && now - waiter.since > SHORT_WAIT;
-            self.stale.extend(self.waiters.extract_if(.., is_stale));
-        } else {
-            return;
         }
-        let max_waiters = (admitted * SHORT_WAIT).div_ceil(length) as usize;
-        self.overload = Some(Overload { until: now + OVERLOAD_LIFETIME, max_waiters, latency });
+        if ongoing.is_none() || self.class == Class::Activation {
+            let is_stale = |_: &u64, waiter: &mut Waiter<T>| {
+                waiter.deadline.is_some_and(|it| overload.affects(it)) && now - waiter.since > overload.short_wait()
+            };
+            self.stale.extend(self.waiters.extract_if(.., is_stale));
+        }
     }
 
     /// `None` if it holds no permit, and has delayed no work within `retention`.
@@ -295,17 +338,36 @@ impl<T> Queue<T> {
         })
     }
 
-    /// Whether a call will miss its deadline, or would at the end of the next round if the queue keeps growing.
-    fn predicts_timeout(&self, now: Micros, time_for: impl Fn(usize) -> Micros) -> bool {
+    /// The shortest timeout that a call will miss, or would at the end of the next round if the queue keeps growing.
+    fn missed_timeout(&self, now: Micros, time_for: impl Fn(usize) -> Micros) -> Option<Micros> {
         // Without waiters, the throughput was that of the callers, and not that of the backend.
         if self.class == Class::Background || self.round.waiters_at_start == 0 {
-            return false;
+            return None;
         }
-        let waiters = || self.stale.values().chain(self.waiters.values());
-        let growth = self.waiting().saturating_sub(self.round.waiters_at_start);
-        let total = time_for(growth + waiters().map(|waiter| 1 + waiter.behind).sum::<usize>());
-        let mut deadlines = waiters().enumerate().filter_map(|(ahead, waiter)| Some((ahead, waiter.deadline?)));
-        deadlines.any(|(ahead, deadline)| now + time_for(ahead) > deadline.end || total > deadline.timeout())
+        let calls = || self.stale.values().chain(self.waiters.values()).filter(|waiter| waiter.deadline.is_some());
+        let growth = self.waiting().saturating_sub(self.round.waiters_at_start).min(calls().count());
+        let total = time_for(growth + calls().map(|waiter| 1 + waiter.behind).sum::<usize>());
+        let deadlines = calls().filter_map(|waiter| waiter.deadline).enumerate();
+        let missed = deadlines.filter(|(ahead, it)| now + time_for(*ahead) > it.end || total > it.timeout());
+        missed.map(|(_, deadline)| deadline.timeout()).min()
+    }
+
+    /// Old activations do not count, because a new one passes them.
+    fn is_full(&self, now: Micros, overload: Overload) -> bool {
+        let is_recent = |waiter: &Waiter<T>| now - waiter.since <= overload.short_wait();
+        let are_recent = || self.waiters.values().rev().take(overload.max_waiters).all(is_recent);
+        self.waiters.len() >= overload.max_waiters && (self.class != Class::Activation || are_recent())
+    }
+
+    fn pop_newest(&mut self) -> Option<(u64, Waiter<T>)> {
+        let (&number, _) = self.waiters.range(..NEW_WORK).next_back().or_else(|| self.waiters.last_key_value())?;
+        self.waiters.remove_entry(&number)
+    }
+
+    fn allows_burst(&self, now: Micros, deadline: Option<Deadline>, window: &Window) -> bool {
+        let has_just_begun = matches!(self.grants.front(), Some(Some(oldest)) if now - oldest.since < BURST_LENGTH);
+        let is_urgent = self.class != Class::Background && deadline.is_some_and(|it| window.grows_too_slowly_for(it));
+        is_urgent && has_just_begun && self.in_flight < MAX_BURST && now >= self.congested_until
     }
 
     #[inline]
@@ -320,7 +382,9 @@ impl<T> Queue<T> {
     #[inline]
     fn is_too_late(&self, now: Micros, deadline: Option<Deadline>) -> bool {
         let Some((overload, deadline)) = self.overload.zip(deadline) else { return false };
-        now + (overload.latency * 3 / 2).min(deadline.timeout() * 3 / 4) > deadline.end
+        let with_margin = overload.latency * 3 / 2;
+        let most_of_timeout = deadline.timeout() - deadline.timeout() / 4;
+        now + with_margin.min(most_of_timeout) > deadline.end
     }
 
     #[inline]
@@ -331,7 +395,9 @@ impl<T> Queue<T> {
         self.served = now;
         *window.held_by(self.class) += 1;
         let is_baseline = window.is_baseline();
-        Grant { queue: self.key, number, began: now, target: target_of(deadline), is_read, is_baseline }
+        let may_delay_commit = self.class == Class::Background && deadline.is_none();
+        let target = target_of(deadline);
+        Grant { queue: self.id, number, began: now, target, is_read, is_baseline, may_delay_commit }
     }
 
     /// Work that has taken twice as long as a later success does not wait in the same queue of the backend.

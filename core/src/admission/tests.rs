@@ -110,6 +110,8 @@ fn flood_keeps_the_backend_busy_and_both_queues_short() {
 
     member.run(2_000, |_| {});
     assert_eq!(member.report(), Report { window: 16, overloaded_for: None, queues: Vec::new() });
+    member.controller.tick(at(member.now));
+    assert!(!member.controller.is_limiting());
 }
 
 #[test]
@@ -126,6 +128,9 @@ fn outage_is_no_overload() {
     for _ in 0..100 {
         member.offer(call("add", member.now), 1);
         member.now += 30;
+        while let Some((method, probe)) = member.controller.poll(at(member.now)) {
+            member.backend.push_back((method, probe.unwrap()));
+        }
     }
     assert_eq!(member.report().overloaded_for, None);
     member.run(100, |_| {});
@@ -167,18 +172,58 @@ fn slow_method_neither_blocks_others_nor_takes_their_window() {
 fn probe_that_overtakes_stuck_work_reopens_the_queue() {
     let mut controller = Controller::default();
     let stuck = fill(&mut controller, 0, &call("add", 0));
-    assert!(matches!(controller.request(at(0), &call("add", 0), 0, "add"), Decision::Queued(_)));
+    for waiter in ["older", "newer"] {
+        assert!(matches!(controller.request(at(0), &call("add", 0), 0, waiter), Decision::Queued(_)));
+    }
     assert_eq!(controller.poll(at(249)), None);
-    let probe = controller.poll(at(250)).unwrap().1.unwrap();
+    let Some(("newer", Some(probe))) = controller.poll(at(250)) else { panic!("the newest waiter is no probe") };
     controller.finish(at(251), probe, Outcome::Succeeded);
-    assert_eq!(fill(&mut controller, 251, &call("add", 251)).len(), stuck.len() + 1);
+    assert!(matches!(controller.poll(at(251)), Some(("older", Some(_)))));
+    assert_eq!(fill(&mut controller, 251, &call("add", 251)).len(), stuck.len());
+}
+
+#[test]
+fn only_calls_that_cannot_wait_for_the_window_may_burst() {
+    let burst_after = |latency| {
+        let mut controller = Controller::default();
+        let grant = controller.force(at(0), &call("add", 0));
+        controller.finish(at(latency), grant, Outcome::Succeeded);
+        fill(&mut controller, latency, &call("add", latency)).len()
+    };
+    assert_eq!([10, 300].map(burst_after), [17, 512]);
+}
+
+#[test]
+fn flood_of_activations_sheds_no_caller_with_a_long_timeout() {
+    let activation = |now, timeout| {
+        let deadline = Some(Deadline::new(at(now), at(now + timeout)));
+        Work { deadline, ..work("activation", Class::Activation) }
+    };
+    let mut member = Member::default();
+    member.run(500, |member| member.offer(activation(member.now, 5_000), 10));
+    assert!(member.shed > 0);
+    member.offer(Work { method: "patient", ..activation(member.now, 60_000) }, 100);
+    member.run(500, |member| member.offer(activation(member.now, 5_000), 10));
+    member.run(500, |_| {});
+    assert_eq!(member.completed("patient"), 100);
+}
+
+#[test]
+fn suspended_work_commits_before_new_work_begins() {
+    let mut controller = Controller::default();
+    let remind = work("remind", Class::Background);
+    let held = fill(&mut controller, 0, &remind);
+    controller.request(at(0), &remind, 0, "new");
+    controller.request_again(at(1), held[0], "suspended");
+    assert!(matches!(controller.poll(at(1)), Some(("suspended", Some(_)))));
+    assert_eq!(controller.poll(at(1)), None);
 }
 
 #[test]
 fn fast_read_does_not_overtake_commits() {
     let mut controller = Controller::default();
     let commits = fill(&mut controller, 0, &call("add", 0));
-    let read = controller.count(at(100), &Work { is_read: true, ..call("add", 100) });
+    let read = controller.force(at(100), &Work { is_read: true, ..call("add", 100) });
     controller.finish(at(101), read, Outcome::Succeeded);
     assert_eq!(controller.report(at(101)).queues[0].in_flight, commits.len());
 }
@@ -187,7 +232,7 @@ fn fast_read_does_not_overtake_commits() {
 fn suspended_permit_counts_again_for_its_commit() {
     let mut controller = Controller::default();
     let in_flight = |controller: &mut Controller| controller.report(at(10)).queues.first().map(|it| it.in_flight);
-    let grant = controller.count(at(0), &call("add", 0));
+    let grant = controller.force(at(0), &call("add", 0));
     assert_eq!(controller.suspend(at(0), grant), None);
     assert_eq!(in_flight(&mut controller), None);
 
@@ -203,7 +248,7 @@ fn unused_queues_are_dropped() {
     let mut controller = Controller::default();
     for second in 0..1_000 {
         let unknown = Work { id: MethodId::new(second << 32), ..call("unknown", 1_000 * second) };
-        let grant = controller.count(at(1_000 * second), &unknown);
+        let grant = controller.force(at(1_000 * second), &unknown);
         controller.finish(at(1_000 * second), grant, Outcome::Other);
     }
     assert!(controller.queues.len() <= CLEANUP_BATCH);

@@ -20,6 +20,15 @@ const BACKGROUND_FLOOR: u32 = 8;
 /// keep their own permits, but do not open the window for slow commits.
 const READ_GAIN: f32 = 8.0;
 
+/// The number of commits over which the baseline is averaged.
+const BASELINE_SAMPLES: f32 = 8.0;
+
+/// The window doubles with each round trip. A call whose timeout is shorter than this many cannot wait for that.
+const RAMP_UP_ROUND_TRIPS: f32 = 40.0;
+
+/// A call may have to wait, and to load its grain before it commits. So its target is this fraction of its timeout.
+const TARGETS_PER_TIMEOUT: Micros = 4;
+
 /// The estimate of a throughput is decayed at most this often.
 const DECAY_INTERVAL: Micros = 5_000;
 
@@ -27,8 +36,9 @@ const DECAY_INTERVAL: Micros = 5_000;
 pub(super) struct Window {
     returned: Returned,
     calls: u32,
+    activations: u32,
     background: u32,
-    /// The mean latency of commits while little background work is in flight, in microseconds.
+    /// The mean latency of commits while little else is in flight, in microseconds. It is 0 before the first.
     baseline: f32,
 }
 
@@ -56,7 +66,7 @@ impl Window {
             self.background < BACKGROUND_FLOOR.max(self.calls)
                 || (self.background as f32) < 1.0 + self.returned.permits * self.scale(class)
         };
-        let is_full = (self.calls + self.background) as f32 >= FLOOR as f32 + self.returned.permits;
+        let is_full = (self.calls + self.activations + self.background) as f32 >= FLOOR as f32 + self.returned.permits;
         !is_full && (class != Class::Background || is_within_share())
     }
 
@@ -73,14 +83,20 @@ impl Window {
     #[inline]
     pub(super) const fn held_by(&mut self, class: Class) -> &mut u32 {
         match class {
-            Class::Call | Class::Activation => &mut self.calls,
+            Class::Call => &mut self.calls,
+            Class::Activation => &mut self.activations,
             Class::Background => &mut self.background,
         }
     }
 
     #[inline]
     pub(super) const fn is_baseline(&self) -> bool {
-        self.background <= BACKGROUND_FLOOR
+        self.background <= BACKGROUND_FLOOR && self.activations <= BACKGROUND_FLOOR
+    }
+
+    /// Whether a burst of such calls would time out while the window grows.
+    pub(super) fn grows_too_slowly_for(&self, deadline: Deadline) -> bool {
+        (deadline.timeout() as f32) < RAMP_UP_ROUND_TRIPS * self.baseline
     }
 
     /// Records the return of a permit. The result is the fraction of a permit that it has earned.
@@ -88,15 +104,14 @@ impl Window {
     pub(super) fn record(&mut self, now: Micros, grant: Grant, class: Class, outcome: Outcome) -> f32 {
         let latency = u32::try_from(grant.latency(now)).unwrap_or(u32::MAX) as f32;
         let target = grant.target as f32;
-        let mut earned = target / TARGET_MICROS as f32;
-        // Otherwise a backend that completes the whole window in one batch would make it grow at any latency.
-        if latency > target {
-            earned *= target / latency;
-        }
+        // The second factor is for a backend that completes the whole window in one batch. Without it, the window
+        // would grow at any latency.
+        let mut earned = (target / TARGET_MICROS as f32 * (target / latency)).min(1.0);
         if outcome == Outcome::Other || grant.is_read {
             earned *= (READ_GAIN * latency / (target * self.scale(class))).min(1.0);
         } else if grant.is_baseline || latency < self.baseline {
-            self.baseline += (latency.min(target) - self.baseline) / 8.0;
+            let samples = if self.baseline > 0.0 { BASELINE_SAMPLES } else { 1.0 };
+            self.baseline += (latency.min(target) - self.baseline) / samples;
         }
         self.returned.permits += earned;
         earned
@@ -116,5 +131,5 @@ impl Returned {
 /// The target for the latency of work, in microseconds. A call with a short timeout needs a shorter one.
 #[inline]
 pub(super) fn target_of(deadline: Option<Deadline>) -> u32 {
-    deadline.map_or(TARGET_MICROS, |deadline| (deadline.timeout() / 2).clamp(1, TARGET_MICROS)) as u32
+    deadline.map_or(TARGET_MICROS, |deadline| (deadline.timeout() / TARGETS_PER_TIMEOUT).clamp(1, TARGET_MICROS)) as u32
 }

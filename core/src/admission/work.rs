@@ -27,8 +27,8 @@ pub struct Work<'a> {
 pub enum Class {
     /// A direct call, a one-way message or a tick.
     Call,
-    /// An activation. It shares the permits of calls. The newest goes first, because the member may not know whether
-    /// the caller of an older one still waits.
+    /// An activation. The newest goes first, because the member may not know whether the caller of an older one still
+    /// waits.
     Activation,
     /// Work that no caller outside the library waits for.
     Background,
@@ -64,8 +64,10 @@ pub struct Grant {
     /// The target for its latency, in microseconds.
     pub(super) target: u32,
     pub(super) is_read: bool,
-    /// Little background work was in flight when it began.
+    /// Few activations and little background work were in flight when it began.
     pub(super) is_baseline: bool,
+    /// It is for background work without a deadline.
+    pub may_delay_commit: bool,
 }
 
 /// A request that is queued.

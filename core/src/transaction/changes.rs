@@ -27,6 +27,9 @@ use crate::work::poison::MAX_DEATHS;
 /// A wake carries no larger call, so that it is never too large to send.
 const MAX_CARRIED_BYTES: usize = 8 * 1024;
 
+/// How long the wake-up of jobs stays on standby, in milliseconds. Such a call is due this long after its `next` time.
+pub(super) const STANDBY: u64 = 3_600_000;
+
 /// A call in an inbox, in a schedule or among the dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -119,11 +122,17 @@ impl Entry {
             DurableCallStatus::Refused
         } else if self.call.failures > 0 || self.call.deaths > 0 {
             DurableCallStatus::Failing
-        } else if self.is_scheduled() && self.call.next > now {
+        } else if self.is_scheduled() && self.expected_at() > now {
             DurableCallStatus::Scheduled
         } else {
             DurableCallStatus::Waiting
         }
+    }
+
+    /// The time after which a scheduled call is late.
+    pub(crate) fn expected_at(&self) -> u64 {
+        let is_on_standby = self.is_wake_up() && self.call.due == self.call.next.saturating_add(STANDBY);
+        if is_on_standby { self.call.due } else { self.call.next }
     }
 
     /// The grain that stores the call: its target, or its sender while it is scheduled.

@@ -82,6 +82,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn late_work_is_suspect_only_after_a_departure() {
+        let now = 1_000 + 2 * SUSPECT_AGE;
+        assert_eq!([999, 1_000].map(|departure| is_suspect(1_000, now, departure)), [false, true]);
+        assert!(!is_suspect(now - 1, now, now));
+    }
+
+    #[test]
     fn only_an_attempt_that_ran_alone_is_rejected() {
         assert_eq!([4, 5, 6, 7].map(isolation), [64, 16, 4, 1].map(NonZeroUsize::new));
         assert_eq!(after_crash(b"id", 1), AfterCrash::Retry);

@@ -12,11 +12,10 @@
 //! Because another type is tolerated, several variants of an untagged enum may pass. One without `has_other_type` wins.
 
 use super::Reencode;
-use super::document::{Array, Object};
+use super::document::{Array, Object, Value};
 use super::probe::{Probe, Reading};
 use super::representation::Validator;
 use super::schema::{Node, NodeId, Schema};
-use super::value::Value;
 use super::violation::Violation;
 
 type Verdict = Result<(), Violation>;

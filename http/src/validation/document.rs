@@ -19,7 +19,6 @@ use std::slice;
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-use super::value::Value;
 use super::violation::Violation;
 
 /// serde_json decodes nothing that is nested deeper.
@@ -32,6 +31,21 @@ pub(super) struct Document<'a> {
     text: &'a str,
     tape: Vec<u32>,
     unescaped: String,
+}
+
+/// Names this representation of JSON for `jsonschema`.
+pub(super) struct Indexed;
+
+/// A borrowed JSON value, usually a part of a [`Document`].
+#[derive(Clone, Copy)]
+pub(super) enum Value<'a> {
+    Null,
+    Bool(bool),
+    /// Its text.
+    Number(&'a str),
+    String(&'a str),
+    Array(Array<'a>),
+    Object(Object<'a>),
 }
 
 #[derive(Clone, Copy)]

@@ -7,9 +7,7 @@ use std::mem::discriminant;
 use jsonschema::json::{Array as _, Json, JsonNumber as _, Node as _, Object as _, SerdeJson, cmp};
 use serde_json::Number;
 
-use super::document::Array;
-use super::representation::Indexed;
-use super::value::Value;
+use super::document::{Array, Indexed, Value};
 
 impl PartialEq for Value<'_> {
     fn eq(&self, other: &Self) -> bool {

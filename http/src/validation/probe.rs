@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::Reencode;
+use super::document::Value;
 use super::schema::NodeId;
-use super::value::{Edited, Replacement, Value};
+use super::value::{Edited, Replacement};
 
 const NONSENSE: &str = "~?~";
 

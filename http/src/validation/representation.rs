@@ -8,13 +8,11 @@ use jsonschema::json::{self, NodeIdentity};
 use jsonschema_value::LazyInstance;
 use serde_json::Number;
 
-use super::document::{Array, Document, Items, Members, Object};
+use super::document::{Array, Document, Indexed, Items, Members, Object, Value};
 use super::equality;
-use super::value::{Edited, Value};
+use super::value::Edited;
 
 pub(super) type Validator = jsonschema::Validator<Indexed>;
-
-pub(super) struct Indexed;
 
 impl json::Json for Indexed {
     type Node<'a> = Value<'a>;

@@ -12,8 +12,8 @@ use schemars::generate::{Contract, SchemaSettings};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::representation::{Indexed, Validator};
-use super::value;
+use super::document::{self, Indexed};
+use super::representation::Validator;
 use crate::limits::schema_with_limits;
 use crate::schemas::refined;
 
@@ -189,7 +189,7 @@ impl Compiler<'_> {
     }
 
     fn format(&self, format: &Value, node: &Node) -> Option<Validator> {
-        let may_be_string = node.types.as_ref().is_none_or(|types| types.is_valid(value::Value::String("")));
+        let may_be_string = node.types.as_ref().is_none_or(|types| types.is_valid(document::Value::String("")));
         if let Some(format) = format.as_str().filter(|format| may_be_string && !is_known(format)) {
             let name = self.type_name;
             logging::warn!("the format `{format}` in `{name}` is unknown and not enforced: replace it with a pattern");

@@ -1,22 +1,11 @@
-//! A borrowed JSON value, usually a part of a [`Document`](super::document::Document).
+//! Reads and serializes a [`Value`].
 
 use std::ptr;
 
 use serde::{Serialize, Serializer};
 use serde_json::Number;
 
-use super::document::{Array, Object};
-
-#[derive(Clone, Copy)]
-pub(super) enum Value<'a> {
-    Null,
-    Bool(bool),
-    /// Its text.
-    Number(&'a str),
-    String(&'a str),
-    Array(Array<'a>),
-    Object(Object<'a>),
-}
+use super::document::{Array, Object, Value};
 
 /// Serializes a value, optionally with another text in one place.
 pub(super) struct Edited<'a> {

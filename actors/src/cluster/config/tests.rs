@@ -1,5 +1,6 @@
 use gristmill_core::gossip;
 use gristmill_core::placement::{activations, pid_cache};
+use gristmill_core::{Timestamp, admission};
 
 use super::*;
 use crate::node::Backlog;
@@ -98,8 +99,10 @@ fn documented_limits_match_the_code() {
         use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
         [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
     };
-    let expected: [(&str, &[usize]); 28] = [
+    let idle_window = admission::Admission::<()>::default().report(Timestamp::from_millis(0)).window;
+    let expected: [(&str, &[usize]); 29] = [
         ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
+        ("work that uses the storage backend", &[admission::TARGET.as_millis() as usize, idle_window]),
         ("calls in flight on one connection", &[transport.window]),
         ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),
         ("a frame", &[transport.frame_limit]),

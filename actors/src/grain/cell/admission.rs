@@ -6,11 +6,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use gristmill_core::placement::Unresolved;
-use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_core::transaction::MAX_TURNS;
 use tokio::time::{Instant, sleep};
 
 use super::Cell;
+use crate::call::atomic::AtomicCall;
+use crate::call::reserved::ATOMIC;
 use crate::call::storage_error::outage;
 use crate::call::{Envelope, KEYED, KeyedCall, ReplyTo};
 use crate::node::{AdmissionPermit, Work};
@@ -19,6 +20,18 @@ use crate::runtime::sync::lock;
 
 /// How often a grain that serves from memory checks whether it waits because of an outage.
 const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The number of messages behind a waiting call that are searched for a part of an atomic call.
+const MAX_EXAMINED: usize = 64;
+
+/// Why a mailbox must not wait for admission.
+#[derive(PartialEq, Eq)]
+enum Urgency {
+    /// The activation is ending.
+    Drain,
+    /// An atomic call waits in it, which holds a permit and other grains.
+    AtomicPart,
+}
 
 impl Cell {
     /// Whether a message that may not need the backend has to be [admitted](Self::admit).
@@ -48,7 +61,7 @@ impl Cell {
             return Ok(None);
         }
         let first = self.first_call();
-        let call = first.as_ref().map(|call| self.work_of_call(call)).filter(|work| admission.is_overloaded(*work));
+        let call = first.as_ref().and_then(|call| self.overloaded_work_of(call));
         let deadline = first.as_ref().and_then(|call| call.origin.deadline);
         let work = call.unwrap_or_else(|| Work::activation(&self.context.identity.kind, deadline).read());
         if !admission.limits(|| work) {
@@ -59,12 +72,20 @@ impl Cell {
         self.watch_caller_deadline();
         let admitted = tokio::select! {
             biased;
-            permit = admission.acquire(work, 0) => permit.map(|permit| call.and(Some(permit))),
-            () = self.drained() => Some(None),
+            permit = admission.acquire(work, 0) => match permit {
+                Some(permit) => Some(call.and(Some(permit))),
+                // The other messages may have more time.
+                None => (self.lock().mailbox.len() > 1).then_some(None),
+            },
+            _ = self.dequeue_until_urgent() => Some(None),
             () = sleep(timeout) => None,
         };
         self.lock().awaits_admission = false;
-        admitted.ok_or_else(|| self.outage().map_or(Unresolved::Overloaded, Unresolved::Unavailable))
+        let storage = self.context.cluster.instance().config.storage.as_ref();
+        let is_outage = storage.is_some_and(|storage| storage.monitor().is_stalled());
+        admitted.ok_or_else(|| {
+            if is_outage { Unresolved::Unavailable(outage().to_string()) } else { Unresolved::Overloaded }
+        })
     }
 
     /// The message that causes the activation, if it is a direct call. Most calls from other nodes follow it.
@@ -74,12 +95,17 @@ impl Cell {
         Some(first.copy_for(ReplyTo::default()))
     }
 
-    fn work_of_call<'a>(&'a self, call: &'a Envelope) -> Work<'a> {
+    /// The work of a call, if such calls are being shed.
+    fn overloaded_work_of<'a>(&'a self, call: &'a Envelope) -> Option<Work<'a>> {
         let kind = &self.context.identity.kind;
-        match (call.message == KEYED).then(|| KeyedCall::decode(&call.data)).flatten() {
+        let keyed = (call.message == KEYED).then(|| KeyedCall::decode(&call.data)).flatten();
+        let work = match &keyed {
             Some(keyed) => Work::call(kind, keyed.method, call.origin.deadline).at_job_depth(keyed.job_depth),
             None => Work::call(kind, &call.message, call.origin.deadline),
-        }
+        };
+        // Only the activation will show whether the grain serves from memory.
+        let candidates = [work, work.with_own_queue(keyed.is_some())];
+        candidates.into_iter().find(|work| self.context.cluster.instance().admission.is_overloaded(*work))
     }
 
     async fn await_admission(&self, driver: &Driver, message: &Envelope, work: Work<'_>) -> bool {
@@ -87,7 +113,13 @@ impl Cell {
         let is_shed = tokio::select! {
             biased;
             permit = driver.admission().acquire(work, behind) => permit.map(|it| driver.hold_permit(it)).is_none(),
-            () = self.drained() => false,
+            urgency = self.dequeue_until_urgent() => {
+                let is_shed = urgency == Urgency::AtomicPart && driver.admission().is_overloaded(work);
+                if !is_shed {
+                    driver.hold_permit(driver.admission().force_acquire(work));
+                }
+                is_shed
+            }
             // Changes that need no backend are queued behind it. In an outage, its turn fails at once.
             () = await_outage(driver), if driver.serves_from_memory() => false,
         };
@@ -95,8 +127,7 @@ impl Cell {
             return false;
         }
         if is_shed {
-            let cause = self.outage().unwrap_or_default();
-            self.take_caller().reply.fail(Failure::NotDelivered(NotDeliveredReason::Expired, cause));
+            self.take_caller().reply.fail(driver.failure_of_shed_call());
             return false;
         }
         // A commit may have failed in the meantime.
@@ -128,32 +159,36 @@ impl Cell {
         true
     }
 
-    /// Completes when the activation is ending, which admission must not delay. Until then it dequeues messages, so
-    /// that as many can wait for admission as for a commit.
-    fn drained(&self) -> impl Future<Output = ()> {
-        poll_fn(|_| {
+    /// Completes when the mailbox must not wait any longer. Until then it dequeues messages, so that as many can wait
+    /// for admission as for a commit. The cell's task is woken for each message, and for a drain.
+    fn dequeue_until_urgent(&self) -> impl Future<Output = Urgency> {
+        let mut examined = 0;
+        poll_fn(move |_| {
             let mut work = lock(&self.work);
             let mut inner = self.lock();
             if inner.drain.is_some() {
-                return Poll::Ready(());
-            }
-            if let Some(work) = work.as_mut().filter(|work| work.queue.len() < MAX_TURNS) {
-                work.queue.append(&mut inner.mailbox);
+                return Poll::Ready(Urgency::Drain);
             }
             inner.awaits_admission = true;
-            Poll::Pending
-        })
-    }
+            let Some(work) = work.as_mut() else { return Poll::Pending };
+            if work.queue.len() < MAX_TURNS {
+                work.queue.append(&mut inner.mailbox);
+            }
+            drop(inner);
 
-    /// The error for work that has waited in vain because of an outage, and not because of an overload.
-    fn outage(&self) -> Option<String> {
-        let storage = self.context.cluster.instance().config.storage.as_ref()?;
-        storage.monitor().had_outage().then(|| outage().to_string())
+            let mut new = work.queue.iter().take(MAX_EXAMINED).skip(examined);
+            examined = work.queue.len();
+            if new.any(is_later_part) { Poll::Ready(Urgency::AtomicPart) } else { Poll::Pending }
+        })
     }
 }
 
+fn is_later_part(message: &Envelope) -> bool {
+    message.message == ATOMIC && message.data.decode().is_ok_and(|call: AtomicCall| call.position() > 0)
+}
+
 async fn await_outage(driver: &Driver) {
-    while !driver.storage().monitor().may_be_down() {
+    while !driver.storage().monitor().is_stalled() {
         sleep(OUTAGE_POLL_INTERVAL).await;
     }
 }

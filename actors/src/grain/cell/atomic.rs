@@ -10,7 +10,6 @@ use super::Cell;
 use super::transactions::InternalStep;
 use crate::call::atomic::{AtomicCall, Visit};
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
-use crate::node::Work;
 use crate::persistence::{Driver, KeyCheck};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
@@ -32,7 +31,7 @@ impl Cell {
 
         // The permit of the first part covers the later ones, which must not wait while it holds its grain.
         if call.position() == 0 {
-            let work = Work::call(&self.context.identity.kind, &call.method, message.origin.deadline);
+            let work = driver.work_of_wrapped(&call.method, message);
             let work = if call.mode() == Mode::Commit { work } else { work.read() };
             if !self.admit(driver, message, work.at_job_depth(call.job_depth)).await
                 // A commit without a turn may have begun during the wait.

@@ -348,30 +348,6 @@ async fn full_mailbox_is_not_searched_for_each_rejection() {
     assert_eq!(rejections, 15);
 }
 
-#[test]
-fn search_for_callers_visits_each_message_once() {
-    let one_way = || Envelope {
-        message: "a".into(),
-        data: Payload::default(),
-        origin: Origin::default(),
-        reply: ReplyTo::default(),
-    };
-    let now = Instant::now();
-    let deadline = Some(Deadline { begin: now, end: now + TIMEOUT });
-    let mut work = WorkBatch::default();
-    work.queue.extend([one_way(), one_way()]);
-    let mut mailbox = VecDeque::from([one_way()]);
-    assert!(!work.has_waiting_caller(&mailbox));
-
-    // Only a second visit would notice this.
-    work.queue[1].origin.deadline = deadline;
-    assert!(!work.has_waiting_caller(&mailbox));
-
-    mailbox.extend([one_way(), one_way(), one_way()]);
-    mailbox[2].origin.deadline = deadline;
-    assert_eq!([(); 2].map(|()| work.has_waiting_caller(&mailbox)), [true; 2]);
-}
-
 #[cfg(feature = "serde")]
 #[test]
 fn search_for_ticks_visits_each_message_once() {

@@ -18,7 +18,6 @@ use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES,
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::local;
-use crate::node::Work;
 use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
@@ -229,7 +228,7 @@ impl Cell {
     async fn handle_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<InternalStep, GrainError> {
         let malformed = || GrainError::new(ErrorCode::InvalidArgument, "the call with an idempotency key is malformed");
         let call = KeyedCall::decode(&message.data).ok_or_else(malformed)?;
-        let work = Work::call(&self.context.identity.kind, call.method, message.origin.deadline);
+        let work = driver.work_of_wrapped(call.method, message);
         if !self.admit(driver, message, work.at_job_depth(call.job_depth)).await {
             return Ok(InternalStep::Done);
         }

@@ -28,7 +28,7 @@ type Controller = controller::Admission<oneshot::Sender<AdmissionPermit>>;
 /// Its lock is the last one that a thread takes, so a permit may be dropped under any other.
 pub(crate) struct Admission {
     /// Mirrors [`Controller::limited`].
-    limited: Limited,
+    limited: LimitedMethods,
     state: Mutex<AdmissionState>,
     origin: Instant,
     runtime: Handle,
@@ -38,7 +38,7 @@ pub(crate) struct Admission {
 /// Each turn of a grain with a driver reads it, so it shares no cache line with the lock.
 #[derive(Default)]
 #[repr(align(128))]
-struct Limited(AtomicU64);
+struct LimitedMethods(AtomicU64);
 
 #[derive(Default)]
 struct AdmissionState {
@@ -55,14 +55,22 @@ pub(crate) struct Work<'a> {
     class: Class,
     deadline: Option<Deadline>,
     is_read: bool,
+    has_own_queue: bool,
 }
 
 /// Lets work use the storage backend. Dropping it returns the permit.
 pub(crate) struct AdmissionPermit {
     admission: Arc<Admission>,
     grant: Grant,
-    /// `None` while it is suspended.
-    outcome: Option<Outcome>,
+    state: PermitState,
+}
+
+#[derive(Clone, Copy)]
+enum PermitState {
+    /// With the outcome that its drop reports.
+    Held(Outcome),
+    Suspended,
+    Replaced,
 }
 
 /// Withdraws a request when its future is dropped.
@@ -79,7 +87,7 @@ impl<'a> Work<'a> {
     pub(crate) const UPKEEP: &'static str = "(upkeep)";
 
     pub(crate) const fn call(kind: &'a str, method: &'a str, deadline: Option<Deadline>) -> Self {
-        Self { kind, method, class: Class::Call, deadline, is_read: false }
+        Self { kind, method, class: Class::Call, deadline, is_read: false, has_own_queue: false }
     }
 
     pub(crate) const fn activation(kind: &'a str, deadline: Option<Deadline>) -> Self {
@@ -99,9 +107,15 @@ impl<'a> Work<'a> {
         Self { is_read: true, ..self }
     }
 
+    /// Separates the calls of a method that always commit from those that may only change memory.
+    pub(crate) const fn with_own_queue(self, has_own_queue: bool) -> Self {
+        Self { has_own_queue, ..self }
+    }
+
     #[inline]
     fn id(self) -> MethodId {
-        MethodId::new(FxBuildHasher.hash_one((self.kind, self.method)))
+        let hash = FxBuildHasher.hash_one((self.kind, self.method));
+        MethodId::new(if self.has_own_queue { !hash } else { hash })
     }
 }
 
@@ -110,7 +124,7 @@ impl Admission {
     pub(crate) fn new(statistics: Arc<Statistics>) -> Arc<Self> {
         let runtime = Handle::current();
         Arc::new(Self {
-            limited: Limited::default(),
+            limited: LimitedMethods::default(),
             state: Mutex::default(),
             origin: Instant::now(),
             runtime,
@@ -119,7 +133,7 @@ impl Admission {
     }
 
     /// Whether work that may not need the backend has to [acquire](Self::acquire) a permit. If not, it begins without
-    /// one, and is [counted](Self::count) when it uses the backend. So changes in memory take no lock.
+    /// one, and [takes one](Self::force_acquire) when it uses the backend. So changes in memory take no lock.
     #[inline]
     pub(crate) fn limits<'a>(&self, work: impl FnOnce() -> Work<'a>) -> bool {
         let limited = self.limited.0.load(Ordering::Relaxed);
@@ -163,9 +177,9 @@ impl Admission {
     }
 
     /// Returns a permit for work that has already begun, without a wait.
-    pub(crate) fn count(self: &Arc<Self>, work: Work<'_>) -> AdmissionPermit {
+    pub(crate) fn force_acquire(self: &Arc<Self>, work: Work<'_>) -> AdmissionPermit {
         let work = self.describe(work);
-        self.permit(self.update(|controller, now| controller.count(now, &work)))
+        self.permit(self.update(|controller, now| controller.force(now, &work)))
     }
 
     /// See [`Controller::backlog_of`].
@@ -179,7 +193,7 @@ impl Admission {
 
     #[inline]
     fn describe<'a>(&self, work: Work<'a>) -> controller::Work<'a> {
-        let Work { kind, method, class, deadline, is_read } = work;
+        let Work { kind, method, class, deadline, is_read, .. } = work;
         let deadline = deadline.map(|Deadline { begin, end }| controller::Deadline::new(self.at(begin), self.at(end)));
         controller::Work { kind, method, id: work.id(), class, deadline, is_read }
     }
@@ -190,7 +204,7 @@ impl Admission {
     }
 
     fn permit(self: &Arc<Self>, grant: Grant) -> AdmissionPermit {
-        AdmissionPermit { admission: Arc::clone(self), grant, outcome: Some(Outcome::Other) }
+        AdmissionPermit { admission: Arc::clone(self), grant, state: PermitState::Held(Outcome::Other) }
     }
 
     /// Passes an input to the controller, and notifies the waiters that then have an answer.
@@ -199,7 +213,7 @@ impl Admission {
         let now = self.at(Instant::now());
         let mut state = lock(&self.state);
         let output = input(&mut state.controller, now);
-        if state.controller.has_waiters() {
+        if state.controller.is_limiting() {
             self.notify_waiters(state, now);
         } else {
             self.publish(&state.controller);
@@ -235,11 +249,13 @@ impl Admission {
         loop {
             sleep(PROBE_INTERVAL / 4).await;
             let mut state = lock(&self.state);
-            state.has_timer = state.controller.has_waiters();
+            let now = self.at(Instant::now());
+            state.controller.tick(now);
+            state.has_timer = state.controller.is_limiting();
             if !state.has_timer {
-                return;
+                return self.publish(&state.controller);
             }
-            self.notify_waiters(state, self.at(Instant::now()));
+            self.notify_waiters(state, now);
         }
     }
 }
@@ -248,16 +264,17 @@ impl AdmissionPermit {
     /// Returns the permit of work whose commit or read has ended.
     #[inline]
     pub(crate) fn finish(mut self, has_succeeded: bool) {
-        if has_succeeded && self.outcome.is_some() {
-            self.outcome = Some(Outcome::Succeeded);
+        if has_succeeded && !self.is_suspended() {
+            self.state = PermitState::Held(Outcome::Succeeded);
         }
     }
 
     /// Lets other work have the permit, because this work waits for something other than the backend.
     pub(crate) fn suspend(&mut self) {
-        if self.outcome.take().is_none() {
+        if self.is_suspended() {
             return;
         }
+        self.state = PermitState::Suspended;
         let grant = self.grant;
         let Some(delay) = self.admission.update(|controller, now| controller.suspend(now, grant)) else { return };
         let admission = Arc::clone(&self.admission);
@@ -267,11 +284,30 @@ impl AdmissionPermit {
         });
     }
 
+    #[inline]
+    pub(crate) const fn is_suspended(&self) -> bool {
+        matches!(self.state, PermitState::Suspended)
+    }
+
+    /// See [`Grant::may_delay_commit`].
+    pub(crate) const fn may_delay_commit(&self) -> bool {
+        self.grant.may_delay_commit
+    }
+
+    /// Waits for a permit that replaces a suspended one.
+    pub(crate) async fn acquire_again(mut self) -> Option<Self> {
+        self.state = PermitState::Replaced;
+        let (waiter, granted) = oneshot::channel();
+        let id = self.admission.update(|controller, now| controller.request_again(now, self.grant, waiter))?;
+        let _waiting = Waiting(&self.admission, id);
+        granted.await.ok()
+    }
+
     /// Takes a suspended permit back, without a wait.
     #[inline]
     pub(crate) fn resume(&mut self) {
-        if self.outcome.is_none() {
-            self.outcome = Some(Outcome::Other);
+        if self.is_suspended() {
+            self.state = PermitState::Held(Outcome::Other);
             self.grant = self.admission.update(|controller, now| controller.resume(now, self.grant));
         }
     }
@@ -279,9 +315,14 @@ impl AdmissionPermit {
 
 impl Drop for AdmissionPermit {
     fn drop(&mut self) {
-        self.admission.update(|controller, now| match self.outcome {
-            Some(outcome) => controller.finish(now, self.grant, outcome),
-            None => controller.release(now, self.grant),
+        self.admission.update(|controller, now| match self.state {
+            PermitState::Held(outcome) => controller.finish(now, self.grant, outcome),
+            // The window has to cover the time for which such permits still count.
+            PermitState::Suspended => {
+                let grant = controller.resume(now, self.grant);
+                controller.finish(now, grant, Outcome::Other);
+            }
+            PermitState::Replaced => {}
         });
     }
 }

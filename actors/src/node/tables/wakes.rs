@@ -19,7 +19,7 @@ pub(crate) struct Wakes(Mutex<WakesState>);
 struct WakesState {
     /// A lane exists for as long as a task serves it.
     lanes: BTreeMap<WakeLane, VecDeque<WakeTarget>>,
-    /// The wakes that are queued, and without their message those that are in flight.
+    /// The wakes that are queued, and without their message those that are in flight. Each of those has an activation.
     pending: HashMap<WakeTarget, Option<Due>>,
 }
 
@@ -57,18 +57,18 @@ impl Wakes {
     /// Takes the next wake, which is in flight until it is [finished](Self::finish). `None` removes the lane.
     pub(crate) fn pop(&self, lane: &WakeLane) -> Option<(WakeTarget, Due)> {
         let WakesState { lanes, pending } = &mut *lock(&self.0);
-        let Some(target) = lanes.get_mut(lane)?.pop_front() else {
-            lanes.remove(lane);
-            return None;
-        };
-        let due = pending.get_mut(&target).and_then(Option::take).unwrap_or_default();
-        Some((target, due))
+        while let Some(target) = lanes.get_mut(lane)?.pop_front() {
+            if let Some(due) = pending.get_mut(&target).and_then(Option::take) {
+                return Some((target, due));
+            }
+        }
+        lanes.remove(lane);
+        None
     }
 
-    /// Marks a wake as in flight without queueing it. Returns `false` if its target has one.
+    /// Marks a wake as in flight, in place of a queued one. Returns `false` if its target has one in flight.
     pub(crate) fn begin(&self, target: &WakeTarget) -> bool {
-        let pending = &mut lock(&self.0).pending;
-        !pending.contains_key(target) && pending.insert(target.clone(), None).is_none()
+        !matches!(lock(&self.0).pending.insert(target.clone(), None), Some(None))
     }
 
     pub(crate) fn is_in_flight(&self, target: &WakeTarget) -> bool {

@@ -22,7 +22,7 @@ use crate::call::{Envelope, Reply, ReplyTo};
 use crate::node::{Limited, Permit, Work};
 use crate::runtime::tasks::spawn_boxed_on;
 
-/// How long the message of a topic waits before the topic is told to send it again. The topic waits for 30 s.
+/// How long the message of a topic waits before the topic is asked to send it again. The topic waits for 30 s.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The permits that an item of background work needs.
@@ -142,13 +142,19 @@ impl Driver {
             }
             (permit, isolation)
         };
-        let (permit, isolation) = tokio::select! {
+        let (mut permit, isolation) = tokio::select! {
             biased;
             () = sender.closed() => return,
             permits = acquire => permits,
             () = self.return_old_messages() => return,
         };
 
+        // The turns that are ahead in the mailbox may take any time.
+        if let Some(admission) = &mut permit.admission
+            && self.cluster.activation_handle(self.activation).is_some_and(|handle| handle.status().is_busy)
+        {
+            admission.suspend();
+        }
         // Sending fails if the activation has ended.
         drop(sender.send(permit));
         self.enqueue_hint(Envelope::new(SmolStr::new_static(PERMITTED), Payload::default()));

@@ -17,9 +17,8 @@ pub(crate) trait JobHooks: Send + Sync {
     /// Whether a call of a job may run, because the grain was not deleted since the job began.
     fn admits_call(&self, caller: &CallingJob) -> bool;
 
-    /// Whether the wake-up that is due should stay so, because a job waits for a permit. It then costs no write, and
-    /// still resumes the jobs after a crash.
-    fn skips_wake_up(&self) -> bool;
+    /// Handles a wake-up without a commit, if it is on standby. Returns `false` if it needs a turn.
+    fn try_wake_up(&self) -> bool;
 }
 
 /// A turn that is about to commit a deletion.

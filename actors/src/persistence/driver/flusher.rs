@@ -222,7 +222,7 @@ impl Flusher<'_> {
         let permit = tokio::select! {
             biased;
             permit = admission.acquire(work, 0) => permit,
-            () = self.wait_until(|machine| !machine.may_delay_flush()) => Some(admission.count(work)),
+            () = self.wait_until(|machine| !machine.may_delay_flush()) => Some(admission.force_acquire(work)),
         };
         // If an earlier commit is failing, the machine asks again afterwards.
         if let Ok(Some(io)) = self.encode() {

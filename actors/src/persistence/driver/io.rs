@@ -60,7 +60,7 @@ impl Driver {
 
     /// Performs an effect, and then those that follow from it. Boxed, because spawning copies a future several times.
     ///
-    /// `permit` is for a commit among them that belongs to no turn.
+    /// `permit` is for a commit among them whose turns have none.
     pub(super) fn run(self: Arc<Self>, io: Io, mut permit: Option<AdmissionPermit>) -> BoxFuture<'static, ()> {
         let mut next = Some(io);
         Box::pin(async move {
@@ -76,7 +76,7 @@ impl Driver {
                 next = self.handle(self.lock(), input).io;
                 // This commit forwards scheduled calls to other grains. While it is slow, further scans wait.
                 if has_read_schedule && matches!(next, Some(Io::Prepare)) {
-                    permit = Some(self.admission().count(Work::background(&self.grain.kind, Work::SCHEDULE)));
+                    permit = Some(self.admission().force_acquire(Work::background(&self.grain.kind, Work::SCHEDULE)));
                 }
             }
         })

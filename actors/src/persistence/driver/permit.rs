@@ -1,13 +1,25 @@
 //! Holds the permit of a turn, from before its beginning until its commit has ended.
+//!
+//! The cell puts the permit into the driver before the turn. The end of the turn moves it to the waiter of the commit,
+//! or drops it if there is none. A message that leads to no turn has to [release](Driver::release_permit) it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_storage::{Sql, SqlRow, StorageError};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::Driver;
+use super::io::Io;
+use crate::call::storage_error::{after_activation, outage};
 use crate::call::{Envelope, Running};
 use crate::node::{Admission, AdmissionPermit, Permit, Work};
+use crate::runtime::tasks::spawn_boxed_on;
+
+/// How long the commit of background work waits for a permit. The grain's callers and its drain wait with it.
+const MAX_COMMIT_DELAY: Duration = Duration::from_secs(20);
 
 /// Lets one turn run.
 #[derive(Default)]
@@ -42,6 +54,20 @@ impl Driver {
         Work::call(&self.grain.kind, &message.message, message.origin.deadline)
     }
 
+    /// The work of a keyed call, or of the first part of an atomic call.
+    #[inline]
+    pub(crate) fn work_of_wrapped<'a>(&'a self, method: &'a str, message: &Envelope) -> Work<'a> {
+        Work::call(&self.grain.kind, method, message.origin.deadline).with_own_queue(self.serves_from_memory())
+    }
+
+    /// Its caller gets `Overloaded`, unless the call has waited because of an outage.
+    #[cold]
+    pub(crate) fn failure_of_shed_call(&self) -> Failure {
+        let cause =
+            if self.storage.monitor().is_stalled() { after_activation(outage()).to_string() } else { String::new() };
+        Failure::NotDelivered(NotDeliveredReason::Expired, cause)
+    }
+
     /// Gives a permit to the next turn that ends.
     pub(crate) fn hold_permit(&self, permit: AdmissionPermit) {
         self.lock().permit = Some(TurnPermit { admission: Some(permit), limits: None });
@@ -74,7 +100,7 @@ impl Driver {
 
     /// The permit for a load of the record. If loads are slow, further activations of the kind wait.
     pub(super) fn count_load(&self) -> AdmissionPermit {
-        self.admission().count(Work::activation(&self.grain.kind, None).read())
+        self.admission().force_acquire(Work::activation(&self.grain.kind, None).read())
     }
 
     /// The permit for a save within the running turn.
@@ -87,7 +113,7 @@ impl Driver {
 
     /// The permit for the commit of a turn. A turn that has begun without one is counted now.
     pub(super) fn permit_for_commit(&self, held: Option<TurnPermit>, message: Option<&Envelope>) -> TurnPermit {
-        let count = |message| self.admission().count(self.work_of(message));
+        let count = |message| self.admission().force_acquire(self.work_of(message));
         let mut permit = held.unwrap_or_else(|| TurnPermit { admission: message.map(count), limits: None });
         if let Some(admission) = &mut permit.admission {
             admission.resume();
@@ -95,14 +121,35 @@ impl Driver {
         permit
     }
 
+    /// Takes the permit of background work that has awaited something. Any number of such turns can end together, so
+    /// their commits have to [wait](Self::commit_when_admitted).
+    #[inline]
+    pub(super) fn take_if_delayed(&self, held: &mut Option<TurnPermit>) -> Option<AdmissionPermit> {
+        let may_wait = || !self.serves_from_memory() && !self.is_movable;
+        held.as_mut()?.admission.take_if(|permit| permit.is_suspended() && permit.may_delay_commit() && may_wait())
+    }
+
+    #[cold]
+    pub(super) fn commit_when_admitted(self: &Arc<Self>, io: Io, suspended: AdmissionPermit) {
+        if !matches!(io, Io::Prepare) {
+            return self.spawn(io);
+        }
+        let this = Arc::clone(self);
+        spawn_boxed_on(&self.cluster.instance().runtime, async move {
+            let admitted = timeout(MAX_COMMIT_DELAY, suspended.acquire_again());
+            let permit = this.cluster.instance().end_of_commits.run_until_cancelled(admitted).await;
+            this.run(io, permit.and_then(Result::ok).flatten()).await;
+        });
+    }
+
     /// Counts an operation of the code that runs on this thread.
     fn count_running(&self, adapt: fn(Work<'_>) -> Work<'_>) -> AdmissionPermit {
         let kind = &self.grain.kind;
         if Running::is_grain() && !Running::has_activated() {
-            return self.admission().count(adapt(Work::activation(kind, None)));
+            return self.admission().force_acquire(adapt(Work::activation(kind, None)));
         }
         let method = Running::method().map(|running| running.method).unwrap_or_default();
-        self.admission().count(adapt(Work::call(kind, &method, Running::caller_deadline())))
+        self.admission().force_acquire(adapt(Work::call(kind, &method, Running::caller_deadline())))
     }
 }
 

@@ -374,7 +374,8 @@ impl Driver {
         let actions = actions.filter(|_| !has_failed);
 
         let commits = inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed));
-        let held = inner.permit.take();
+        let mut held = inner.permit.take();
+        let delayed = self.take_if_delayed(&mut held).filter(|_| commits);
         let permit = if commits { self.permit_for_commit(held, message) } else { TurnPermit::default() };
         if let Some(flusher) = self.flusher().filter(|_| commits) {
             drop(inner);
@@ -385,7 +386,11 @@ impl Driver {
         inner.read = Weak::new();
         let kind = if reports_error { WaiterKind::OneWay(answer) } else { WaiterKind::Call(reply, answer) };
         let caller = CommitWaiter { deadline, kind, actions, permit };
-        self.submit(inner, Input::TurnEnded(caller, outcome, transaction));
+        match (self.handle(inner, Input::TurnEnded(caller, outcome, transaction)).io, delayed) {
+            (Some(io), Some(permit)) => self.commit_when_admitted(io, permit),
+            (Some(io), None) => self.spawn(io),
+            (None, _) => {}
+        }
         self.turn_ended(keeps_state);
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
     }

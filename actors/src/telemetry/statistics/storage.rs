@@ -60,6 +60,7 @@ pub(crate) struct Operation<'a> {
 struct Condition {
     /// The numbers of successes and failures at the last tick.
     seen: Completed,
+    ticks_since_success: u32,
     trouble: Option<Trouble>,
     slow_since: Option<Instant>,
     last_error: Option<(Instant, String)>,
@@ -172,6 +173,11 @@ impl StorageMonitor {
         were_down && is_unchanged(&self.reads) && is_unchanged(&self.writes)
     }
 
+    /// Whether there is an outage that cannot be an overload. In that, reads may wait behind writes that succeed.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.had_outage() && lock(&self.writes.condition).ticks_since_success >= OUTAGE_TICKS / 2
+    }
+
     /// Whether the writes are down, or no read has succeeded since a tick in which they all failed or hung.
     pub(crate) fn may_be_down(&self) -> bool {
         if lock(&self.writes.condition).down_since().is_some() {
@@ -230,9 +236,11 @@ impl Operations {
         let failed = self.counts.of(Outcome::Failed);
         let before = std::mem::replace(&mut condition.seen, Completed { succeeded, failed });
         if succeeded > before.succeeded {
+            condition.ticks_since_success = 0;
             condition.trouble = None;
             return;
         }
+        condition.ticks_since_success = condition.ticks_since_success.saturating_add(1);
 
         let ticks = if failed > before.failed { FAILURE_TICKS } else { (self.in_flight.load(Relaxed) > 0).into() };
         condition.trouble = match condition.trouble {

@@ -32,6 +32,20 @@ fn wait_limit_grows_within_the_deadline() {
 }
 
 #[test]
+fn wait_for_the_backend_does_not_count_towards_the_limit() {
+    let total_wait = |commit_latency, has_stalled| {
+        let mut limit = WaitLimit::new(1, 4_000);
+        while let Some(step) = limit.next_step(commit_latency) {
+            limit.waited(step, has_stalled);
+        }
+        limit.waited
+    };
+    assert_eq!(total_wait(0, false), 250);
+    assert!((550..1_000).contains(&total_wait(150, false)));
+    assert_eq!([total_wait(0, true), total_wait(9_000, false)], [3_000; 2]);
+}
+
+#[test]
 fn digest_never_changes() {
     let alice = grain("account", "alice");
     let bob = grain("account", "bob");

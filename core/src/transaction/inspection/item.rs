@@ -115,7 +115,7 @@ impl Item {
     pub fn of_call(entry: &Entry, now: u64) -> Option<Self> {
         let call = &entry.call;
         let has_failed_itself = call.deaths > 0 || call.failures > 0 && Jobs::failing_in(call).is_none();
-        if entry.is_wake_up() && !has_failed_itself && now < call.next.saturating_add(WAKE_UP_DELAY) {
+        if entry.is_wake_up() && !has_failed_itself && now < entry.expected_at().saturating_add(WAKE_UP_DELAY) {
             return None;
         }
         Some(Self::of_entry(entry, now))

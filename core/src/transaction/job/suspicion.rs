@@ -32,8 +32,9 @@ impl Jobs {
 
     /// Whether the [wake-up](Self::wake_up_row) that a new activation has read was due before a member left.
     #[must_use]
-    pub fn is_overdue(rows: Rows, now: u64, last_departure: u64) -> bool {
-        Entry::all(rows).any(|Entry { call, .. }| call.due < now && poison::is_suspect(call.due, now, last_departure))
+    pub fn is_suspect(rows: Rows, now: u64, last_departure: u64) -> bool {
+        let mut times = Entry::all(rows).map(|Entry { call, .. }| call.due.min(call.next));
+        times.any(|due| due < now && poison::is_suspect(due, now, last_departure))
     }
 
     /// Whether a job is not claimed, so that a crash in its function would not be counted.

@@ -17,6 +17,7 @@ use super::map::JobMap;
 use super::message::{Divergence, JobId, Message, Position, Refusals, Request, Runner};
 use crate::placement::memory::estimate_jobs;
 use crate::transaction::batch::turn::{Outgoing, Transaction};
+use crate::transaction::changes::STANDBY;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry::{self, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
@@ -38,6 +39,8 @@ pub struct Jobs {
     pub(super) jobs: JobMap<StartedJob>,
     /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`], and it has not run yet.
     is_watched: bool,
+    /// Until this time, that wake-up is [on standby](Self::stand_by).
+    standby_until: u64,
     /// The size of the messages of all jobs.
     argument_bytes: usize,
 }
@@ -129,7 +132,7 @@ impl Jobs {
             jobs.insert(job.call.id.clone(), job);
         }
         let argument_bytes = jobs.values().map(|job| job.call.message.len()).sum();
-        Ok(Self { jobs, is_watched: false, argument_bytes })
+        Ok(Self { jobs, is_watched: false, standby_until: 0, argument_bytes })
     }
 
     /// Whether the grain has no jobs.
@@ -338,7 +341,24 @@ impl Jobs {
     /// sent when that job began to fail, or else when the oldest job started.
     pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
         self.is_watched = later.is_none() && !self.is_empty();
+        self.standby_until = 0;
         turn.transaction.calls.push(self.wake_up(turn.grain, later, turn.now));
+    }
+
+    /// Puts the wake-up that this turn has scheduled on standby. The sweeper keeps finding it, so it reactivates the
+    /// grain after a crash. But this activation need not run it, and operators do not see it as late.
+    pub fn stand_by<S>(&mut self, turn: &mut JobTurn<'_, S>) {
+        if let Some(Outgoing::Schedule(_, call)) = turn.transaction.calls.last_mut().filter(|_| self.is_watched) {
+            call.next = call.due;
+            call.due += STANDBY;
+            self.standby_until = turn.now + STANDBY;
+        }
+    }
+
+    /// See [`stand_by`](Self::stand_by).
+    #[must_use]
+    pub const fn is_on_standby(&self, now: u64) -> bool {
+        now < self.standby_until
     }
 
     /// The wake-up that a flush schedules, so that a job that waits sees its state even if the process crashes then.

@@ -53,7 +53,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if calls.is_inbox_next() { calls.inbox.reader.next() } else { calls.schedule.reader.next() }
     }
 
-    /// Records that the driver has taken the ticket out of the mailbox, and will enqueue it again.
+    /// Records that the driver has taken background work out of the mailbox, and will enqueue it again.
     pub fn defer_ticket(&mut self) {
         if let Some(calls) = &mut self.calls {
             calls.slice.end();

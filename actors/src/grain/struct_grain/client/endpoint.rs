@@ -233,3 +233,17 @@ impl<'de, F: FnMut(String, &RawValue)> Visitor<'de> for EachPart<F> {
 fn quoted(text: String) -> String {
     serde_json::Value::String(text).to_string()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stored idempotency keys have hashes of such texts.
+    #[test]
+    fn appended_fields_never_change() {
+        let json = r#"{"z":[0,0,{"id":2},0,0,0,0,0,0,0,{"id":"\u0061"}],"id":1,"a":{"id":null}}"#;
+        let mut text = String::new();
+        append_fields(json, &["id".into()].into(), 8, &mut text);
+        assert_eq!(text, r#""id"(1)"z"("10"("id"("a"))"2"("id"(2)))"#);
+    }
+}

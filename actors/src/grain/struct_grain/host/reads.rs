@@ -147,7 +147,7 @@ impl Activation {
         let admission = self.driver.admission();
         let work = || self.driver.work_of(envelope).read();
         if admission.limits(work) && Box::pin(admission.acquire(work(), 0)).await.is_none() {
-            return Err(Failure::NotDelivered(NotDeliveredReason::Expired, String::new()));
+            return Err(self.driver.failure_of_shed_call());
         }
         Ok(())
     }

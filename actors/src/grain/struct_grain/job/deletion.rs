@@ -40,8 +40,8 @@ enum Status {
 }
 
 impl JobHooks for JobHost {
-    fn skips_wake_up(&self) -> bool {
-        self.wake_up_in_memory()
+    fn try_wake_up(&self) -> bool {
+        self.try_wake_up_in_memory()
     }
 
     fn end_jobs<'a>(&'a self, turn: &'a DeletingTurn<'a>) -> BoxFuture<'a, Result<(), StorageError>> {

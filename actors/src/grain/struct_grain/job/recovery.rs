@@ -21,7 +21,7 @@ pub(super) async fn is_wake_up_overdue(activation: &Activation) -> bool {
     }
     let row = Jobs::wake_up_row(activation.context.identity());
     let rows = activation.driver.storage().first_rows(row, 1).await;
-    rows.is_ok_and(|rows| Jobs::is_overdue(rows, wall_clock(), activation.context.cluster.instance().last_departure()))
+    rows.is_ok_and(|rows| Jobs::is_suspect(rows, wall_clock(), activation.context.cluster.instance().last_departure()))
 }
 
 /// Runs an attempt, up to the commit of its end, unless it halts first.

@@ -93,6 +93,7 @@ impl JobHost {
         let scheduled = self.activation.driver.running_call(StoredCall::clone);
         let cluster = &self.activation.context.cluster;
 
+        let may_stand_by = self.may_stand_by(jobs);
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
         let waits_until = |job: &_| runs.get(job)?.waits_until(revision);
@@ -101,6 +102,9 @@ impl JobHost {
                 jobs.woken(call, turn);
             }
             runners.wake_up(jobs, waits_until, &|member| cluster.is_alive(member), turn);
+            if may_stand_by {
+                jobs.stand_by(turn);
+            }
         })?;
         for run in runs.values() {
             run.woken.notify_waiters();
@@ -108,21 +112,25 @@ impl JobHost {
         Ok(())
     }
 
-    /// Does the part of a wake-up that needs no commit, if a job waits for a permit. Returns `false` if the wake-up has
-    /// to run. That includes any grain with a failed job, whose wake-up operators see and may have run early.
-    pub(super) fn wake_up_in_memory(&self) -> bool {
-        let driver = &self.activation.driver;
-        let snapshot = driver.latest_snapshot();
+    /// Does the part of a wake-up that needs no commit, if it is on standby. Returns `false` if it has to run.
+    pub(super) fn try_wake_up_in_memory(&self) -> bool {
+        let snapshot = self.activation.driver.latest_snapshot();
         let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return false };
-        let runs = lock(&self.runs);
-        let waits = driver.awaits_permit() || runs.values().any(|run| run.awaits_permit());
-        if !waits || !jobs.are_all_healthy(|job| runs.contains_key(job)) {
+        if !jobs.is_on_standby(wall_clock()) || !self.may_stand_by(jobs) {
             return false;
         }
-        for run in runs.values() {
+        for run in lock(&self.runs).values() {
             run.woken.notify_waiters();
         }
         true
+    }
+
+    /// Whether a job waits for a permit. No job may have failed, because operators see the wake-up of such a grain.
+    fn may_stand_by(&self, jobs: &Jobs) -> bool {
+        let awaits_admission = self.activation.driver.awaits_permit();
+        let runs = lock(&self.runs);
+        let waits = awaits_admission || runs.values().any(|run| run.awaits_permit());
+        waits && jobs.are_all_healthy(|job| runs.contains_key(job))
     }
 
     /// Runs the closure of an update on a clone of the state, and returns that clone. `step` receives the result.

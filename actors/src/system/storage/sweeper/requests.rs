@@ -81,8 +81,12 @@ impl<'a> RequestExecutor<'a> {
                 Request::Commit(Write { state, rows, .. }) => {
                     let _permit = self.large_operations.acquire().await;
                     let work = Work::background(SWEEPER_KIND, Work::UPKEEP);
-                    let _admitted = self.cluster.instance().admission.acquire(work, 0).await;
-                    self.storage.commit(&Commit::new(state, rows)).await.map(|()| Response::Committed)
+                    let admitted = self.cluster.instance().admission.acquire(work, 0).await;
+                    let committed = self.storage.commit(&Commit::new(state, rows)).await;
+                    if let Some(permit) = admitted {
+                        permit.finish(committed.is_ok());
+                    }
+                    committed.map(|()| Response::Committed)
                 }
             };
             response = Some(self.response_to(result)?);

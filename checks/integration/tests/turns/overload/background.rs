@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use gristmill::Kind;
+use gristmill::durable::DurableCallStatus;
 use gristmill_support::wait::{Wait, eventually};
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -140,6 +141,23 @@ async fn calls_succeed_beside_1000_scheduled_calls() {
     assert_calls_succeed_beside(Work::ScheduledCalls, 1_000).await;
 }
 
+/// All of them begin before the first one commits.
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_beside_durable_calls_that_await_something() {
+    const CALLS: u32 = 800;
+
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, Form::Keyed, 200).await;
+    let due = due_time(CALLS);
+    let target = |number| fixture.counter(1_000 + number);
+    prepare(CALLS, async |number| target(number).schedule_slow_call(due - Instant::now(), 3 * SECOND).await).await;
+    sleep_until(due).await;
+    load.open_loop(0.1 * CAPACITY, sleep(20 * SECOND)).await.assert_success(100);
+    for number in 0..CALLS {
+        assert_eq!(target(number).count().await, Ok(1));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn flood_does_not_starve_scheduled_calls() {
     assert_not_starved(200, schedule_calls).await;
@@ -161,6 +179,7 @@ async fn durable_call_passes_the_backlog_of_another_kind() {
     eventually("the call has committed", async || fixture.database.has_state(&("counter", "1").into())).await;
     println!("the call commits after {:?}, behind {} of 1,000", began.elapsed(), fixture.database.done());
     assert!(began.elapsed() <= 5 * SECOND);
+    assert!(fixture.database.done() < 500);
 }
 
 #[tokio::test(start_paused = true)]
@@ -175,6 +194,9 @@ async fn jobs_that_wait_for_their_limit_cost_no_writes() {
     println!("a minute of 4 running jobs among 400: {usage:?}");
     // A minute has 24 steps. Each needs a record, and may need a few writes to claim and release its job.
     assert!((20..=120).contains(&usage.transactions));
+    // Late calls would cause an alert.
+    let late = fixture.context().durable_calls(DurableCallStatus::Waiting).page(100).await.unwrap();
+    assert!(late.calls.len() <= 4, "{late:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -95,6 +95,16 @@ async fn plain_changes_keep_goodput_at_10x() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn write_behind_kind_keeps_goodput_at_2x() {
+    assert_goodput(Form::Worker, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_with_a_short_timeout_keep_goodput_at_2x() {
+    assert_goodput(Form::UrgentFirst, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn saves_keep_goodput_at_2x() {
     assert_goodput(Form::Save, 2.0).await;
 }

@@ -1,6 +1,6 @@
 //! Counters serve calls, and workers do background work. Both are named by numbers.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -11,8 +11,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 pub(super) const NEWS: Topic<bool> = Topic::durable("news");
+const PAUSES: Topic<Duration> = Topic::at_most_once("pauses");
 
 thread_local! {
+    /// The number of pauses that counters have made.
+    pub(super) static PAUSED: Cell<u32> = Cell::default();
     /// The ids of the calls whose method has begun. In paused time, all members run on the test's thread.
     static EXECUTIONS: RefCell<BTreeSet<u32>> = RefCell::default();
 }
@@ -38,6 +41,24 @@ impl Counter {
         sleep(time).await;
     }
 
+    pub(super) fn announce_pause(&mut self, turn: &Turn<Self>, time: Duration) {
+        turn.publish(&PAUSES, &time);
+    }
+
+    pub(super) fn schedule_slow_call(&mut self, turn: &Turn<Self>, delay: Duration, time: Duration) {
+        turn.after(delay).send(turn.me().add_slowly(0, time));
+    }
+
+    pub(super) fn listen(&mut self, turn: &Turn<Self>) {
+        turn.subscribe(&PAUSES);
+    }
+
+    #[call(subscriber)]
+    async fn hear_pause(&mut self, time: Duration) {
+        sleep(time).await;
+        PAUSED.set(PAUSED.get() + 1);
+    }
+
     pub(super) fn add_and_send(&mut self, turn: &Turn<Self>, id: u32) {
         self.add(id);
         turn.send(WorkerClient::new(turn, id.to_string()).finish());
@@ -60,12 +81,18 @@ impl Counter {
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(super) struct Worker {
     pub(super) is_done: bool,
+    count: u32,
 }
 
 #[gristmill::grain]
 impl Worker {
     pub(super) fn is_done(&self) -> bool {
         self.is_done
+    }
+
+    pub(super) fn add(&mut self, id: u32) {
+        record_execution(id);
+        self.count += 1;
     }
 
     pub(super) fn finish(&mut self) {

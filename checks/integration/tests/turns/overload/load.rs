@@ -12,20 +12,24 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::grains::{CounterClient, SaverClient};
-use super::{Fixture, prepare};
+use super::grains::{CounterClient, SaverClient, WorkerClient};
+use super::{Fixture, SECOND, prepare};
 
 /// A form of call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     Keyed,
     Plain,
+    /// A plain change of a grain that also has a write-behind method.
+    Worker,
     /// `State::save` in a trait grain, outside a transaction.
     Save,
     /// A keyed change that awaits something other than storage for this time.
     Slow(Duration),
     /// A keyed change that activates its grain.
     First,
+    /// The same, with a timeout of one second.
+    UrgentFirst,
     /// A keyed change that sends a durable call.
     Durable,
     /// A keyed atomic call of two grains.
@@ -59,7 +63,8 @@ impl Load {
         let context = fixture.context().clone();
         let saver = |number: u32| SaverClient::new(&context, number.to_string());
         match form {
-            Form::First | Form::Hot => {}
+            Form::First | Form::UrgentFirst | Form::Hot => {}
+            Form::Worker => prepare(grains, async |number| fixture.worker(number).is_done().await).await,
             Form::Save => prepare(grains, async |number| saver(number).count().await.map_err(CallError::Failed)).await,
             _ => prepare(grains, async |number| fixture.counter(number).count().await).await,
         }
@@ -99,7 +104,7 @@ impl Load {
         let Self { form, grains, .. } = *self;
         let id = self.next_id.replace(self.next_id.get() + 1);
         let grain = match form {
-            Form::First => id,
+            Form::First | Form::UrgentFirst => id,
             Form::Hot => 0,
             Form::Atomic => 2 * target % grains,
             _ => target % grains,
@@ -120,6 +125,8 @@ impl Form {
         let result: Result<(), CallError> = match self {
             Self::Keyed | Self::First | Self::Hot => counter.add(id).once(key).await,
             Self::Plain => counter.add(id).await,
+            Self::UrgentFirst => counter.add(id).once(key).deadline(SECOND).await,
+            Self::Worker => WorkerClient::new(context, grain.to_string()).add(id).await,
             Self::Save => return SaverClient::new(context, grain.to_string()).add(id).await,
             Self::Slow(time) => counter.add_slowly(id, time).once(key).await,
             Self::Durable => counter.add_and_send(id).once(key).await,

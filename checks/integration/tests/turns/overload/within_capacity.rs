@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use futures_util::future::join_all;
+use gristmill::CallError;
+use tokio::time::{Instant, sleep};
 
 use super::background::Work;
 use super::database::{CAPACITY, LIMITED, Model};
+use super::grains::PAUSED;
 use super::load::{Form, Load, median_latency};
 use super::{Fixture, MILLISECOND, SECOND, prepare};
 
@@ -128,4 +131,61 @@ async fn hanging_commits_do_not_affect_healthy_grains() {
     let healthy = load.open_loop(0.6 * CAPACITY, sleep(20 * SECOND)).await.only(|it| !hangs(it.id));
     healthy.assert_success(100);
     assert!(median_latency(healthy.successes()) < SECOND / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_database_serves_a_burst_of_calls_to_one_grain() {
+    let fixture = Fixture::start(Model::Distant(300 * MILLISECOND)).await;
+    fixture.counter(0).add(0).await.unwrap();
+    Load::new(&fixture, Form::Plain, 1).await.burst(1_000).await.assert_success(100);
+}
+
+/// The plain call needs a permit, and the atomic calls behind it hold all of them.
+#[tokio::test(start_paused = true)]
+async fn atomic_calls_do_not_wait_for_the_admission_of_another_call() {
+    let fixture = Fixture::start(Model::Distant(2 * MILLISECOND)).await;
+    prepare(201, async |number| fixture.counter(number).count().await).await;
+    sleep(5 * SECOND).await;
+    let hub = fixture.counter(200);
+    let transfer = async |number| {
+        let result: Result<_, CallError> =
+            fixture.context().atomically((fixture.counter(number).add(0), hub.add(0))).await;
+        result.unwrap();
+    };
+    let plain = async {
+        for _ in 0..5 {
+            hub.add(0).await.unwrap();
+        }
+    };
+    let began = Instant::now();
+    tokio::join!(join_all((100..200).map(transfer)), plain);
+    assert!(began.elapsed() < SECOND / 2, "{:?}", began.elapsed());
+    assert_eq!(fixture.context().metrics().unwrap().atomic_fences, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscribers_that_store_nothing_keep_up() {
+    let fixture = Fixture::start(Model::Distant(2 * MILLISECOND)).await;
+    prepare(300, async |number| fixture.counter(number).listen().await).await;
+    sleep(3 * SECOND).await;
+    PAUSED.set(0);
+    for _ in 0..20 {
+        fixture.counter(300).announce_pause(30 * MILLISECOND).await.unwrap();
+        sleep(200 * MILLISECOND).await;
+    }
+    assert_eq!(PAUSED.get(), 20 * 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_behind_calls_do_not_wait_behind_keyed_ones() {
+    let fixture = Fixture::start(LIMITED).await;
+    prepare(301, async |number| fixture.worker(number).is_done().await).await;
+    let keyed = async |number| fixture.worker(number).finish_in_memory().once("key").await.unwrap();
+    let in_memory = async {
+        sleep(100 * MILLISECOND).await;
+        let began = Instant::now();
+        fixture.worker(300).finish_in_memory().await.unwrap();
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    };
+    tokio::join!(join_all((0..300).map(keyed)), in_memory);
 }

@@ -89,8 +89,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoWakeUp",
         rule: "job_ends_without_a_caller",
-        file: "actors/src/system/storage/sweeper/wakes.rs",
-        text: "let target = WakeTarget {",
+        file: "actors/src/persistence/wakes.rs",
+        text: "let target = WakeTarget { grain, is_inbox: due",
         replacement: "let wake_up = gristmill_core::transaction::job::wake_up_id(); \
                       if $ON && matches!(&*due.calls, [call] if call.id.ends_with(&wake_up)) { return; } $0",
     },
@@ -246,9 +246,9 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoSweeper",
         rule: "work_finishes_unless_it_always_fails",
-        file: "actors/src/system/storage/sweeper/wakes.rs",
-        text: "if !self.woken.insert(target.clone())",
-        replacement: "$0 || $ON && target.is_inbox",
+        file: "actors/src/persistence/wakes.rs",
+        text: "is_inbox: due.calls.is_empty() };",
+        replacement: "$0 if $ON && target.is_inbox { return; }",
     },
     // A call is retried after an unknown outcome although it is not idempotent.
     Defect {

@@ -187,7 +187,7 @@ impl Changes {
         }
 
         if !self.activation.view.initialized() && driver.turn_commits() {
-            driver.hold_permit(driver.admission().count(Work::activation(&driver.grain().kind, None)));
+            driver.hold_permit(driver.admission().force_acquire(Work::activation(&driver.grain().kind, None)));
         }
         let (caller, verdict) = oneshot::channel();
         driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, answer, None);

@@ -168,7 +168,7 @@ pub(super) const DEFECTS: &[Defect] = &[
         name: "NoFlushAfterTimeout",
         rule: "write_behind::stop_and_turn_timeout_flush_first",
         file: "actors/src/grain/cell/turns.rs",
-        text: "driver.end_turn(Caller::default(), error);",
+        text: "driver.end_turn(Caller::default(), error, None);",
         replacement: "$0 if $ON { return Break(reason); }",
     },
     // The age of unsaved state is not measured.
