@@ -7,7 +7,7 @@
 //! # Rules
 //! 1. **The window** is the number of permits that were returned in the last [`TARGET`], plus a floor. By Little's law
 //!    it grows while the latency is below that target, and shrinks while it is above. Members need not coordinate,
-//!    because they all measure the same backend.
+//!    because they all measure the same backend. A burst may exceed the window if it cannot wait for that growth.
 //! 2. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always hold as many
 //!    permits as calls do, so calls cannot starve it.
 //! 3. **Each kind and method has a queue.** A free permit goes to the class that holds fewer, and there to the queue
@@ -44,11 +44,8 @@ pub use self::work::{Class, Deadline, Grant, MethodId, Outcome, WaiterId, Work};
 use self::work::{Micros, QueueId, micros};
 use crate::time::Timestamp;
 
-/// The shortest time over which the throughput of the queues is measured.
-const MIN_ROUND: Micros = 1_000_000;
-
-/// A longer round has included a stall, or a time in which the backend was not the limit.
-const MAX_ROUND: Micros = 3_000_000;
+/// The rounds of the queues advance at most this often.
+const ROUND_RESOLUTION: Micros = 50_000;
 
 /// A longer wait for a permit shows that the backend is the limit.
 const LONG_WAIT: Micros = 250_000;
@@ -76,7 +73,7 @@ pub struct Admission<T> {
     /// Increases with each input. It numbers the waiters.
     sequence: u64,
     last_success: Option<Micros>,
-    round_began: Option<Micros>,
+    rounds_advanced: Micros,
     overload: Option<Period>,
 }
 
@@ -120,7 +117,7 @@ impl<T> Default for Admission<T> {
             shed: VecDeque::new(),
             sequence: 0,
             last_success: None,
-            round_began: None,
+            rounds_advanced: 0,
             overload: None,
         }
     }
@@ -198,7 +195,7 @@ impl<T> Admission<T> {
         if outcome == Outcome::Succeeded {
             self.last_success = Some(now);
             if grant.is_slow(now) {
-                self.advance_round(now, grant.latency(now));
+                self.advance_rounds(now, grant.latency(now));
             }
         }
     }
@@ -289,17 +286,13 @@ impl<T> Admission<T> {
 
     /// A round begins and ends with a slow success. The window is then at its limit, so the throughput of a queue
     /// predicts its waits. It would not during an outage, or while the window is still growing.
-    fn advance_round(&mut self, now: Micros, latency: Micros) {
-        let length = self.round_began.map(|began| now - began).filter(|length| *length <= MAX_ROUND);
-        if length.is_some_and(|length| length < MIN_ROUND) {
+    fn advance_rounds(&mut self, now: Micros, latency: Micros) {
+        if now - self.rounds_advanced < ROUND_RESOLUTION {
             return;
         }
-        self.round_began = Some(now);
+        self.rounds_advanced = now;
         for (id, queue) in &mut self.queues {
-            if let Some(length) = length {
-                queue.end_round(now, length, latency, &mut self.shed);
-            }
-            queue.begin_round();
+            queue.advance_round(now, latency, &mut self.shed);
             if queue.waiting() == 0 {
                 self.backlogged.remove(id);
             }

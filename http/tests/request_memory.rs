@@ -121,7 +121,9 @@ async fn requests_need_a_small_multiple_of_their_bodies() {
         let secret = peak(&router, post("/desk/s/sign").header("idempotency-key", name), &body, Some(status)).await;
         let get = peak(&router, Request::get("/desk/a/find"), &body, Some(400)).await;
         println!("{name:20} {plain:6.1} {unkeyed:6.1} {keyed:6.1} {secret:6.1} {get:6.1}");
-        if unkeyed > max_peak || get > 3.0 {
+        // A key needs the encoded arguments, in which defaults are written out.
+        let max_keyed_peak = if name.ends_with("defaults") { 85.0 } else { 18.0 };
+        if unkeyed > max_peak || keyed.max(secret) > max_keyed_peak || get > 3.0 {
             exceeded.push(name);
         }
     }

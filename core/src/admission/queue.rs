@@ -22,6 +22,10 @@ const BURST_LENGTH: Micros = 25_000;
 /// Is added to the number of a waiter that has not run yet, so that suspended work precedes it.
 pub(super) const NEW_WORK: u64 = 1 << 63;
 
+/// The throughput of a queue is measured in rounds of twice its target. A round that is longer than this has included
+/// a stall, or a time in which the backend was not the limit.
+const MAX_ROUND: Micros = 3_000_000;
+
 /// A queue stays overloaded for this long after a round in which it was.
 const OVERLOAD_LIFETIME: Micros = 2_500_000;
 
@@ -44,6 +48,8 @@ pub(super) struct Queue<T> {
     /// The number of the first of them.
     first_grant: u64,
     in_flight: u32,
+    /// The target of the latest request. Loads use it, because they do not know the deadlines of their callers.
+    target: u32,
     returned: Returned,
     waiters: BTreeMap<u64, Waiter<T>>,
     /// The calls that had waited for long when an overload began. They get the permits that newer calls leave.
@@ -78,6 +84,7 @@ pub(super) struct Waiter<T> {
 /// What has happened in the current round of measurement.
 #[derive(Debug, Default)]
 struct Round {
+    began: Option<Micros>,
     waiters_at_start: usize,
     /// The requests that were granted.
     admitted: u64,
@@ -147,6 +154,7 @@ impl<T> Queue<T> {
             grants: VecDeque::new(),
             first_grant,
             in_flight: 0,
+            target: target_of(work.deadline),
             returned: Returned::default(),
             waiters: BTreeMap::new(),
             stale: BTreeMap::new(),
@@ -191,6 +199,7 @@ impl<T> Queue<T> {
     /// Grants a permit to new work, if that needs no wait.
     #[inline]
     pub(super) fn admit(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Option<Grant> {
+        self.target = target_of(work.deadline);
         let has_room = self.has_room(window) || self.allows_burst(now, work.deadline, window);
         if !self.waiters.is_empty() || !has_room || self.is_too_late(now, work.deadline) {
             return None;
@@ -298,12 +307,18 @@ impl<T> Queue<T> {
         }
     }
 
-    pub(super) fn begin_round(&mut self) {
-        self.round = Round { waiters_at_start: self.waiting(), ..Round::default() };
+    /// `latency` is that of a slow success of any queue.
+    pub(super) fn advance_round(&mut self, now: Micros, latency: Micros, shed: &mut VecDeque<T>) {
+        match self.round.began.map(|began| now - began) {
+            Some(length) if length < 2 * Micros::from(self.target) => return,
+            Some(length) if length <= MAX_ROUND => self.end_round(now, length, latency, shed),
+            _ => {}
+        }
+        self.round = Round { began: Some(now), waiters_at_start: self.waiting(), ..Round::default() };
     }
 
     /// Decides from the throughput of a round whether the queue is overloaded.
-    pub(super) fn end_round(&mut self, now: Micros, length: Micros, latency: Micros, shed: &mut VecDeque<T>) {
+    fn end_round(&mut self, now: Micros, length: Micros, latency: Micros, shed: &mut VecDeque<T>) {
         let admitted = self.round.admitted.max(1);
         let latency = latency.min(2 * TARGET_MICROS);
         let time_for = |calls: usize| calls as Micros * length / admitted + latency;
@@ -396,7 +411,7 @@ impl<T> Queue<T> {
         *window.held_by(self.class) += 1;
         let is_baseline = window.is_baseline();
         let may_delay_commit = self.class == Class::Background && deadline.is_none();
-        let target = target_of(deadline);
+        let target = if deadline.is_some() { target_of(deadline) } else { self.target };
         Grant { queue: self.id, number, began: now, target, is_read, is_baseline, may_delay_commit }
     }
 

@@ -18,9 +18,6 @@ use crate::node::{AdmissionPermit, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
-/// How often a grain that serves from memory checks whether it waits because of an outage.
-const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
 /// The number of messages behind a waiting call that are searched for a part of an atomic call.
 const MAX_EXAMINED: usize = 64;
 
@@ -64,9 +61,6 @@ impl Cell {
         let call = first.as_ref().and_then(|call| self.overloaded_work_of(call));
         let deadline = first.as_ref().and_then(|call| call.origin.deadline);
         let work = call.unwrap_or_else(|| Work::activation(&self.context.identity.kind, deadline).read());
-        if !admission.limits(|| work) {
-            return Ok(None);
-        }
 
         let timeout = self.settings.activation_timeout.unwrap_or(Duration::MAX);
         self.watch_caller_deadline();
@@ -120,8 +114,7 @@ impl Cell {
                 }
                 is_shed
             }
-            // Changes that need no backend are queued behind it. In an outage, its turn fails at once.
-            () = await_outage(driver), if driver.serves_from_memory() => false,
+            () = driver.outage_blocks_memory() => false,
         };
         if !self.end_waiting() {
             return false;
@@ -185,10 +178,4 @@ impl Cell {
 
 fn is_later_part(message: &Envelope) -> bool {
     message.message == ATOMIC && message.data.decode().is_ok_and(|call: AtomicCall| call.position() > 0)
-}
-
-async fn await_outage(driver: &Driver) {
-    while !driver.storage().monitor().is_stalled() {
-        sleep(OUTAGE_POLL_INTERVAL).await;
-    }
 }

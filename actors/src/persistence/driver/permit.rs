@@ -3,13 +3,14 @@
 //! The cell puts the permit into the driver before the turn. The end of the turn moves it to the waiter of the commit,
 //! or drops it if there is none. A message that leads to no turn has to [release](Driver::release_permit) it.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_storage::{Sql, SqlRow, StorageError};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::Driver;
 use super::io::Io;
@@ -20,6 +21,8 @@ use crate::runtime::tasks::spawn_boxed_on;
 
 /// How long the commit of background work waits for a permit. The grain's callers and its drain wait with it.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(20);
+
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Lets one turn run.
 #[derive(Default)]
@@ -66,6 +69,17 @@ impl Driver {
         let cause =
             if self.storage.monitor().is_stalled() { after_activation(outage()).to_string() } else { String::new() };
         Failure::NotDelivered(NotDeliveredReason::Expired, cause)
+    }
+
+    /// Completes in an outage, if the grain serves from memory. Its work should then fail instead of waiting for a
+    /// permit, because changes that need no backend are queued behind it.
+    pub(crate) async fn outage_blocks_memory(&self) {
+        if !self.serves_from_memory() {
+            return pending().await;
+        }
+        while !self.storage.monitor().is_stalled() {
+            sleep(OUTAGE_POLL_INTERVAL).await;
+        }
     }
 
     /// Gives a permit to the next turn that ends.
@@ -122,11 +136,12 @@ impl Driver {
     }
 
     /// Takes the permit of background work that has awaited something. Any number of such turns can end together, so
-    /// their commits have to [wait](Self::commit_when_admitted).
+    /// their commits have to [wait](Self::commit_when_admitted). A grain that may have to move cannot.
     #[inline]
     pub(super) fn take_if_delayed(&self, held: &mut Option<TurnPermit>) -> Option<AdmissionPermit> {
-        let may_wait = || !self.serves_from_memory() && !self.is_movable;
-        held.as_mut()?.admission.take_if(|permit| permit.is_suspended() && permit.may_delay_commit() && may_wait())
+        held.as_mut()?
+            .admission
+            .take_if(|permit| permit.is_suspended() && permit.may_delay_commit() && !self.is_movable)
     }
 
     #[cold]
@@ -136,9 +151,14 @@ impl Driver {
         }
         let this = Arc::clone(self);
         spawn_boxed_on(&self.cluster.instance().runtime, async move {
-            let admitted = timeout(MAX_COMMIT_DELAY, suspended.acquire_again());
-            let permit = this.cluster.instance().end_of_commits.run_until_cancelled(admitted).await;
-            this.run(io, permit.and_then(Result::ok).flatten()).await;
+            let permit = tokio::select! {
+                biased;
+                permit = suspended.acquire_again() => permit,
+                () = this.cluster.instance().end_of_commits.cancelled() => None,
+                () = this.outage_blocks_memory() => None,
+                () = sleep(MAX_COMMIT_DELAY) => None,
+            };
+            this.run(io, permit).await;
         });
     }
 
