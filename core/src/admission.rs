@@ -12,7 +12,7 @@
 //!    permits as calls do, so calls cannot starve it.
 //! 3. **Each kind and method has a queue.** A free permit goes to the class that holds fewer, and there to the queue
 //!    that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies. Slow
-//!    SQL therefore neither blocks other methods nor uses their window.
+//!    SQL therefore neither blocks other methods nor uses their window. Beyond 256 calls, it has a shorter target.
 //! 4. **Work that is stuck does not count**, once later work of its queue has overtaken it. A queue that gets no permit
 //!    admits one probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
 //! 5. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
@@ -26,6 +26,7 @@
 //! (IEEE/ACM Transactions on Networking 14.6, 2006), with a fixed target in place of the base round-trip time. The
 //! short queue under overload follows Maurer, "Fail at Scale" (ACM Queue 13.8, 2015).
 
+mod depth;
 mod queue;
 #[cfg(test)]
 mod tests;
@@ -191,10 +192,10 @@ impl<T> Admission<T> {
     /// Returns a permit.
     pub fn finish(&mut self, now: Timestamp, grant: Grant, outcome: Outcome) {
         let now = self.advance(now);
-        self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window));
+        let is_slow = self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window));
         if outcome == Outcome::Succeeded {
             self.last_success = Some(now);
-            if grant.is_slow(now) {
+            if is_slow == Some(true) {
                 self.advance_rounds(now, grant.latency(now));
             }
         }
@@ -204,7 +205,7 @@ impl<T> Admission<T> {
     /// has to [release](Self::release) it after the returned time. Without that delay, a whole backlog could begin at
     /// once, and commit together.
     pub fn suspend(&mut self, now: Timestamp, grant: Grant) -> Option<Duration> {
-        let hold = self.queues.get(&grant.queue)?.hold_time(micros(now));
+        let hold = self.queues.get_mut(&grant.queue)?.suspend(micros(now));
         if hold == 0 {
             self.release(now, grant);
             return None;

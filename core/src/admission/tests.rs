@@ -92,6 +92,13 @@ fn window_opens_for_a_distant_backend() {
     assert_eq!([Class::Call, Class::Background].map(|class| window_after_batches(class, |_| 150)), [1_000; 2]);
 }
 
+/// The window alone would admit 2,500.
+#[test]
+fn fast_backend_gets_no_more_calls_than_it_needs() {
+    let size = window_after_batches(Class::Call, |size| size as u64 / 5);
+    assert!((256..=800).contains(&size), "{size}");
+}
+
 #[test]
 fn batches_that_grow_slower_do_not_open_the_window() {
     let size = window_after_batches(Class::Call, |size| 10 * size as u64);
@@ -223,9 +230,9 @@ fn suspended_work_commits_before_new_work_begins() {
 fn fast_read_does_not_overtake_commits() {
     let mut controller = Controller::default();
     let commits = fill(&mut controller, 0, &call("add", 0));
-    let read = controller.force(at(100), &Work { is_read: true, ..call("add", 100) });
-    controller.finish(at(101), read, Outcome::Succeeded);
-    assert_eq!(controller.report(at(101)).queues[0].in_flight, commits.len());
+    let read = controller.force(at(200), &Work { is_read: true, ..call("add", 100) });
+    controller.finish(at(201), read, Outcome::Succeeded);
+    assert_eq!(controller.report(at(201)).queues[0].in_flight, commits.len());
 }
 
 #[test]

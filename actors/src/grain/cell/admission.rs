@@ -1,6 +1,7 @@
 //! Makes calls and activations wait for [admission](gristmill_core::admission). The whole mailbox waits with a call, so
 //! that each sender's messages keep their order.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -22,10 +23,11 @@ use crate::runtime::sync::lock;
 const MAX_EXAMINED: usize = 64;
 
 /// Why a mailbox must not wait for admission.
-#[derive(PartialEq, Eq)]
 enum Urgency {
     /// The activation is ending.
     Drain,
+    /// See [`Driver::outage_blocks_memory`].
+    Outage,
     /// An atomic call waits in it, which holds a permit and other grains.
     AtomicPart,
 }
@@ -50,7 +52,7 @@ impl Cell {
 
     /// Waits until the grain may load its state. The load has a permit of its own.
     ///
-    /// If the first call may be shed, the load would be wasted. That call then gets its permit first, which is returned.
+    /// If the first call may be shed, the load would be wasted. That call then gets its permit first: the result.
     pub(super) async fn admit_activation(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
         let admission = &self.context.cluster.instance().admission;
         // A grain that has moved could lose its memory.
@@ -104,31 +106,52 @@ impl Cell {
 
     async fn await_admission(&self, driver: &Driver, message: &Envelope, work: Work<'_>) -> bool {
         let Some(behind) = self.set_waiting(message) else { return false };
-        let is_shed = tokio::select! {
+        let admission = driver.admission();
+        let waited = tokio::select! {
             biased;
-            permit = driver.admission().acquire(work, behind) => permit.map(|it| driver.hold_permit(it)).is_none(),
-            urgency = self.dequeue_until_urgent() => {
-                let is_shed = urgency == Urgency::AtomicPart && driver.admission().is_overloaded(work);
-                if !is_shed {
-                    driver.hold_permit(driver.admission().force_acquire(work));
-                }
-                is_shed
-            }
-            () = driver.outage_blocks_memory() => false,
+            permit = admission.acquire(work, behind) => Ok(permit),
+            urgency = self.dequeue_until_urgent() => Err(urgency),
+            () = driver.outage_blocks_memory() => Err(Urgency::Outage),
         };
         if !self.end_waiting() {
             return false;
         }
-        if is_shed {
+        let permit = match waited {
+            Ok(permit) => permit,
+            Err(Urgency::AtomicPart) if self.try_let_part_pass(message) => return false,
+            Err(Urgency::AtomicPart) if admission.is_overloaded(work) => None,
+            Err(_) => Some(admission.force_acquire(work)),
+        };
+        let Some(permit) = permit else {
             self.take_caller().reply.fail(driver.failure_of_shed_call());
             return false;
-        }
+        };
+        driver.hold_permit(permit);
         // A commit may have failed in the meantime.
         if !driver.is_ready() || driver.is_closed() {
             self.requeue_first(message);
             return false;
         }
         self.is_still_wanted(message).await
+    }
+
+    /// Queues a message again, behind a later part of an atomic call. That passes only other atomic calls, which have
+    /// no order. So that this one does not starve, it must have half of its time left.
+    fn try_let_part_pass(&self, message: &Envelope) -> bool {
+        let has_time = message.origin.deadline.is_some_and(|it| it.begin.elapsed() < (it.end - it.begin) / 2);
+        let find =
+            |queue: &VecDeque<Envelope>| queue.iter().take_while(|it| it.message == ATOMIC).position(is_later_part);
+        let is_next = || lock(&self.work).as_ref().is_some_and(|work| find(&work.queue).is_some());
+        if message.message != ATOMIC || !has_time || !is_next() {
+            return false;
+        }
+        self.requeue_first(message);
+        if let Some(work) = &mut *lock(&self.work)
+            && let Some(part) = find(&work.queue).and_then(|position| work.queue.remove(position))
+        {
+            work.queue.push_front(part);
+        }
+        true
     }
 
     /// Treats a dequeued message as one that has not run. Returns the number of messages behind it, or `None` if the

@@ -160,7 +160,7 @@ impl CancellationScan {
 /// grain works for callers that will get their reply in time. Each sender's messages keep their order.
 ///
 /// A single long turn or activation delays many messages but is not an overload: they are dropped only if the grain
-/// does not catch up within their remaining time. Nor is a burst that the grain will finish in time at its current pace.
+/// does not catch up within their remaining time. Nor is a burst that the grain will finish in time at its pace.
 ///
 /// Source: Nichols and Jacobson, "Controlling Queue Delay" (ACM Queue 10.5, 2012), and Maurer, "Fail at Scale" (ACM
 /// Queue 13.8, 2015), which applies it to requests. Deviation: target and interval are fractions of the caller's
