@@ -11,6 +11,7 @@ use gristmill_core::transaction::MAX_TURNS;
 use tokio::time::{Instant, sleep};
 
 use super::Cell;
+#[cfg(feature = "serde")]
 use crate::call::atomic::AtomicCall;
 use crate::call::reserved::ATOMIC;
 use crate::call::storage_error::outage;
@@ -199,6 +200,12 @@ impl Cell {
     }
 }
 
+#[cfg(feature = "serde")]
 fn is_later_part(message: &Envelope) -> bool {
     message.message == ATOMIC && message.data.decode().is_ok_and(|call: AtomicCall| call.position() > 0)
+}
+
+#[cfg(not(feature = "serde"))]
+const fn is_later_part(_: &Envelope) -> bool {
+    false
 }
