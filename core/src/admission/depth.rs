@@ -20,7 +20,7 @@ pub(super) struct Depth {
 }
 
 impl Depth {
-    /// Whether the latency of a call that begins now is a sample of the baseline.
+    /// A call is a sample of the baseline if this holds at its beginning and at its end.
     #[inline]
     pub(super) const fn is_shallow(in_flight: u32) -> bool {
         in_flight <= MIN_DEPTH / 2
@@ -36,7 +36,9 @@ impl Depth {
     #[inline]
     pub(super) fn record(&mut self, latency: Micros, was_shallow: bool, in_flight: u32) -> bool {
         let latency = latency.min(TARGET_MICROS) as f32;
-        self.baseline.record(latency, was_shallow);
+        // The first calls of a large batch begin at a low depth too.
+        let is_unloaded = was_shallow && Self::is_shallow(in_flight);
+        self.baseline.record(latency, is_unloaded || self.baseline.0 == 0.0);
         in_flight >= MIN_DEPTH && latency >= 0.8 * self.target()
     }
 

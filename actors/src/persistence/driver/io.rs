@@ -21,6 +21,7 @@ use crate::call::outcome::Outcome;
 use crate::call::storage_error::changed_nothing;
 use crate::node::{AdmissionPermit, Work};
 use crate::persistence::wakes::wake_receiver;
+use crate::runtime::tasks::spawn_boxed_on;
 use crate::telemetry::warn_throttled;
 
 /// How long the result of a commit waits for the membership lease, and how often it checks.
@@ -30,6 +31,9 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a commit without a deadline waits in an outage, as in the backends, and the backoff between its attempts.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTAGE_BACKOFF: Duration = Duration::from_millis(250);
+
+/// How long the commit of background work waits for a permit. The grain's callers and its drain wait with it.
+const MAX_COMMIT_DELAY: Duration = Duration::from_secs(20);
 
 pub(super) enum Io {
     Prepare,
@@ -45,6 +49,25 @@ pub(super) enum Io {
 impl Driver {
     pub(super) fn spawn(self: &Arc<Self>, io: Io) {
         self.cluster.instance().runtime.spawn(Arc::clone(self).run(io, None));
+    }
+
+    /// Like [`spawn`](Self::spawn), but a commit first waits for a permit that replaces the suspended one.
+    #[cold]
+    pub(super) fn commit_when_admitted(self: &Arc<Self>, io: Io, suspended: AdmissionPermit) {
+        if !matches!(io, Io::Prepare) {
+            return self.spawn(io);
+        }
+        let this = Arc::clone(self);
+        spawn_boxed_on(&self.cluster.instance().runtime, async move {
+            let permit = tokio::select! {
+                biased;
+                permit = suspended.acquire_again() => permit,
+                () = this.cluster.instance().end_of_commits.cancelled() => None,
+                () = this.outage_blocks_memory() => None,
+                () = sleep(MAX_COMMIT_DELAY) => None,
+            };
+            this.run(io, permit).await;
+        });
     }
 
     /// The timer does not keep the driver alive.

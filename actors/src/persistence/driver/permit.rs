@@ -13,14 +13,9 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::Driver;
-use super::io::Io;
 use crate::call::storage_error::{after_activation, outage};
 use crate::call::{Envelope, Running};
 use crate::node::{Admission, AdmissionPermit, Permit, Work};
-use crate::runtime::tasks::spawn_boxed_on;
-
-/// How long the commit of background work waits for a permit. The grain's callers and its drain wait with it.
-const MAX_COMMIT_DELAY: Duration = Duration::from_secs(20);
 
 const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -142,24 +137,6 @@ impl Driver {
         held.as_mut()?
             .admission
             .take_if(|permit| permit.is_suspended() && permit.may_delay_commit() && !self.is_movable)
-    }
-
-    #[cold]
-    pub(super) fn commit_when_admitted(self: &Arc<Self>, io: Io, suspended: AdmissionPermit) {
-        if !matches!(io, Io::Prepare) {
-            return self.spawn(io);
-        }
-        let this = Arc::clone(self);
-        spawn_boxed_on(&self.cluster.instance().runtime, async move {
-            let permit = tokio::select! {
-                biased;
-                permit = suspended.acquire_again() => permit,
-                () = this.cluster.instance().end_of_commits.cancelled() => None,
-                () = this.outage_blocks_memory() => None,
-                () = sleep(MAX_COMMIT_DELAY) => None,
-            };
-            this.run(io, permit).await;
-        });
     }
 
     /// Counts an operation of the code that runs on this thread.
