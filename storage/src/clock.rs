@@ -17,22 +17,26 @@ static JUMPS: OnceLock<Mutex<HashMap<Id, Duration>>> = OnceLock::new();
 /// Returns the time since the Unix epoch. If a test has paused Tokio's clock, this clock follows it.
 #[must_use]
 pub fn since_1970() -> Duration {
-    static ANCHOR: OnceLock<(Duration, std::time::Instant)> = OnceLock::new();
     if let Some(simulated) = simulated_time() {
         return simulated;
     }
     let jumped = || lock(JUMPS.get()?).get(&Handle::try_current().ok()?.id()).copied();
+    let since_1970 = if has_test_util() { pausable_time() } else { host_time() };
+    since_1970 + jumped().unwrap_or_default()
+}
+
+fn pausable_time() -> Duration {
+    static ANCHOR: OnceLock<(Duration, std::time::Instant)> = OnceLock::new();
     let before = std::time::Instant::now();
     let tokio = Instant::now().into_std();
     let after = std::time::Instant::now();
     // Adding the difference between two clocks would step back whenever the thread is preempted between reading them.
-    let since_1970 = if (before..=after).contains(&tokio) {
+    if (before..=after).contains(&tokio) {
         host_time()
     } else {
         let (wall, anchor) = *ANCHOR.get_or_init(|| (host_time(), after));
         (wall + tokio.saturating_duration_since(anchor)).saturating_sub(anchor.saturating_duration_since(tokio))
-    };
-    since_1970 + jumped().unwrap_or_default()
+    }
 }
 
 /// Like [`since_1970`], but only a simulation replaces this clock: it ignores a paused runtime and its jumps.
@@ -56,6 +60,19 @@ pub fn wall_clock() -> u64 {
 #[must_use]
 pub fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(1_000 * 365 * 24 * 60 * 60 * 1_000)
+}
+
+/// Whether any crate of the program enables Tokio's feature `test-util`. Only then does the glob import have a `pause`,
+/// which shadows the outer one.
+#[allow(dead_code, unused_imports, reason = "one of the two is unused, depending on the feature")]
+#[must_use]
+pub fn has_test_util() -> bool {
+    const fn pause() {}
+    let outer = std::any::Any::type_id(&pause);
+    {
+        use tokio::time::*;
+        std::any::Any::type_id(&pause) != outer
+    }
 }
 
 fn host_time() -> Duration {

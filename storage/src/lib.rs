@@ -43,7 +43,7 @@ pub use self::sql::{FromSqlValue, Sql, SqlRow, SqlValue};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::caller::Caller;
-    pub use crate::clock::{jump_clock, milliseconds, since_1970, system_time, wall_clock};
+    pub use crate::clock::{has_test_util, jump_clock, milliseconds, since_1970, system_time, wall_clock};
     pub use crate::commit::{has_state, version};
     pub use crate::copy::INDEX_PREFIX;
     pub use crate::environment::{Environment, is_simulated, random, random_range};

@@ -158,7 +158,8 @@ struct CommitWaiter {
     deadline: Option<Instant>,
     kind: WaiterKind,
     actions: Option<Box<Actions>>,
-    permit: TurnPermit,
+    /// Boxed, because a waiter is moved many times.
+    permit: Option<Box<TurnPermit>>,
 }
 
 enum WaiterKind {
@@ -502,7 +503,9 @@ impl Driver {
                     CommitWaiter { kind: WaiterKind::Call(reply, answer), actions: Some(actions), deadline, permit },
                     Verdict::Confirmed,
                 ) => {
-                    permit.finish(true);
+                    if let Some(permit) = permit {
+                        permit.finish(true);
+                    }
                     self.answer_after_publications(*actions, reply, deadline, answer);
                 }
                 Effect::Reply(caller, verdict) => caller.answer(verdict, self),
@@ -614,7 +617,7 @@ impl DriverState {
 
 impl CommitWaiter {
     fn new(deadline: Option<Instant>, kind: WaiterKind) -> Self {
-        Self { deadline, kind, actions: None, permit: TurnPermit::default() }
+        Self { deadline, kind, actions: None, permit: None }
     }
 
     fn take_reply(&mut self) -> ReplyTo {
@@ -622,7 +625,9 @@ impl CommitWaiter {
     }
 
     fn answer(self, verdict: Verdict<StorageError>, driver: &Driver) {
-        self.permit.finish(matches!(verdict, Verdict::Confirmed));
+        if let Some(permit) = self.permit {
+            permit.finish(matches!(verdict, Verdict::Confirmed));
+        }
         match self.kind {
             WaiterKind::Call(reply, own) => reply.answer(result_of_call(own, verdict)),
             WaiterKind::OneWay(own) => {

@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use gristmill_storage::internal::has_test_util;
 use tokio::runtime::{Builder, EnterGuard, Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -134,18 +135,6 @@ pub(crate) fn may_pause_clock() -> bool {
 
 fn is_multi_threaded() -> bool {
     Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
-}
-
-/// Whether any crate of the program enables Tokio's feature `test-util`. Only then does the glob import have a `pause`,
-/// which shadows the outer one.
-#[allow(dead_code, unused_imports, reason = "one of the two is unused, depending on the feature")]
-fn has_test_util() -> bool {
-    const fn pause() {}
-    let outer = std::any::Any::type_id(&pause);
-    {
-        use tokio::time::*;
-        std::any::Any::type_id(&pause) != outer
-    }
 }
 
 /// Enters a runtime, in code that a destructor may call. During the shutdown of a runtime, `tokio::spawn` drops its

@@ -222,7 +222,14 @@ impl Admission {
     }
 
     fn notify_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, AdmissionState>, now: Timestamp) {
-        let answered: Vec<_> = std::iter::from_fn(|| state.controller.poll(now)).collect();
+        // Most inputs answer one waiter at most, which needs no allocation.
+        let first = state.controller.poll(now);
+        let mut others = Vec::new();
+        while first.is_some()
+            && let Some(answered) = state.controller.poll(now)
+        {
+            others.push(answered);
+        }
         self.publish(&state.controller);
         let needs_timer = !std::mem::replace(&mut state.has_timer, true);
         drop(state);
@@ -230,7 +237,7 @@ impl Admission {
         if needs_timer {
             spawn_boxed_on(&self.runtime, Arc::clone(self).poll_periodically());
         }
-        for (waiter, grant) in answered {
+        for (waiter, grant) in first.into_iter().chain(others) {
             if let Some(grant) = grant {
                 // Sending fails if the waiter has just given up.
                 drop(waiter.send(self.permit(grant)));
