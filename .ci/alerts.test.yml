@@ -176,6 +176,8 @@ tests:
       - { series: 'gristmill_storage_operation_duration_seconds_bucket{job="good", le="0.5"}', values: 0+100x40 }
       - { series: 'gristmill_storage_operation_duration_seconds_bucket{job="good", le="+Inf"}', values: 0+100x40 }
 
+      - { series: 'gristmill_cpu_overload_seconds{job="bad"}', values: 0+0x19 0+15x20 }
+      - { series: 'gristmill_cpu_overload_seconds{job="good"}', values: 0+0x19 15 30 45 0+0x17 }
       - { series: 'gristmill_storage_overload_seconds{job="bad"}', values: 0+0x19 0+15x20 }
       - { series: 'gristmill_storage_overload_seconds{job="good"}', values: 0+0x19 15 30 45 0+0x17 }
       - { series: 'gristmill_storage_connections_in_use{job="bad"}', values: 2+0x19 10+0x20 }
@@ -230,6 +232,7 @@ tests:
           - { labels: '{job="bad", alertname="GristmillDurableCallsFail"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDurableCallsAreNotCounted"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillMemberIsLost"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillMemberIsOverloaded"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillStorageIsOverloaded"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillStorageIsSlow"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillVersionFails"}', value: 1 }

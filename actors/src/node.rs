@@ -41,6 +41,7 @@ pub(crate) use self::message::{
 };
 pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Work};
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
+use self::tables::cpu::CpuLoad;
 use self::tables::failed_starts::FailedStarts;
 pub(crate) use self::tables::in_flight::Entered;
 use self::tables::in_flight::InFlight;
@@ -141,6 +142,7 @@ pub(crate) struct Node {
     pub(crate) end_of_streams: CancellationToken,
     pub(crate) jobs: JobSupervisors,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) cpu: CpuLoad,
     pub(crate) permits: Permits,
     pub(crate) wakes: Wakes,
     last_departure: AtomicU64,
@@ -281,6 +283,7 @@ impl Node {
         let metrics = config.metrics;
         let without_storage = config.storage.is_none();
         Self {
+            cpu: CpuLoad::new(config.request_timeout),
             pids: PidCache::new(config.pid_cache.get()),
             failed_starts: FailedStarts::default(),
             singletons: Singletons::new(&config.hosting.singletons),

@@ -1,6 +1,7 @@
 //! Layer 8: the system actors. They communicate through the inboxes in [`node`](crate::node).
 
 pub(crate) mod admin;
+pub(crate) mod cpu;
 pub(crate) mod gossip;
 pub(crate) mod links;
 pub(crate) mod member_list;

@@ -21,11 +21,14 @@
 //! A method that awaits anything [suspends](Admission::suspend) its permit. An atomic call keeps its permit while it
 //! waits for its next grain. Probes guarantee progress even then.
 //!
+//! Permits do not limit the work that waits for a thread. [`cpu`] has the rules for that.
+//!
 //! # Source
 //! The place of the queues follows the admission control of CockroachDB. The window follows Wei et al., "FAST TCP"
 //! (IEEE/ACM Transactions on Networking 14.6, 2006), with a fixed target in place of the base round-trip time. The
 //! short queue under overload follows Maurer, "Fail at Scale" (ACM Queue 13.8, 2015).
 
+pub mod cpu;
 mod depth;
 mod queue;
 #[cfg(test)]

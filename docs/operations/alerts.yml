@@ -90,6 +90,12 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of a member's storage reads or writes are failing"
 
+      - alert: GristmillMemberIsOverloaded
+        expr: gristmill_cpu_overload_seconds > 60
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has been short of CPU for {{ $value | humanizeDuration }}, and sheds calls"
+
       - alert: GristmillStorageIsOverloaded
         expr: max by (job) (gristmill_storage_overload_seconds) > 60
         labels: { severity: ticket }

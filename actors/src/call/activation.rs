@@ -206,6 +206,26 @@ impl Envelope {
         self.message == KEYED || self.message == ATOMIC
     }
 
+    /// Whether it is a part of an atomic call that already holds other grains.
+    pub(crate) fn is_later_part(&self) -> bool {
+        /// A field of an `AtomicCall`, which is cheaper to decode than all of it.
+        #[derive(prost::Message)]
+        struct EarlierParts {
+            #[prost(bytes = "bytes", repeated, tag = "13")]
+            results: Vec<bytes::Bytes>,
+        }
+        self.message == ATOMIC && self.data.decode().is_ok_and(|earlier: EarlierParts| !earlier.results.is_empty())
+    }
+
+    /// The timeout of a call of the application from outside the grains, for which no work has been done yet.
+    #[cold]
+    pub(crate) fn timeout_if_external(&self, grain: &ClusterIdentity) -> Option<Duration> {
+        let is_method = !self.is_reserved() || self.wraps_method() && !self.is_later_part();
+        let is_nested = self.origin.context.as_ref().is_some_and(|context| !context.callers.is_empty());
+        let is_external = is_method && !is_nested && !super::reserved::is_reserved(&grain.kind);
+        self.origin.deadline.filter(|_| is_external).map(|deadline| deadline.end - deadline.begin)
+    }
+
     /// Whether the message need not be redelivered, because the next activation finds its work anyway.
     pub(crate) fn is_hint(&self) -> bool {
         self.is_reserved() && [TICKET, WAKE, START, PERMITTED].contains(&&*self.message)

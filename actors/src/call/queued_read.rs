@@ -11,15 +11,22 @@ pub(crate) trait Reads: Send + Sync {
     fn run_queued(self: Arc<Self>, method: usize, envelope: Envelope);
 }
 
-pub(crate) struct QueuedRead {
-    pub(crate) activation: Arc<dyn Reads>,
-    /// The id of the method.
-    pub(crate) method: usize,
-    pub(crate) envelope: Envelope,
+pub(crate) enum QueuedRead {
+    Call {
+        activation: Arc<dyn Reads>,
+        /// The id of the method.
+        method: usize,
+        envelope: Envelope,
+    },
+    /// Measures the delay of the queue.
+    Probe(Box<dyn FnOnce() + Send>),
 }
 
 impl Work for QueuedRead {
     fn run(self) {
-        self.activation.run_queued(self.method, self.envelope);
+        match self {
+            Self::Call { activation, method, envelope } => activation.run_queued(method, envelope),
+            Self::Probe(report) => report(),
+        }
     }
 }

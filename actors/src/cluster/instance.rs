@@ -28,6 +28,7 @@ use crate::runtime::clock::system_time;
 use crate::runtime::environment::random;
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
+use crate::system::cpu::watch_cpu;
 use crate::system::gossip::GossipActor;
 use crate::system::links::watch_links;
 use crate::system::member_list::{FollowerActor, MemberListActor};
@@ -215,6 +216,9 @@ impl Instance {
         self.tasks.spawn("PID cache redirection", redirect_to_owners(Arc::clone(&node)), monitor, TaskFailure);
         self.tasks.spawn("link check", watch_links(Arc::clone(&node)), monitor, TaskFailure);
         self.tasks.spawn("telemetry", run_telemetry(Arc::clone(&node)), monitor, TaskFailure);
+        if let Some(_control_thread) = node.config.control.enter() {
+            self.tasks.spawn("CPU monitor", watch_cpu(Arc::clone(&node)), monitor, TaskFailure);
+        }
 
         let gossip = self.spawn("gossip", GossipActor, Arc::clone(&node), root).await?;
         let member_list = match node.role {

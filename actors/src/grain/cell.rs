@@ -442,6 +442,7 @@ impl ActivationHandle for Cell {
             caller.fail(Failure::DeadlinePassed { sent: true });
         }
         for caller in expired {
+            self.context.cluster.instance().cpu.note_dropped_call();
             caller.fail(failure.clone());
         }
         next

@@ -2,6 +2,7 @@
 
 pub(super) mod admission;
 pub(super) mod backlog;
+pub(super) mod cpu;
 pub(super) mod failed_starts;
 pub(super) mod in_flight;
 pub(super) mod jobs;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::GrainRef;
 use super::message::{Encoded, Expect};
+use super::retry::shed;
 use crate::call::atomic::{AtomicCall, LaterPart, Receiver, is_refusal};
 use crate::call::metadata::{Values, WithMetadata};
 use crate::call::request_error::RequestError;
@@ -96,6 +97,9 @@ impl Plan {
     async fn call(&self, options: &Options, trace: SmolStr) -> Result<Reply, RequestError> {
         // A shutdown waits for the call, also between its attempts.
         let _in_flight = self.cluster.node().in_flight.enter().ok_or(RequestError::NotRunning)?;
+        if self.cluster.node().cpu.sheds(|| Some(self.timeout(options))) && !Running::is_grain() {
+            return shed().await;
+        }
         let mut call = self.message(options)?;
         let Some(first) = call.advance() else { return Err(invalid("it has no parts".into())) };
         let mut hop = Hop::new(&self.cluster, first, trace);

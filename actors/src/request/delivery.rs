@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::attempt::{Attempts, local_reply, one_way_reply, remote_reply};
 use super::message::{Expect, Outgoing};
 use super::observed::Observed;
-use super::retry::Attempt;
+use super::retry::{Attempt, shed};
 use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
 use crate::call::awaited;
@@ -94,6 +94,8 @@ impl GrainRef {
         // `Plan::call` has registered an atomic call as in flight, so a shutdown lets its later attempts pass.
         let state = if in_flight.is_none() && message.name() != ATOMIC {
             CallProgress::failed(RequestError::NotRunning)
+        } else if node.cpu.sheds(|| attempts.is_external_call().then_some(timeout)) {
+            CallProgress::boxed(shed())
         } else if let Err(error) = attempts.inherit(trace) {
             CallProgress::failed(error)
         } else if let Some(earlier) = Running::earlier().filter(|earlier| *earlier.borrow() != EarlierCommits::Stored) {
@@ -181,6 +183,12 @@ impl<'a> Attempts<'a> {
             Attempt::Dispatched(Dispatched::Local { answer, needs_timer: false }) => CallProgress::Local(answer),
             attempt => CallProgress::boxed(self.clone().complete(attempt, now)),
         }
+    }
+
+    /// Whether it is a call of the application from outside the grains, for which no work has been done yet.
+    #[cold]
+    fn is_external_call(&self) -> bool {
+        matches!(self.expect, Expect::Reply) && !self.is_internal() && !Running::is_grain()
     }
 
     /// Tells the calling grain if the target has stored this error as the answer to the call's key.

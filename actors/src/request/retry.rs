@@ -182,7 +182,7 @@ impl Attempts<'_> {
             RequestError::NotDelivered { .. } | RequestError::UnknownOutcome { .. } => false,
             _ => return,
         };
-        if is_reserved(&self.grain.identity.kind) || self.message.name().starts_with('+') {
+        if self.is_internal() {
             return;
         }
         Running::note_unanswered(self.target(), error);
@@ -197,6 +197,10 @@ impl Attempts<'_> {
             let call = TimedOutCall { target: self.target(), caller: Running::method(), error: error.clone(), retried };
             parts.placement.send(PlacementMessage::LogTimeout(Box::new(call)));
         }
+    }
+
+    pub(super) fn is_internal(&self) -> bool {
+        is_reserved(&self.grain.identity.kind) || self.message.name().starts_with('+')
     }
 
     /// Replaces an error which says that the call has not run, if an earlier attempt may have.
@@ -233,6 +237,12 @@ impl Attempts<'_> {
     pub(super) fn error(&self, failure: Failure, attempts: u32) -> RequestError {
         self.grain.error(failure, self.timeout, attempts)
     }
+}
+
+/// Fails a call that has not been sent. It yields, so that a caller who repeats it at once does not occupy its thread.
+pub(super) async fn shed() -> Result<Reply, RequestError> {
+    tokio::task::yield_now().await;
+    Err(RequestError::Overloaded)
 }
 
 fn no_host() -> AttemptError {

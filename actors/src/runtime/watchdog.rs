@@ -55,14 +55,15 @@ impl Heartbeat {
 }
 
 /// A sample of the runtime's metrics.
-struct Progress {
+pub(crate) struct Progress {
     /// A worker adds to this only between two polls, after up to 61 of them.
     busy: Duration,
-    queued: usize,
+    /// The length of the global run queue.
+    pub(crate) queued: usize,
 }
 
 impl Progress {
-    fn of(runtime: &Handle) -> Self {
+    pub(crate) fn of(runtime: &Handle) -> Self {
         let metrics = runtime.metrics();
         #[expect(clippy::disallowed_methods, reason = "a simulation has no watchdog")]
         let busy = (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum();
@@ -70,7 +71,7 @@ impl Progress {
     }
 
     /// Takes a new sample, and returns whether a worker has finished a poll since the last one.
-    fn advance(&mut self, runtime: &Handle) -> bool {
+    pub(crate) fn advance(&mut self, runtime: &Handle) -> bool {
         let before = std::mem::replace(self, Self::of(runtime));
         self.busy > before.busy || self.queued < before.queued
     }

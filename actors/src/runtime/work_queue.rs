@@ -41,6 +41,10 @@ struct Worker<T> {
 }
 
 impl<T: Work> WorkQueue<T> {
+    pub(crate) fn len(&self) -> usize {
+        lock(&self.state).items.len()
+    }
+
     /// Queues an item. It is dropped if the runtime, which is the same in each call, shuts down first.
     #[inline]
     pub(crate) fn push(&self, runtime: &Handle, item: T) {

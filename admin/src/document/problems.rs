@@ -39,7 +39,8 @@ impl Facts<'_> {
     /// Returns all problems, one for each cause and the most severe first.
     pub(super) fn problems(&self) -> Vec<Problem> {
         // A problem can only be the cause of later ones.
-        let mut all = Vec::from_iter(overload::problem(self));
+        let mut all = overload::of_members(self);
+        all.extend(overload::of_storage(self));
         all.extend(storage::problem(self));
         all.extend(members::outages(self));
         all.extend(unsaved::problems(self));

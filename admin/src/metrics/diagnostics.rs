@@ -29,6 +29,8 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     single(out, "durable_calls_count_age_seconds", Gauge, help, age(calls.at))?;
     topics(out, &calls.summary.topics)?;
 
+    let help = "Time for which this member has been short of CPU, and has shed calls.";
+    single(out, "cpu_overload_seconds", Gauge, help, age(diagnostics.short_of_cpu_since))?;
     memory(out, &diagnostics.memory.clone().unwrap_or_default())?;
     if let Some(report) = &diagnostics.storage {
         storage(out, report, age)?;

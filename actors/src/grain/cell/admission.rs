@@ -11,8 +11,6 @@ use gristmill_core::transaction::MAX_TURNS;
 use tokio::time::{Instant, sleep};
 
 use super::Cell;
-#[cfg(feature = "serde")]
-use crate::call::atomic::AtomicCall;
 use crate::call::reserved::ATOMIC;
 use crate::call::storage_error::outage;
 use crate::call::{Envelope, KEYED, KeyedCall, ReplyTo};
@@ -140,8 +138,9 @@ impl Cell {
     /// no order. So that this one does not starve, it must have half of its time left.
     fn try_let_part_pass(&self, message: &Envelope) -> bool {
         let has_time = message.origin.deadline.is_some_and(|it| it.begin.elapsed() < (it.end - it.begin) / 2);
-        let find =
-            |queue: &VecDeque<Envelope>| queue.iter().take_while(|it| it.message == ATOMIC).position(is_later_part);
+        let find = |queue: &VecDeque<Envelope>| {
+            queue.iter().take_while(|it| it.message == ATOMIC).position(Envelope::is_later_part)
+        };
         let is_next = || lock(&self.work).as_ref().is_some_and(|work| find(&work.queue).is_some());
         if message.message != ATOMIC || !has_time || !is_next() {
             return false;
@@ -195,17 +194,7 @@ impl Cell {
 
             let mut new = work.queue.iter().take(MAX_EXAMINED).skip(examined);
             examined = work.queue.len();
-            if new.any(is_later_part) { Poll::Ready(Urgency::AtomicPart) } else { Poll::Pending }
+            if new.any(Envelope::is_later_part) { Poll::Ready(Urgency::AtomicPart) } else { Poll::Pending }
         })
     }
-}
-
-#[cfg(feature = "serde")]
-fn is_later_part(message: &Envelope) -> bool {
-    message.message == ATOMIC && message.data.decode().is_ok_and(|call: AtomicCall| call.position() > 0)
-}
-
-#[cfg(not(feature = "serde"))]
-const fn is_later_part(_: &Envelope) -> bool {
-    false
 }

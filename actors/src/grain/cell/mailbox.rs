@@ -42,7 +42,7 @@ impl WorkBatch {
     /// Drops expired and cancelled messages, and takes the caller of the first remaining one. That message stays at the
     /// front, so that the task moves it only once. Returns `false` if no message remains.
     #[inline]
-    pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder) -> bool {
+    pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder, on_drop: impl Fn()) -> bool {
         while let Some(first) = self.queue.front() {
             let is_wanted = !first.reply.is_cancelled() && overload.is_in_time(first, &self.queue, now);
             let Some(envelope) = self.queue.front_mut() else { break };
@@ -56,6 +56,7 @@ impl WorkBatch {
             }
             envelope.reply.take().not_delivered(NotDeliveredReason::Expired);
             self.queue.pop_front();
+            on_drop();
         }
         false
     }

@@ -142,13 +142,13 @@ impl<'c> Turns<'c> {
         let step = ready!(self.cell.poll_turn(self));
         // These are the checks of `proceed`.
         if let Some(message) = &self.message
+            && !message.is_reserved()
             && self
                 .cell
                 .context
                 .known_driver()
                 .is_none_or(|driver| driver.is_ready() && !Cell::is_limited(driver, message))
             && message.origin.metadata.calling_job().is_none()
-            && !message.is_reserved()
         {
             self.begin(Source::Direct);
             return Poll::Ready(NextStep::Run);
@@ -179,8 +179,8 @@ impl<'c> Turns<'c> {
 
         // Other reserved messages always need the backend, and get their permits when they are unwrapped.
         if let Some(driver) = cell.context.known_driver()
-            && Cell::is_limited(driver, message)
             && (!message.is_reserved() || message.is_tick())
+            && Cell::is_limited(driver, message)
         {
             if !Box::pin(cell.admit(driver, message, driver.work_of(message))).await {
                 return cell.skip_turn();
@@ -398,7 +398,8 @@ impl Cell {
                 if !self.context.cluster.lease().holds(now, &mut turn.lease) {
                     return Poll::Ready(NextStep::AwaitLease);
                 }
-                if work.begin_next(now, &mut turn.overload) {
+                if work.begin_next(now, &mut turn.overload, || self.context.cluster.instance().cpu.note_dropped_call())
+                {
                     turn.message = work.queue.pop_front();
                     turn.begun = now;
                     return Poll::Ready(NextStep::Proceed);

@@ -23,16 +23,22 @@ pub(super) fn receive(node: &Arc<Node>, from: &Peer, request: IncomingRequest) {
         responder.respond(not_delivered(NotDeliveredReason::Malformed, "an invalid call by identity"));
         return;
     };
+    let origin = Origin::new(Some(Deadline { begin: received, end: received + timeout }), context);
+    let mut envelope =
+        Envelope { message: call.message.into(), data: call.data.into(), origin, reply: ReplyTo::default() };
+    envelope.unwrap_metadata();
+    if node.cpu.sheds(|| envelope.timeout_if_external(&grain)) {
+        responder.respond(not_delivered(NotDeliveredReason::Expired, ""));
+        return;
+    }
+
     let found = locate_at_once(node, Arc::new(grain));
     let Some((activation, handle)) = found.and_then(|id| Some((id, node.activation_handle(id)?))) else {
         responder.respond(not_delivered(NotDeliveredReason::NoSuchActivation, ""));
         return;
     };
 
-    let origin = Origin::new(Some(Deadline { begin: received, end: received + timeout }), context);
-    let reply = ReplyTo::by_identity(responder, activation);
-    let mut envelope = Envelope { message: call.message.into(), data: call.data.into(), origin, reply };
-    envelope.unwrap_metadata();
+    envelope.reply = ReplyTo::by_identity(responder, activation);
     if let Err((reason, envelope)) = handle.deliver(envelope) {
         handle.begin();
         envelope.refuse(reason);

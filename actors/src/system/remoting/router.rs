@@ -165,6 +165,10 @@ fn envelope(request: IncomingRequest) -> Envelope {
 #[inline(always)]
 fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) {
     let grain = handle.identity();
+    if node.cpu.sheds(|| envelope.timeout_if_external(grain)) {
+        envelope.refuse(NotDeliveredReason::Expired);
+        return;
+    }
     if node.backlog.has(grain) {
         forward(node, grain, envelope);
         return;

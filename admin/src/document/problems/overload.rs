@@ -1,10 +1,10 @@
-//! Members that have more work than the storage backend completes.
+//! Members that have more work than their CPU or the storage backend completes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use gristmill::report::Level;
-use gristmill::report::internal::AdmissionQueue;
+use gristmill::report::internal::{AdmissionQueue, Diagnostics, MethodCalls};
 
 use super::problem::{About, Facts, Problem};
 use super::symptom::Symptom;
@@ -15,7 +15,7 @@ const MAX_METHODS: usize = 3;
 
 const CALLS_FAIL: &str = "Some calls fail as overloaded, and have not run.";
 const WORK_WAITS: &str = "Work waits for it, and none is lost.";
-const REMEDY: &str = "Reduce that work, or give the database more capacity.";
+const REMEDY: &str = "Reduce that work, or add capacity to whichever is busy: the database, or the CPU of the members.";
 
 /// The work of one kind and method, on all overloaded members.
 #[derive(Default)]
@@ -24,7 +24,36 @@ struct Load {
     waiting: u64,
 }
 
-pub(super) fn problem(facts: &Facts<'_>) -> Option<Problem> {
+pub(super) fn of_members(facts: &Facts<'_>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (name, node) in facts.view.reports() {
+        let Some(report) = node.report.diagnostics.as_ref().filter(|it| it.short_of_cpu_since.is_some()) else {
+            continue;
+        };
+        let remedy = "Add members, or move blocking code to spawn_blocking.";
+        let problem =
+            Problem::new(Level::Error, "cpu_overloaded", About::Member(name), "is overloaded: it is short of CPU")
+                .since(report.short_of_cpu_since)
+                .effect(format!("{CALLS_FAIL} {}{remedy}", longest_running(report)))
+                .explains([Symptom::of_cluster().waiting()])
+                .explains(report.methods.iter().map(|method| Symptom::of_kind(&method.kind).failing()));
+        problems.push(problem);
+    }
+    problems
+}
+
+/// A sentence with the methods that have recently run for the longest time in total, if any has run.
+fn longest_running(report: &Diagnostics) -> String {
+    let mut methods = Vec::from_iter(&report.methods);
+    methods.sort_by_key(|method| Reverse(method.calls.time()));
+    let describe = |MethodCalls { kind, method, calls }: &MethodCalls| {
+        format!("{kind} {method}: {:.0} calls per second", report.rate(calls.total()))
+    };
+    let methods = Vec::from_iter(methods.into_iter().take(MAX_METHODS).map(describe));
+    if methods.is_empty() { String::new() } else { format!("Most of its work is from {}. ", methods.join("; ")) }
+}
+
+pub(super) fn of_storage(facts: &Facts<'_>) -> Option<Problem> {
     facts.storage.filter(|storage| storage.state != StorageState::Down)?;
     let reports = facts.view.reports().filter_map(|(_, node)| node.report.diagnostics.as_ref()?.admission.as_ref());
     let overloaded = Vec::from_iter(reports.filter(|report| report.overloaded_since.is_some()));

@@ -224,6 +224,11 @@ impl Cases {
         self.check(&[], |it| it.shed_payments(None));
         let shed = "have not run. Most of the work is from account pay: 60 in flight, 25 waiting.";
         self.check(&[("overloaded", shed)], |it| it.shed_payments(Some(NOW)));
+        self.check(&[("cpu_overloaded", "have not run. Most of its work is from account pay: ")], |it| {
+            it.diagnostics().short_of_cpu_since = Some(NOW);
+            it.diagnostics().methods =
+                vec![MethodCalls { kind: "account".into(), method: "pay".into(), calls: counts(9, 0) }];
+        });
         self.check(&[("storage_slow", "affects only m0:1")], |it| it.writes().slow_since = Some(NOW));
         self.check(&[("storage_down", "does not complete writes")], |it| it.writes().down_since = Some(NOW));
     }

@@ -1,4 +1,4 @@
-//! One member whose database is the limit, under callers that do not wait for each other.
+//! One member whose database or CPU is the limit, under callers that do not wait for each other.
 //!
 //! Arrivals are a Poisson process, and calls have the default deadline. A latency begins at the intended arrival.
 //! *Goodput* is the rate of successes within the deadline. Each measurement runs once, with a new member and database.
@@ -17,13 +17,15 @@
 //! | `curve: FORM: Gristmill`, `curve: FORM: plain SQL` | 0.5 to 10 times the capacity, for the first two forms |
 //! | `situation: postgres 2x FORM`, and `10x` | a multiple of the form's own capacity |
 //! | `situation: sqlite 2x FORM`, and `10x` | the same for the first two forms; occupies a core |
+//! | `situation: cpu 2x METHOD`, and `10x` | methods of 1 ms on one thread, and a fast database; occupies a core |
 //! | `situation: recovery` | atomic calls at twice their capacity for 3 s, and then at 0.7 times |
 //! | `situation: slow commits` | 30 atomic callers that share no grain, with commits of 150 ms |
 //! | `situation: beside jobs`, `beside topic`, `beside flush` | calls at 30 % of the capacity, beside background work |
 //! | `situation: behind backlog` | one durable call behind 1,000 of another kind |
 //! | `situation: waiting jobs` | 400 jobs that wait for `max_concurrent_jobs(4)` |
 //!
-//! The forms are `keyed changes`, `atomic calls`, `first calls`, `durable calls`, `user SQL` and `hot grain`.
+//! The forms are `keyed changes`, `atomic calls`, `first calls`, `durable calls`, `user SQL` and `hot grain`. The
+//! methods are `keyed changes`, `changes`, `write-behind changes` and `reads`.
 //!
 //! | setting | meaning | default |
 //! | --- | --- | --- |

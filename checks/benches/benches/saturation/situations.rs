@@ -1,7 +1,8 @@
-//! Situations of overload, on a database that is slowed to 100 keyed changes per second.
+//! Situations of overload. Except in [`cpu`], the database is slowed to 100 keyed changes per second.
 
 mod background;
 mod calls;
+mod cpu;
 mod postgres;
 mod sqlite;
 mod worker;
@@ -25,6 +26,10 @@ pub(crate) fn run() {
         for form in [Form::Keyed, Form::Atomic] {
             let name = format!("sqlite {multiple}x {form}");
             situation(&name, async |case| calls::on_sqlite(case, form, multiple).await);
+        }
+        for method in cpu::Method::ALL {
+            let name = format!("cpu {multiple}x {method}");
+            situation(&name, async |case| cpu::short_of_cpu(case, method, multiple).await);
         }
     }
     situation("recovery", calls::recovery);

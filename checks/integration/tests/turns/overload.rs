@@ -1,7 +1,8 @@
-//! A cluster keeps answering when its database is the bottleneck. `--nocapture` prints the figures of each test.
+//! A cluster keeps answering when its database or its CPU is the limit. `--nocapture` prints the figures of each test.
 
 mod background;
 mod calls;
+mod cpu;
 mod database;
 mod grains;
 mod load;

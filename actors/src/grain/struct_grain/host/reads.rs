@@ -63,7 +63,7 @@ impl Activation {
             return Ok(());
         }
         let node = self.context.cluster.instance();
-        node.reads.push(&node.runtime, QueuedRead { activation, method: method.id, envelope });
+        node.reads.push(&node.runtime, QueuedRead::Call { activation, method: method.id, envelope });
         Ok(())
     }
 
@@ -89,7 +89,11 @@ impl Activation {
         let now = Instant::now();
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
         let snapshot = self.driver.stored_snapshot(now)?;
-        if !may_begin || is_abandoned(envelope, now) {
+        if is_abandoned(envelope, now) {
+            self.context.cluster.instance().cpu.note_dropped_call();
+            return None;
+        }
+        if !may_begin {
             return None;
         }
         if let Err(denial) = method.check_caller(|| envelope.origin.metadata.is_own()) {

@@ -96,6 +96,9 @@ pub struct Diagnostics {
     /// `None` without a storage backend, and from versions before 0.1.5.
     #[prost(message, optional, tag = "26")]
     pub admission: Option<AdmissionReport>,
+    /// The time since which it sheds calls because it is short of CPU.
+    #[prost(uint64, optional, tag = "27")]
+    pub short_of_cpu_since: Option<u64>,
 }
 
 impl Diagnostics {
@@ -137,6 +140,7 @@ impl Diagnostics {
             memory: lock(&statistics.memory).clone(),
             broken_links: node.broken_links.load().values().cloned().collect(),
             admission: node.config.storage.as_ref().map(|_| node.admission.report()),
+            short_of_cpu_since: *lock(&node.cpu.short_since),
         }
     }
 }
