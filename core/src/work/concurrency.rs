@@ -6,6 +6,7 @@
 use alloc::collections::BTreeSet;
 use core::cmp::Reverse;
 use core::num::NonZeroUsize;
+use core::time::Duration;
 
 /// The number of jobs that a grain may have at a time, apart from [those that jobs start](has_room_for_job).
 pub const MAX_JOBS: usize = 1_000;
@@ -13,12 +14,18 @@ pub const MAX_JOBS: usize = 1_000;
 /// The number of jobs that a grain may have, including those.
 pub const MAX_TOTAL_JOBS: usize = 10_000;
 
+/// An estimate of a wait is trusted for as long as its throughput was measured, within these bounds.
+const MIN_HORIZON: Duration = Duration::from_secs(60);
+const MAX_HORIZON: Duration = Duration::from_secs(60 * 60);
+
 /// A semaphore in which each request states its own limit. That limit holds for as long as the request has its permit.
 #[derive(Debug, Default)]
 pub struct Limiter {
     requests: u64,
     waiting: BTreeSet<PermitId>,
     running: BTreeSet<PermitId>,
+    /// The permits that were granted since the queue was last empty.
+    contended_grants: u64,
 }
 
 /// A request to a [`Limiter`]. Permits are granted in this order: the highest limit first, and then the oldest request.
@@ -31,6 +38,9 @@ pub struct PermitId {
 impl Limiter {
     /// Queues a request to run as one of at most `limit`.
     pub fn request(&mut self, limit: NonZeroUsize) -> PermitId {
+        if self.waiting.is_empty() {
+            self.contended_grants = 0;
+        }
         self.requests += 1;
         let id = PermitId { limit: Reverse(limit), number: self.requests };
         self.waiting.insert(id);
@@ -52,7 +62,20 @@ impl Limiter {
         }
         self.waiting.remove(&next);
         self.running.insert(next);
+        self.contended_grants += 1;
         Some(next)
+    }
+
+    /// For how long a waiting request can be withdrawn without leaving permits unused: half of its expected wait.
+    /// `contended_for` is the time since the queue was last empty.
+    #[must_use]
+    pub fn postponement(&self, id: PermitId, contended_for: Duration) -> Duration {
+        // This includes the requests that were postponed before, so they return one after the other.
+        let ahead = self.waiting.first().map_or(0, |first| id.number.saturating_sub(first.number));
+        let grants = self.contended_grants as f64 + id.limit.0.get() as f64;
+        let expected_wait = contended_for.as_secs_f64() * ahead as f64 / grants;
+        let horizon = contended_for.clamp(MIN_HORIZON, MAX_HORIZON);
+        Duration::from_secs_f64((expected_wait / 2.0).min(horizon.as_secs_f64()))
     }
 
     /// The number of requests that are waiting.
@@ -113,6 +136,15 @@ mod tests {
         assert_eq!(granted(limiter), []);
         limiter.release(alone);
         assert_eq!(granted(limiter), [later]);
+    }
+
+    #[test]
+    fn postponement_is_half_of_the_expected_wait_within_the_horizon() {
+        let limiter = &mut Limiter::default();
+        let requests = request(limiter, [1; 100]);
+        assert_eq!(granted(limiter), [requests[0]]);
+        let seconds = |index: usize| limiter.postponement(requests[index], Duration::from_secs(8)).as_secs();
+        assert_eq!([0, 1, 11, 99].map(seconds), [0, 0, 20, 60]);
     }
 
     #[test]

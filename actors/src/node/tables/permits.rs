@@ -8,7 +8,7 @@ use std::time::Duration;
 use gristmill_core::work::concurrency::{Limiter, PermitId};
 use gristmill_core::work::poison::{self, MAX_ISOLATION};
 use tokio::sync::SetOnce;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::runtime::sync::lock;
 
@@ -44,6 +44,8 @@ type SharedPool = Arc<Mutex<Pool>>;
 struct Pool {
     limiter: Limiter,
     waiting: BTreeMap<PermitId, Arc<SetOnce<()>>>,
+    /// When a request last found the queue empty.
+    contended_since: Option<Instant>,
 }
 
 impl Permits {
@@ -74,6 +76,9 @@ impl Permit {
     fn request(shared: SharedPool, limit: NonZeroUsize) -> Self {
         let granted = Arc::default();
         let mut pool = lock(&shared);
+        if pool.waiting.is_empty() {
+            pool.contended_since = Some(Instant::now());
+        }
         let id = pool.limiter.request(limit);
         pool.waiting.insert(id, Arc::clone(&granted));
         pool.grant();
@@ -87,6 +92,13 @@ impl Permit {
 
     pub(crate) async fn granted(&self) {
         self.granted.wait().await;
+    }
+
+    /// See [`Limiter::postponement`].
+    #[cfg(feature = "serde")]
+    pub(crate) fn postponement(&self) -> Duration {
+        let pool = lock(&self.pool);
+        pool.limiter.postponement(self.id, pool.contended_since.map_or(Duration::ZERO, |since| since.elapsed()))
     }
 
     /// Completes when an isolated attempt has to release its permit, although it is still running.

@@ -15,6 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 impl Run {
     /// Waits for the attempt's permit, and requests it unless another step has.
     pub(super) async fn acquire_permit(&self, request: impl Fn() -> Permit) -> Arc<Permit> {
+        let _queued = self.queue();
         loop {
             let shared = self.lock().permit.upgrade();
             let permit = shared.unwrap_or_else(|| Arc::new(request()));

@@ -14,7 +14,7 @@ use super::supervisor::JobHost;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::erased::AnyView;
-use crate::grain::struct_grain::shared::run::Updated;
+use crate::grain::struct_grain::shared::run::{Run, Updated};
 use crate::grain::struct_grain::shared::state::{Current, Save};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
@@ -94,9 +94,11 @@ impl JobHost {
         let cluster = &self.activation.context.cluster;
 
         let may_stand_by = self.may_stand_by(jobs);
+        // Only the memory budget makes a job give up its position in the queue for a permit.
+        let deadline_of = if self.is_reclaiming() { Run::may_pause_until } else { Run::waits_until };
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
-        let waits_until = |job: &_| runs.get(job)?.waits_until(revision);
+        let waits_until = |job: &_| deadline_of(runs.get(job)?, revision);
         self.in_turn(|turn| {
             if let Some(call) = &scheduled {
                 jobs.woken(call, turn);

@@ -21,6 +21,7 @@ use super::waker::FlagWaker;
 use crate::call::GrainError;
 use crate::grain::settings::KindSettings;
 use crate::node::Permit;
+use crate::runtime::clock::{milliseconds, wall_clock};
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::Registration;
 
@@ -85,9 +86,13 @@ pub(crate) struct RunState {
     pub(crate) has_replayed: bool,
     /// The number of steps that have begun and are not recorded yet.
     busy: usize,
+    /// Those of them that wait for the permit.
+    queued: usize,
     waits: Vec<Wait>,
     /// The first deadline and the oldest revision of the waits, if the function did nothing else when it last yielded.
     idle: Option<Wait>,
+    /// The same if it also waited for the permit.
+    idle_in_queue: Option<Wait>,
     /// The first failure.
     failure: Option<Request>,
     /// The number of requests that the runner has not finished.
@@ -134,6 +139,9 @@ pub(crate) struct PendingUpdate {
 /// Counts a running step, for which a halted attempt waits.
 pub(crate) struct Busy<'a>(&'a Run);
 
+/// Counts a running step as one that waits for the permit.
+pub(crate) struct Queued<'a>(&'a Run);
+
 /// Reserves the name of a step until the step returns.
 pub(crate) struct Named<'a> {
     run: &'a Run,
@@ -149,6 +157,13 @@ pub(crate) struct Waiting<'a> {
 impl Wait {
     /// A wait that is still reading the state. Its deadline has passed, and it has seen no change yet.
     pub(crate) const CHECKING: Self = Self { end: 0, revision: Some(0) };
+
+    const UNLIMITED: Self = Self { end: u64::MAX, revision: None };
+
+    /// Its deadline, if it has seen this revision of the state.
+    fn end_at(self, revision: u64) -> Option<u64> {
+        self.revision.is_none_or(|seen| seen >= revision).then_some(self.end)
+    }
 
     /// The first deadline and the oldest revision of the two.
     fn earliest(self, other: Self) -> Self {
@@ -213,13 +228,20 @@ impl Run {
         }
         state.busy += 1;
         state.idle = None;
+        state.idle_in_queue = None;
         Some(Busy(self))
+    }
+
+    pub(crate) fn queue(&self) -> Queued<'_> {
+        self.lock().queued += 1;
+        Queued(self)
     }
 
     pub(crate) fn wait(&self, wait: Wait) -> Waiting<'_> {
         let mut state = self.lock();
         state.waits.push(wait);
         state.idle = None;
+        state.idle_in_queue = None;
         Waiting { run: self, wait }
     }
 
@@ -290,15 +312,19 @@ impl Run {
         self.lock().journal.order.has_open_steps()
     }
 
+    /// Whether a step is past its wait for the permit, and not recorded yet.
     pub(crate) fn is_busy(&self) -> bool {
-        self.lock().busy > 0
+        let state = self.lock();
+        state.busy > state.queued
     }
 
     /// Called whenever the function yields. Returns `true` if the attempt has halted and no step is running.
     pub(crate) fn yielded(&self) -> bool {
         let mut state = self.lock();
-        let is_idle = state.busy == 0 && !self.is_halted() && !state.journal.order.has_waiting_steps();
-        state.idle = if is_idle { state.waits.iter().copied().reduce(Wait::earliest) } else { None };
+        let is_idle = state.busy == state.queued && !self.is_halted() && !state.journal.order.has_waiting_steps();
+        let first = if is_idle { state.waits.iter().copied().reduce(Wait::earliest) } else { None };
+        state.idle = first.filter(|_| state.queued == 0);
+        state.idle_in_queue = (is_idle && state.queued > 0).then(|| first.unwrap_or(Wait::UNLIMITED));
         if state.idle.is_some_and(|wait| wait.end > 0) {
             self.reach(Milestone::Waiting);
         }
@@ -366,7 +392,15 @@ impl Run {
 
     /// The first deadline, if the function only waits and has seen this revision of the state.
     pub(crate) fn waits_until(&self, revision: u64) -> Option<u64> {
-        self.lock().idle.filter(|wait| wait.revision.is_none_or(|seen| seen >= revision)).map(|wait| wait.end)
+        self.lock().idle?.end_at(revision)
+    }
+
+    /// Like [`waits_until`](Self::waits_until), but a job that waits for the permit may leave the queue for a while.
+    pub(crate) fn may_pause_until(&self, revision: u64) -> Option<u64> {
+        let in_queue = self.lock().idle_in_queue;
+        let Some(wait) = in_queue else { return self.waits_until(revision) };
+        let permit = self.lock().permit.upgrade()?;
+        Some(wait.end_at(revision)?.min(wall_clock() + milliseconds(permit.postponement())))
     }
 }
 
@@ -378,6 +412,14 @@ pub(crate) fn ending(error: &GrainError) -> Request {
 impl Drop for Busy<'_> {
     fn drop(&mut self) {
         self.0.lock().busy -= 1;
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.queued -= 1;
+        state.idle_in_queue = None;
     }
 }
 
