@@ -35,7 +35,7 @@ use smol_str::SmolStr;
 use tokio::time::Instant;
 
 pub(crate) use self::activation::{
-    ActivationHandle, ActivationStatus, Answered, Ended, Envelope, Refused, ReplyTo, Unanswered,
+    ActivationHandle, ActivationStatus, Answered, Ended, Envelope, Refused, ReplyTo, SHED, Unanswered,
 };
 pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::keyed::KeyedCall;

@@ -283,7 +283,7 @@ impl Node {
         let metrics = config.metrics;
         let without_storage = config.storage.is_none();
         Self {
-            cpu: CpuLoad::new(config.request_timeout),
+            cpu: CpuLoad::new(config.request_timeout, Arc::clone(&statistics)),
             pids: PidCache::new(config.pid_cache.get()),
             failed_starts: FailedStarts::default(),
             singletons: Singletons::new(&config.hosting.singletons),

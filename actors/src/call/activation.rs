@@ -141,6 +141,10 @@ pub(crate) struct Envelope {
     pub(crate) reply: ReplyTo,
 }
 
+/// The reason for a call that is shed. Without a detail, its caller gets `Overloaded` and does not retry, as it would
+/// after [`NotDeliveredReason::Overloaded`].
+pub(crate) const SHED: NotDeliveredReason = NotDeliveredReason::Expired;
+
 impl Envelope {
     /// Creates a message without an origin or a caller.
     pub(crate) fn new(message: SmolStr, data: Payload) -> Self {
@@ -217,10 +221,11 @@ impl Envelope {
         self.message == ATOMIC && self.data.decode().is_ok_and(|earlier: EarlierParts| !earlier.results.is_empty())
     }
 
-    /// The timeout of a call of the application from outside the grains, for which no work has been done yet.
+    /// The timeout of a call from another node, unless that is known to come from a change, a job or the library.
     #[cold]
     pub(crate) fn timeout_if_external(&self, grain: &ClusterIdentity) -> Option<Duration> {
-        let is_method = !self.is_reserved() || self.wraps_method() && !self.is_later_part();
+        let is_from_job = || super::KeyedCall::decode(&self.data).is_some_and(|call| call.job_depth > 0);
+        let is_method = !self.is_reserved() || self.wraps_method() && !self.is_later_part() && !is_from_job();
         let is_nested = self.origin.context.as_ref().is_some_and(|context| !context.callers.is_empty());
         let is_external = is_method && !is_nested && !super::reserved::is_reserved(&grain.kind);
         self.origin.deadline.filter(|_| is_external).map(|deadline| deadline.end - deadline.begin)
@@ -392,5 +397,39 @@ impl Drop for ReplyTo {
             // The rolling upgrade test matches "the grain ended" in the errors of every version.
             self.take().fail(Failure::UnknownOutcome("the grain ended without a reply".into()));
         }
+    }
+}
+
+#[cfg(all(test, feature = "serde"))]
+mod tests {
+    use super::*;
+    use crate::call::KeyedCall;
+    use crate::call::atomic::AtomicCall;
+    use crate::call::reserved::{JOB, TOPIC_KIND};
+
+    fn call(name: &str, data: Payload) -> Envelope {
+        let mut call = Envelope::new(name.into(), data);
+        call.origin.deadline = Some(crate::call::Deadline { begin: Instant::now(), end: Instant::now() });
+        call
+    }
+
+    #[test]
+    fn only_new_calls_of_the_application_are_external() {
+        let grain = ClusterIdentity::new("account", "1");
+        let is_external = |call: Envelope| call.timeout_if_external(&grain).is_some();
+        let plain = || call("add", Payload::default());
+        let keyed = |job_depth| call(KEYED, KeyedCall { job_depth, ..KeyedCall::default() }.encode());
+        let part = |position, job_depth| {
+            let results = vec![bytes::Bytes::new(); position];
+            call(ATOMIC, Payload::encode(&AtomicCall { job_depth, results, ..AtomicCall::default() }))
+        };
+        assert_eq!([plain(), keyed(0), part(0, 0)].map(is_external), [true; 3]);
+
+        let one_way = Envelope::new("add".into(), Payload::default());
+        let mut nested = plain();
+        Arc::make_mut(nested.origin.context.get_or_insert_default()).callers.push(grain.clone());
+        let internal = [one_way, nested, keyed(1), part(1, 0), part(0, 1), call(JOB, Payload::default())];
+        assert_eq!(internal.map(is_external), [false; 6]);
+        assert_eq!(plain().timeout_if_external(&ClusterIdentity::new(TOPIC_KIND, "1")), None);
     }
 }

@@ -52,7 +52,7 @@ use crate::grain::deactivation::HookProgress;
 use crate::grain::settings::KindSettings;
 use crate::runtime::sync::lock;
 use crate::telemetry::observer;
-use crate::telemetry::statistics::{LONG_RUNNING, RunningWork, StorageMonitor};
+use crate::telemetry::statistics::{DroppedCalls, LONG_RUNNING, RunningWork, StorageMonitor};
 
 /// The number of short-lived tasks that a grain gets before it keeps one. A rarely called grain goes cold immediately,
 /// so a million such grains do not cost a million tasks.
@@ -181,6 +181,11 @@ impl Cell {
     /// Such a grain is not idle: its next activation would wait behind all others again.
     fn awaits_permit(&self) -> bool {
         self.context.known_driver().is_some_and(|driver| driver.awaits_permit())
+    }
+
+    #[inline]
+    fn dropped_calls(&self) -> &DroppedCalls {
+        &self.context.cluster.instance().telemetry.statistics.dropped_calls
     }
 
     fn lock(&self) -> MutexGuard<'_, CellState> {
@@ -416,12 +421,12 @@ impl ActivationHandle for Cell {
         let mut work = lock(&self.work);
         let mut inner = self.lock();
         let mut expired = Vec::new();
-        let mut next = expire(&mut inner.mailbox, now, &mut expired);
+        let mut next = expire(&mut inner.mailbox, now, &mut expired, self.dropped_calls());
         next = next.into_iter().chain(next_unsaved).min();
         let mut running = None;
         if let Some(work) = &mut *work {
             running = work.expire(now);
-            let others = [next, work.deadline(), expire(&mut work.queue, now, &mut expired)];
+            let others = [next, work.deadline(), expire(&mut work.queue, now, &mut expired, self.dropped_calls())];
             next = others.into_iter().flatten().min();
         }
         next = next.into_iter().chain(self.request_deadlock_check(work.as_deref(), &inner, now)).min();
@@ -442,7 +447,6 @@ impl ActivationHandle for Cell {
             caller.fail(Failure::DeadlinePassed { sent: true });
         }
         for caller in expired {
-            self.context.cluster.instance().cpu.note_dropped_call();
             caller.fail(failure.clone());
         }
         next

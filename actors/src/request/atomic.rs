@@ -19,6 +19,7 @@ use crate::call::atomic::{AtomicCall, LaterPart, Receiver, is_refusal};
 use crate::call::metadata::{Values, WithMetadata};
 use crate::call::request_error::RequestError;
 use crate::call::{ATOMIC, CallMode, ErrorCode, GrainError, Reply, Running, json};
+use crate::node::InternalCaller;
 use crate::node::context::ClusterContext;
 use crate::runtime::environment::random;
 use crate::runtime::timer::deadline_after;
@@ -97,7 +98,7 @@ impl Plan {
     async fn call(&self, options: &Options, trace: SmolStr) -> Result<Reply, RequestError> {
         // A shutdown waits for the call, also between its attempts.
         let _in_flight = self.cluster.node().in_flight.enter().ok_or(RequestError::NotRunning)?;
-        if self.cluster.node().cpu.sheds(|| Some(self.timeout(options))) && !Running::is_grain() {
+        if self.cluster.node().cpu.sheds(|| (!InternalCaller::is_current()).then(|| self.timeout(options))) {
             return shed().await;
         }
         let mut call = self.message(options)?;

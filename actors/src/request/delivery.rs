@@ -24,7 +24,7 @@ use crate::call::awaited;
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
 use crate::call::reserved::JOB;
 use crate::call::{ATOMIC, Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Running};
-use crate::node::{Dispatched, Entered, Node};
+use crate::node::{Dispatched, Entered, InternalCaller, Node};
 use crate::runtime::timer::deadline_after;
 
 /// The future that delivers a message to a grain, including all retries.
@@ -188,7 +188,7 @@ impl<'a> Attempts<'a> {
     /// Whether it is a call of the application from outside the grains, for which no work has been done yet.
     #[cold]
     fn is_external_call(&self) -> bool {
-        matches!(self.expect, Expect::Reply) && !self.is_internal() && !Running::is_grain()
+        matches!(self.expect, Expect::Reply) && !self.is_internal() && !InternalCaller::is_current()
     }
 
     /// Tells the calling grain if the target has stored this error as the answer to the call's key.

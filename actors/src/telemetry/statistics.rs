@@ -3,6 +3,7 @@
 mod admission;
 mod by_method;
 mod calls;
+mod dropped;
 mod event_log;
 mod failures;
 mod histogram;
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep};
 pub use self::admission::{AdmissionQueue, AdmissionReport};
 use self::by_method::ByMethod;
 pub(crate) use self::calls::{Calls, KindCounters};
+pub(crate) use self::dropped::DroppedCalls;
 pub(crate) use self::event_log::EventLog;
 pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
@@ -77,6 +79,9 @@ const LAGGING_TIMER_RETENTION: u64 = 60_000;
 pub(crate) struct Statistics {
     /// The calls that the admission controller has shed.
     pub(crate) shed_calls: AtomicU64,
+    /// The calls that were shed because the member was short of CPU.
+    pub(crate) cpu_shed_calls: AtomicU64,
+    pub(crate) dropped_calls: DroppedCalls,
     /// Identifies this run of the node, so that readers know which reports are comparable.
     pub(crate) run: OnceLock<u64>,
     /// The number of grains that the last drain stopped forcibly.

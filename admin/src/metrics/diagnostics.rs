@@ -31,6 +31,8 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
 
     let help = "Time for which this member has been short of CPU, and has shed calls.";
     single(out, "cpu_overload_seconds", Gauge, help, age(diagnostics.short_of_cpu_since))?;
+    let help = "Calls that have not run because this member was short of CPU.";
+    single(out, "cpu_shed_calls", Counter, help, diagnostics.cpu_shed_calls as f64)?;
     memory(out, &diagnostics.memory.clone().unwrap_or_default())?;
     if let Some(report) = &diagnostics.storage {
         storage(out, report, age)?;

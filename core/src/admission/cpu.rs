@@ -4,14 +4,16 @@
 //! they begin and again at each step, and so do the tasks of the storage backend.
 //!
 //! # Rules
-//! 1. Each tick spawns a probe. The *scheduling delay* is the age of the oldest probe that no later one has passed.
-//! 2. A *shortage* begins if calls are dropped while that delay is a tenth of the default timeout, or if the run queue
-//!    still grows at half of it. Neither holds for a burst that fits its deadline, a fixed number of callers or a
-//!    blocked runtime.
-//! 3. In a shortage, new calls are shed while the delay exceeds a threshold. That falls while calls are shed, and rises
-//!    while the run queue is empty. It also rises above a delay that shedding does not reduce, because other tasks
-//!    cause it.
-//! 4. A shortage ends after some seconds without shedding.
+//! 1. The driver spawns empty tasks, the *probes*. Their wait is the *scheduling delay*. It is *harmful* from a tenth of
+//!    the default timeout, or from a quarter of a shorter timeout.
+//! 2. A *shortage* begins if many calls are dropped while the delay is harmful to them, or if the run queue still grows
+//!    at half of the default timeout. A burst that fits its deadline, a constant backlog and a blocked runtime are no
+//!    shortage. Calls with a much longer timeout than the dropped ones are not shed.
+//! 3. In a shortage, new calls are shed while the delay exceeds a threshold. A harmful delay resets the threshold to
+//!    its floor. It rises while the run queue is empty, and after [`HOLD`] in any case. So shedding continues only for
+//!    as long as accepting calls makes the delay harmful again.
+//! 4. If shedding does not reduce the delay, other tasks cause it. The floor then rises above that delay.
+//! 5. A shortage ends after [`RECOVERY_PERIOD`] with neither shedding nor a harmful delay.
 //!
 //! Time is the sum of the intervals between ticks, so a pause of the whole process does not count.
 
@@ -21,36 +23,51 @@ mod tests;
 use core::mem::take;
 use core::time::Duration;
 
-const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 const SHORTAGE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The number of probes within one scheduling delay. More would add to it, because a busy worker takes few tasks from
+/// the global queue.
+const PROBES_PER_DELAY: u32 = 4;
 
 const MIN_THRESHOLD: Duration = Duration::from_millis(10);
 
-/// The factors for the threshold at a tick. In balance, the run queue is empty for a tenth of the time of shedding.
-const FALL: f32 = 0.99;
-const RISE: f32 = 1.1;
+/// How long the threshold stays low. Short calls have their highest throughput then.
+const HOLD: Duration = Duration::from_secs(5);
 
-/// A shorter default timeout counts as this, because a healthy machine can have a delay of a fraction of it.
-const MIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The factor for a rising threshold at each tick.
+const THRESHOLD_GROWTH: f32 = 1.03;
 
-/// A shortage ends after this time without shedding.
-const CALM: Duration = Duration::from_secs(5);
+/// Shorter timeouts count as these, so that normal jitter causes no shedding.
+const MIN_DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_TIMEOUT: Duration = Duration::from_millis(400);
+
+const RECOVERY_PERIOD: Duration = Duration::from_secs(5);
 
 /// Shedding has to reduce the delay by a quarter within this many passes through the run queue.
-const TRIAL_PASSES: u32 = 4;
+const JUDGED_PASSES: u32 = 4;
 
 /// A run queue has grown if it is longer by a quarter and by this many tasks.
 const MIN_GROWTH: usize = 64;
 
+/// Many calls are dropped if a second has this many, plus one for every [`TASKS_PER_DROP`] in the run queue.
+const MIN_DROPS: usize = 8;
+const TASKS_PER_DROP: usize = 16;
+
 /// Measures the scheduling delay of a member.
 #[derive(Debug)]
 pub struct CpuMonitor {
+    default_timeout: Duration,
+    /// The longest timeout of the calls that the delay puts at risk.
     timeout: Duration,
     now: Duration,
-    /// The tick of the newest probe that has run.
+    /// The tick of the newest probe, and of the newest one that has run.
+    spawned: Duration,
     probed: Duration,
-    /// The length of the run queue when the delay reached a quarter of the timeout.
+    /// The length of the run queue when the delay reached a quarter of the default timeout.
     queued_at_first: Option<usize>,
+    /// The calls that were dropped in about the last second.
+    recent_drops: f32,
     shortage: Option<Shortage>,
 }
 
@@ -61,38 +78,47 @@ pub struct Sample {
     pub queued: usize,
     /// The runtime has run a task since the last tick.
     pub has_progressed: bool,
-    /// Since then, a call was dropped from a queue without having run.
-    pub has_dropped_call: bool,
+    /// The calls that have left a queue since then without having run.
+    pub dropped_calls: usize,
+    /// The longest timeout among them.
+    pub dropped_timeout: Duration,
 }
 
 /// Passes through the run queue, and then to [`CpuMonitor::probe_has_run`].
 #[derive(Debug, Clone, Copy)]
 pub struct Probe(Duration);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shortage {
     threshold: Duration,
-    calm_since: Duration,
-    trial: Option<Trial>,
+    /// Covers the delay that other tasks cause.
+    floor: Duration,
+    last_reset: Duration,
+    last_shed: Duration,
+    last_harmful: Duration,
+    shedding: Option<SheddingPeriod>,
 }
 
 /// An uninterrupted period of shedding. It is divided into passes through the whole run queue.
 #[derive(Debug, Default)]
-struct Trial {
+struct SheddingPeriod {
     passes: u32,
     pass_began: Duration,
     longest_pass: Duration,
 }
 
 impl CpuMonitor {
-    /// `timeout` is the default timeout of a call.
+    /// Begins without a delay.
     #[must_use]
-    pub fn new(timeout: Duration) -> Self {
+    pub fn new(default_timeout: Duration) -> Self {
         Self {
-            timeout: timeout.max(MIN_TIMEOUT),
+            default_timeout: default_timeout.max(MIN_DEFAULT_TIMEOUT),
+            timeout: MIN_TIMEOUT,
             now: Duration::ZERO,
+            spawned: Duration::ZERO,
             probed: Duration::ZERO,
             queued_at_first: None,
+            recent_drops: 0.0,
             shortage: None,
         }
     }
@@ -100,96 +126,137 @@ impl CpuMonitor {
     /// The time until the next tick.
     #[must_use]
     pub const fn interval(&self) -> Duration {
-        if self.is_short() { SHORTAGE_INTERVAL } else { IDLE_INTERVAL }
+        if self.shortage.is_some() { SHORTAGE_INTERVAL } else { IDLE_INTERVAL }
     }
 
-    /// Advances the time by the [interval](Self::interval).
-    pub fn tick(&mut self, sample: Sample) -> Probe {
+    /// Advances the time by the [interval](Self::interval), and returns a probe if one is due.
+    pub fn tick(&mut self, sample: Sample) -> Option<Probe> {
         self.now += self.interval();
-        if self.is_short() {
-            self.advance_shortage();
-        } else if self.detects_shortage(sample) {
-            self.queued_at_first = None;
-            self.shortage = Some(Shortage { threshold: MIN_THRESHOLD, calm_since: self.now, trial: None });
+        if self.detects_shortage(sample) {
+            self.shortage.get_or_insert_default();
         }
-        Probe(self.now)
+        self.advance_shortage();
+
+        if self.now < self.spawned + self.delay() / PROBES_PER_DELAY {
+            return None;
+        }
+        self.spawned = self.now;
+        Some(Probe(self.now))
     }
 
     /// Records that a probe has reached the front of the run queue.
     pub fn probe_has_run(&mut self, Probe(spawned): Probe) {
         self.probed = self.probed.max(spawned);
-        if !self.sheds()
+        if self.shed_timeout().is_none()
             && let Some(shortage) = &mut self.shortage
         {
-            shortage.trial = None;
+            shortage.shedding = None;
         }
     }
 
-    /// Whether the member is in a shortage.
+    /// Whether new calls have recently been shed.
     #[must_use]
-    pub const fn is_short(&self) -> bool {
-        self.shortage.is_some()
+    pub fn is_overloaded(&self) -> bool {
+        self.shortage.as_ref().is_some_and(|shortage| self.now < shortage.last_shed + RECOVERY_PERIOD)
     }
 
-    /// Whether new calls are shed now, unless they have a [long timeout](Self::long_timeout).
+    /// New calls are shed now if they have less time left than this. A call with four times the timeout is not, even
+    /// if it has spent some of that on its way.
     #[must_use]
-    pub fn sheds(&self) -> bool {
-        self.shortage.as_ref().is_some_and(|shortage| self.delay() > shortage.threshold)
+    pub fn shed_timeout(&self) -> Option<Duration> {
+        let sheds = self.shortage.as_ref().is_some_and(|shortage| self.delay() > shortage.threshold);
+        sheds.then(|| self.timeout.saturating_mul(3))
     }
 
-    /// A call with this timeout can wait. As for permits, a batch program is not shed because of interactive calls.
-    #[must_use]
-    pub const fn long_timeout(&self) -> Duration {
-        self.timeout.saturating_mul(4)
-    }
-
+    /// The probe of the latest tick has had no time to run.
     const fn delay(&self) -> Duration {
         self.now.saturating_sub(self.probed).saturating_sub(self.interval())
     }
 
     /// A call passes through the run queue several times, so this delay puts it at risk.
     fn harmful_delay(&self) -> Duration {
-        self.timeout / 10
+        (self.default_timeout / 10).min(self.timeout / 4)
     }
 
     fn detects_shortage(&mut self, sample: Sample) -> bool {
-        let delay = self.delay();
-        self.queued_at_first = self.queued_at_first.or(Some(sample.queued)).filter(|_| delay >= self.timeout / 4);
-        let has_grown = self.queued_at_first.is_some_and(|first| sample.queued > first + first / 4 + MIN_GROWTH);
-        let keeps_growing = has_grown && delay >= self.timeout / 2;
-        let fails_calls = sample.has_dropped_call && delay >= self.harmful_delay();
-        sample.has_progressed && (fails_calls || keeps_growing)
+        let drops_many = self.count_drops(sample);
+        let keeps_growing = self.measure_growth(sample.queued);
+        if keeps_growing {
+            self.timeout = self.default_timeout;
+        }
+        sample.has_progressed && (keeps_growing || drops_many && self.delay() >= self.harmful_delay())
+    }
+
+    /// Returns whether many calls are being dropped.
+    fn count_drops(&mut self, sample: Sample) -> bool {
+        if self.shortage.is_none() && self.recent_drops < 0.5 {
+            self.timeout = MIN_TIMEOUT;
+        }
+        self.timeout = sample.dropped_timeout.clamp(self.timeout, self.default_timeout);
+        self.recent_drops *= 1.0 - self.interval().as_secs_f32();
+        self.recent_drops += sample.dropped_calls as f32;
+        self.recent_drops >= (MIN_DROPS + sample.queued / TASKS_PER_DROP) as f32
+    }
+
+    /// Returns whether the run queue has grown while the delay rose from a quarter to half of the default timeout.
+    fn measure_growth(&mut self, queued: usize) -> bool {
+        if self.delay() < self.default_timeout / 4 {
+            self.queued_at_first = None;
+            return false;
+        }
+        let first = *self.queued_at_first.get_or_insert(queued);
+        self.delay() >= self.default_timeout / 2 && queued > first + first / 4 + MIN_GROWTH
     }
 
     fn advance_shortage(&mut self) {
         let delay = self.delay();
         let harmful = self.harmful_delay();
         let Some(shortage) = &mut self.shortage else { return };
-        // Otherwise the next shortage would begin at once, and have to find the threshold again.
-        if delay > shortage.threshold || delay >= harmful {
-            shortage.calm_since = self.now;
-        }
+        shortage.adapt_threshold(self.now, delay, harmful);
         if delay > shortage.threshold {
             shortage.keep_shedding(self.now, self.probed);
-        } else if delay.is_zero() {
-            shortage.threshold = shortage.threshold.mul_f32(RISE).min(harmful);
+        } else {
+            shortage.shedding = None;
         }
-        self.shortage.take_if(|shortage| self.now >= shortage.calm_since + CALM);
+        // Otherwise the next shortage could begin at once, and would have to find the floor again.
+        if delay >= harmful {
+            shortage.last_harmful = self.now;
+        }
+        if self.now >= shortage.last_shed.max(shortage.last_harmful) + RECOVERY_PERIOD {
+            self.shortage = None;
+        }
     }
 }
 
 impl Shortage {
+    fn adapt_threshold(&mut self, now: Duration, delay: Duration, harmful: Duration) {
+        let ceiling = self.floor + harmful;
+        let has_held = now >= self.last_reset + HOLD;
+        if delay >= ceiling {
+            if has_held {
+                // The other tasks may have ended.
+                self.floor /= 2;
+            }
+            self.threshold = self.floor.max(MIN_THRESHOLD);
+            self.last_reset = now;
+        } else if has_held || delay.is_zero() {
+            self.threshold = self.threshold.mul_f32(THRESHOLD_GROWTH).min(ceiling);
+        }
+    }
+
     fn keep_shedding(&mut self, now: Duration, probed: Duration) {
-        self.threshold = self.threshold.mul_f32(FALL).max(MIN_THRESHOLD);
-        let trial = self.trial.get_or_insert(Trial { pass_began: now, ..Trial::default() });
-        if let Some(remaining) = trial.advance(now, probed) {
-            self.threshold = self.threshold.max(2 * remaining);
-            self.trial = None;
+        self.last_shed = now;
+        let period = self.shedding.get_or_insert(SheddingPeriod { pass_began: now, ..SheddingPeriod::default() });
+        if let Some(remaining) = period.advance(now, probed) {
+            // That leaves calls as much of the run queue as the other tasks have.
+            self.floor = 2 * remaining;
+            self.threshold = self.threshold.max(self.floor);
+            self.shedding = None;
         }
     }
 }
 
-impl Trial {
+impl SheddingPeriod {
     /// Returns the delay if it has stopped falling.
     fn advance(&mut self, now: Duration, probed: Duration) -> Option<Duration> {
         if probed < self.pass_began {
@@ -199,7 +266,10 @@ impl Trial {
         self.passes += 1;
         self.pass_began = now;
         self.longest_pass = self.longest_pass.max(pass);
-        let longest = self.passes.is_multiple_of(TRIAL_PASSES).then(|| take(&mut self.longest_pass))?;
+        if !self.passes.is_multiple_of(JUDGED_PASSES) {
+            return None;
+        }
+        let longest = take(&mut self.longest_pass);
         (pass >= longest * 3 / 4).then_some(pass)
     }
 }

@@ -9,7 +9,10 @@ use super::work::Micros;
 /// So many calls may always be in flight, if the window has room.
 const MIN_DEPTH: u32 = 256;
 
-/// More may be, while their latency is below this multiple of the baseline.
+/// The baseline is the latency with at most this many in flight.
+const BASELINE_DEPTH: u32 = MIN_DEPTH / 2;
+
+/// More than [`MIN_DEPTH`] may be in flight while their latency is below this multiple of the baseline.
 const TOLERANCE: f32 = 3.0;
 
 #[derive(Debug, Default)]
@@ -20,12 +23,6 @@ pub(super) struct Depth {
 }
 
 impl Depth {
-    /// A call is a sample of the baseline if this holds at its beginning and at its end.
-    #[inline]
-    pub(super) const fn is_shallow(in_flight: u32) -> bool {
-        in_flight <= MIN_DEPTH / 2
-    }
-
     /// `returned` is the number of permits that the method has returned within the target of the window.
     #[inline]
     pub(super) fn has_room(&self, in_flight: u32, returned: f32) -> bool {
@@ -34,11 +31,15 @@ impl Depth {
 
     /// Records a success. Returns whether this limit applies and has stopped growing.
     #[inline]
-    pub(super) fn record(&mut self, latency: Micros, was_shallow: bool, in_flight: u32) -> bool {
+    pub(super) fn record(&mut self, latency: Micros, in_flight_at_begin: u32, in_flight: u32) -> bool {
         let latency = latency.min(TARGET_MICROS) as f32;
         // The first calls of a large batch begin at a low depth too.
-        let is_unloaded = was_shallow && Self::is_shallow(in_flight);
-        self.baseline.record(latency, is_unloaded || self.baseline.0 == 0.0);
+        let depth = in_flight_at_begin.max(in_flight);
+        self.baseline.record(latency, depth <= BASELINE_DEPTH || self.baseline.0 == 0.0);
+        // Half as many calls take at least half as long. So the baseline follows a backend that has become distant.
+        if depth <= MIN_DEPTH && latency / 2.0 > self.baseline.0 {
+            self.baseline.record(latency / 2.0, true);
+        }
         in_flight >= MIN_DEPTH && latency >= 0.8 * self.target()
     }
 

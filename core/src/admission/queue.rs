@@ -1,4 +1,10 @@
 //! The permits and the waiters of one kind and method, and the shedding of its calls.
+//!
+//! | a queue is | from | until | effect |
+//! | --- | --- | --- | --- |
+//! | *limited* | it has waiters or no room, or is congested | none of these holds | work requests its permit first |
+//! | *congested* | a slow success while it is limited | 10 s later | no bursts, and suspended permits still count |
+//! | *overloaded* | a round in which a call would be late | 2.5 s after one that has shed | it keeps few waiters |
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -291,7 +297,7 @@ impl<T> Queue<T> {
         if self.is_limited && grant.is_slow(now) {
             self.congested_until = now + CONGESTION_LIFETIME;
         }
-        let is_deep = self.class == Class::Call && self.depth.record(grant.latency(now), grant.is_shallow, in_flight);
+        let is_deep = self.class == Class::Call && self.depth.record(grant.latency(now), grant.depth, in_flight);
         is_deep || grant.is_slow(now)
     }
 
@@ -429,10 +435,10 @@ impl<T> Queue<T> {
         self.served = now;
         *window.held_by(self.class) += 1;
         let is_baseline = window.is_baseline();
-        let is_shallow = Depth::is_shallow(self.in_flight);
+        let depth = self.in_flight;
         let may_delay_commit = self.class == Class::Background && deadline.is_none();
         let target = if deadline.is_some() { target_of(deadline) } else { self.target };
-        Grant { queue: self.id, number, began: now, target, is_read, is_baseline, is_shallow, may_delay_commit }
+        Grant { queue: self.id, number, began: now, target, is_read, is_baseline, depth, may_delay_commit }
     }
 
     /// Work that has taken twice as long as a later success does not wait in the same queue of the backend.

@@ -100,6 +100,21 @@ fn fast_backend_gets_no_more_calls_than_it_needs() {
 }
 
 #[test]
+fn depth_follows_a_backend_that_becomes_distant() {
+    let mut controller = Controller::default();
+    let mut in_flight = VecDeque::new();
+    for now in 0..8_000 {
+        while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
+            controller.finish(at(now), grant, Outcome::Succeeded);
+        }
+        let latency = if now < 2_000 { 2 } else { 100 };
+        let grants = from_fn(|| controller.try_request(at(now), &work("add", Class::Call))).take(4);
+        in_flight.extend(grants.map(|grant| (now + latency, grant)));
+    }
+    assert_eq!(in_flight.len(), 400);
+}
+
+#[test]
 fn batches_that_grow_slower_do_not_open_the_window() {
     let size = window_after_batches(Class::Call, |size| 10 * size as u64);
     assert!((50..100).contains(&size), "{size}");

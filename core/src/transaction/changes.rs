@@ -28,6 +28,7 @@ use crate::work::poison::MAX_DEATHS;
 const MAX_CARRIED_BYTES: usize = 8 * 1024;
 
 /// How long the wake-up of jobs stays on standby, in milliseconds. Such a call is due this long after its `next` time.
+/// That marks the stored call, so this value must not change.
 pub(super) const STANDBY: u64 = 3_600_000;
 
 /// A call in an inbox, in a schedule or among the dead letters.

@@ -26,6 +26,8 @@ pub struct Limiter {
     running: BTreeSet<PermitId>,
     /// The permits that were granted since the queue was last empty.
     contended_grants: u64,
+    /// When the last postponed request returns, counted from the same time.
+    last_return: Duration,
 }
 
 /// A request to a [`Limiter`]. Permits are granted in this order: the highest limit first, and then the oldest request.
@@ -40,6 +42,7 @@ impl Limiter {
     pub fn request(&mut self, limit: NonZeroUsize) -> PermitId {
         if self.waiting.is_empty() {
             self.contended_grants = 0;
+            self.last_return = Duration::ZERO;
         }
         self.requests += 1;
         let id = PermitId { limit: Reverse(limit), number: self.requests };
@@ -66,16 +69,26 @@ impl Limiter {
         Some(next)
     }
 
-    /// For how long a waiting request can be withdrawn without leaving permits unused: half of its expected wait.
-    /// `contended_for` is the time since the queue was last empty.
+    /// The time until a request is granted, at the throughput so far. `contended_for` is the time since the queue was
+    /// last empty.
     #[must_use]
-    pub fn postponement(&self, id: PermitId, contended_for: Duration) -> Duration {
-        // This includes the requests that were postponed before, so they return one after the other.
+    pub fn expected_wait(&self, id: PermitId, contended_for: Duration) -> Duration {
         let ahead = self.waiting.first().map_or(0, |first| id.number.saturating_sub(first.number));
-        let grants = self.contended_grants as f64 + id.limit.0.get() as f64;
-        let expected_wait = contended_for.as_secs_f64() * ahead as f64 / grants;
-        let horizon = contended_for.clamp(MIN_HORIZON, MAX_HORIZON);
-        Duration::from_secs_f64((expected_wait / 2.0).min(horizon.as_secs_f64()))
+        self.interval(id, contended_for).saturating_mul(ahead.try_into().unwrap_or(u32::MAX))
+    }
+
+    /// Returns when a request should be repeated if it is withdrawn now, which is after `min` at the earliest. Such
+    /// requests return a third faster than permits are granted, so that none is unused.
+    pub fn postpone(&mut self, id: PermitId, contended_for: Duration, min: Duration) -> Duration {
+        let after_others = self.last_return.saturating_sub(contended_for) + self.interval(id, contended_for) * 3 / 4;
+        let delay = after_others.min(contended_for.clamp(MIN_HORIZON, MAX_HORIZON)).max(min);
+        self.last_return = contended_for + delay;
+        delay
+    }
+
+    /// The mean time between two grants.
+    fn interval(&self, id: PermitId, contended_for: Duration) -> Duration {
+        contended_for.div_f64(self.contended_grants as f64 + id.limit.0.get() as f64)
     }
 
     /// The number of requests that are waiting.
@@ -139,12 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn postponement_is_half_of_the_expected_wait_within_the_horizon() {
+    fn postponed_requests_return_one_after_the_other() {
         let limiter = &mut Limiter::default();
-        let requests = request(limiter, [1; 100]);
-        assert_eq!(granted(limiter), [requests[0]]);
-        let seconds = |index: usize| limiter.postponement(requests[index], Duration::from_secs(8)).as_secs();
-        assert_eq!([0, 1, 11, 99].map(seconds), [0, 0, 20, 60]);
+        let [running, waiting @ ..] = request(limiter, [1; 6]);
+        assert_eq!(granted(limiter), [running]);
+        let elapsed = Duration::from_secs(40);
+        assert_eq!(waiting.map(|id| limiter.expected_wait(id, elapsed).as_secs()), [0, 20, 40, 60, 80]);
+        assert_eq!(waiting.map(|id| limiter.postpone(id, elapsed, elapsed / 2).as_secs()), [20, 35, 50, 60, 60]);
     }
 
     #[test]

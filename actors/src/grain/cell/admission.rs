@@ -7,13 +7,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use gristmill_core::placement::Unresolved;
+use gristmill_core::request::Failure;
 use gristmill_core::transaction::MAX_TURNS;
 use tokio::time::{Instant, sleep};
 
 use super::Cell;
 use crate::call::reserved::ATOMIC;
 use crate::call::storage_error::outage;
-use crate::call::{Envelope, KEYED, KeyedCall, ReplyTo};
+use crate::call::{Envelope, KeyedCall, ReplyTo, SHED};
 use crate::node::{AdmissionPermit, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
@@ -51,49 +52,72 @@ impl Cell {
 
     /// Waits until the grain may load its state. The load has a permit of its own.
     ///
-    /// If the first call may be shed, the load would be wasted. That call then gets its permit first: the result.
+    /// If the first call may be shed, the load would be wasted. So this returns the permit of that call instead.
     pub(super) async fn admit_activation(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
-        let admission = &self.context.cluster.instance().admission;
         // A grain that has moved could lose its memory.
-        if !admission.limits_any() || self.context.is_arriving() {
+        if !self.context.cluster.instance().admission.limits_any() || self.context.is_arriving() {
             return Ok(None);
         }
-        let first = self.first_call();
-        let call = first.as_ref().and_then(|call| self.overloaded_work_of(call));
-        let deadline = first.as_ref().and_then(|call| call.origin.deadline);
-        let work = call.unwrap_or_else(|| Work::activation(&self.context.identity.kind, deadline).read());
-
-        let timeout = self.settings.activation_timeout.unwrap_or(Duration::MAX);
         self.watch_caller_deadline();
         let admitted = tokio::select! {
             biased;
-            permit = admission.acquire(work, 0) => match permit {
-                Some(permit) => Some(call.and(Some(permit))),
-                // The other messages may have more time.
-                None => (self.lock().mailbox.len() > 1).then_some(None),
-            },
-            _ = self.dequeue_until_urgent() => Some(None),
-            () = sleep(timeout) => None,
+            _ = self.dequeue_until_urgent() => Ok(None),
+            admitted = self.admit_any_call() => admitted,
+            () = sleep(self.settings.activation_timeout.unwrap_or(Duration::MAX)) => Err(self.refusal()),
         };
         self.lock().awaits_admission = false;
-        let storage = self.context.cluster.instance().config.storage.as_ref();
-        let is_outage = storage.is_some_and(|storage| storage.monitor().is_stalled());
-        admitted.ok_or_else(|| {
-            if is_outage { Unresolved::Unavailable(outage().to_string()) } else { Unresolved::Overloaded }
-        })
+        admitted
+    }
+
+    /// Requests the activation for one call after the other, because a later one may have more time.
+    async fn admit_any_call(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
+        loop {
+            let first = self.first_call();
+            let call = first.as_ref().and_then(|call| self.overloaded_work_of(call));
+            let deadline = first.as_ref().and_then(|call| call.origin.deadline);
+            let work = call.unwrap_or_else(|| Work::activation(&self.context.identity.kind, deadline).read());
+            if let Some(permit) = self.context.cluster.instance().admission.acquire(work, 0).await {
+                return Ok(call.is_some().then_some(permit));
+            }
+
+            let mut inner = self.lock();
+            // The call may have expired meanwhile.
+            let end = deadline.map(|deadline| deadline.end);
+            let is_first =
+                inner.mailbox.front().and_then(|it| it.origin.deadline).is_some_and(|it| Some(it.end) == end);
+            let has_others = inner.mailbox.len() > usize::from(is_first);
+            let shed = inner.mailbox.pop_front_if(|_| is_first && has_others);
+            drop(inner);
+            if !has_others {
+                return Err(self.refusal());
+            }
+            // A retry would run after the later calls of its sender.
+            if let Some(mut shed) = shed {
+                shed.reply.take().fail(Failure::NotDelivered(SHED, self.outage().unwrap_or_default()));
+            }
+        }
+    }
+
+    fn refusal(&self) -> Unresolved {
+        self.outage().map_or(Unresolved::Overloaded, Unresolved::Unavailable)
+    }
+
+    fn outage(&self) -> Option<String> {
+        let storage = self.context.cluster.instance().config.storage.as_ref()?;
+        storage.monitor().is_stalled().then(|| outage().to_string())
     }
 
     /// The message that causes the activation, if it is a direct call. Most calls from other nodes follow it.
     fn first_call(&self) -> Option<Envelope> {
         let inner = self.lock();
-        let first = inner.mailbox.front().filter(|message| !message.is_reserved() || message.message == KEYED)?;
+        let first = inner.mailbox.front().filter(|message| !message.is_reserved() || message.wraps_method())?;
         Some(first.copy_for(ReplyTo::default()))
     }
 
     /// The work of a call, if such calls are being shed.
     fn overloaded_work_of<'a>(&'a self, call: &'a Envelope) -> Option<Work<'a>> {
         let kind = &self.context.identity.kind;
-        let keyed = (call.message == KEYED).then(|| KeyedCall::decode(&call.data)).flatten();
+        let keyed = call.wraps_method().then(|| KeyedCall::decode(&call.data)).flatten();
         let work = match &keyed {
             Some(keyed) => Work::call(kind, keyed.method, call.origin.deadline).at_job_depth(keyed.job_depth),
             None => Work::call(kind, &call.message, call.origin.deadline),
@@ -186,7 +210,11 @@ impl Cell {
                 return Poll::Ready(Urgency::Drain);
             }
             inner.awaits_admission = true;
-            let Some(work) = work.as_mut() else { return Poll::Pending };
+            let Some(work) = work.as_mut() else {
+                // The grain is activating.
+                let has_part = inner.mailbox.iter().take(MAX_EXAMINED).any(Envelope::is_later_part);
+                return if has_part { Poll::Ready(Urgency::AtomicPart) } else { Poll::Pending };
+            };
             if work.queue.len() < MAX_TURNS {
                 work.queue.append(&mut inner.mailbox);
             }

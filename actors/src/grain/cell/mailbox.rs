@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::call::{Deadline, Envelope, KEYED, ReplyTo};
 use crate::persistence::Caller;
-use crate::telemetry::statistics::Registration;
+use crate::telemetry::statistics::{DroppedCalls, Registration};
 
 /// The number of messages that are searched for cancelled calls, on average, for each arrival at a full mailbox.
 const SEARCHED_PER_ARRIVAL: usize = 64;
@@ -42,7 +42,7 @@ impl WorkBatch {
     /// Drops expired and cancelled messages, and takes the caller of the first remaining one. That message stays at the
     /// front, so that the task moves it only once. Returns `false` if no message remains.
     #[inline]
-    pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder, on_drop: impl Fn()) -> bool {
+    pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder, dropped: &DroppedCalls) -> bool {
         while let Some(first) = self.queue.front() {
             let is_wanted = !first.reply.is_cancelled() && overload.is_in_time(first, &self.queue, now);
             let Some(envelope) = self.queue.front_mut() else { break };
@@ -55,8 +55,8 @@ impl WorkBatch {
                 return true;
             }
             envelope.reply.take().not_delivered(NotDeliveredReason::Expired);
+            dropped.add(envelope.origin.deadline);
             self.queue.pop_front();
-            on_drop();
         }
         false
     }
@@ -115,11 +115,17 @@ impl WorkBatch {
 }
 
 /// Removes the local calls whose deadline has passed, and returns the next deadline.
-pub(super) fn expire(queue: &mut VecDeque<Envelope>, now: Instant, expired: &mut Vec<ReplyTo>) -> Option<Instant> {
+pub(super) fn expire(
+    queue: &mut VecDeque<Envelope>,
+    now: Instant,
+    expired: &mut Vec<ReplyTo>,
+    dropped: &DroppedCalls,
+) -> Option<Instant> {
     let mut next = None;
     queue.retain_mut(|envelope| {
         let Some(deadline) = envelope.local_deadline() else { return true };
         if deadline <= now {
+            dropped.add(envelope.origin.deadline);
             expired.push(envelope.reply.take());
             return false;
         }

@@ -398,8 +398,7 @@ impl Cell {
                 if !self.context.cluster.lease().holds(now, &mut turn.lease) {
                     return Poll::Ready(NextStep::AwaitLease);
                 }
-                if work.begin_next(now, &mut turn.overload, || self.context.cluster.instance().cpu.note_dropped_call())
-                {
+                if work.begin_next(now, &mut turn.overload, self.dropped_calls()) {
                     turn.message = work.queue.pop_front();
                     turn.begun = now;
                     return Poll::Ready(NextStep::Proceed);

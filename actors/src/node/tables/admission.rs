@@ -167,6 +167,7 @@ impl Admission {
         };
         if permit.is_none() {
             self.statistics.shed_calls.fetch_add(1, Ordering::Relaxed);
+            self.statistics.dropped_calls.add(work.deadline);
         }
         permit
     }

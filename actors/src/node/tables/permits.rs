@@ -94,11 +94,19 @@ impl Permit {
         self.granted.wait().await;
     }
 
-    /// See [`Limiter::postponement`].
+    /// See [`Limiter::expected_wait`].
     #[cfg(feature = "serde")]
-    pub(crate) fn postponement(&self) -> Duration {
+    pub(crate) fn expected_wait(&self) -> Duration {
         let pool = lock(&self.pool);
-        pool.limiter.postponement(self.id, pool.contended_since.map_or(Duration::ZERO, |since| since.elapsed()))
+        pool.limiter.expected_wait(self.id, pool.contended_for())
+    }
+
+    /// See [`Limiter::postpone`].
+    #[cfg(feature = "serde")]
+    pub(crate) fn postpone(&self, min: Duration) -> Duration {
+        let mut pool = lock(&self.pool);
+        let contended_for = pool.contended_for();
+        pool.limiter.postpone(self.id, contended_for, min)
     }
 
     /// Completes when an isolated attempt has to release its permit, although it is still running.
@@ -127,6 +135,11 @@ impl Drop for Permit {
 }
 
 impl Pool {
+    #[cfg(feature = "serde")]
+    fn contended_for(&self) -> Duration {
+        self.contended_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     fn grant(&mut self) {
         while let Some(granted) = self.limiter.grant().and_then(|id| self.waiting.remove(&id)) {
             // Each request is granted once.

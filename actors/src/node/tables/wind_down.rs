@@ -25,6 +25,11 @@ pub(crate) enum InternalCaller {
 }
 
 impl InternalCaller {
+    /// Whether the code that runs on this thread belongs to a grain, to a task of one, or to such a caller.
+    pub(crate) fn is_current() -> bool {
+        Running::sender().is_some() || CALLER.try_with(|_| ()).is_ok()
+    }
+
     pub(crate) fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, work)
     }

@@ -7,14 +7,14 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::request::{Failure, NotDeliveredReason};
+use gristmill_core::request::Failure;
 use gristmill_storage::{Sql, SqlRow, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::Driver;
 use crate::call::storage_error::{after_activation, outage};
-use crate::call::{Envelope, Running};
+use crate::call::{Envelope, Running, SHED};
 use crate::node::{Admission, AdmissionPermit, Permit, Work};
 
 const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -63,7 +63,7 @@ impl Driver {
     pub(crate) fn failure_of_shed_call(&self) -> Failure {
         let cause =
             if self.storage.monitor().is_stalled() { after_activation(outage()).to_string() } else { String::new() };
-        Failure::NotDelivered(NotDeliveredReason::Expired, cause)
+        Failure::NotDelivered(SHED, cause)
     }
 
     /// Completes in an outage, if the grain serves from memory. Its work should then fail instead of waiting for a

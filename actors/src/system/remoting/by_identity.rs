@@ -8,7 +8,7 @@ use gristmill_transport::{IncomingRequest, Lane, Outcome, Peer};
 use smol_str::SmolStr;
 
 use crate::call::by_identity::{Answer, CallByIdentity};
-use crate::call::{Deadline, Envelope, Origin, ReplyTo};
+use crate::call::{Deadline, Envelope, Origin, ReplyTo, SHED};
 use crate::node::{Node, not_delivered};
 
 /// Puts the call into the grain's mailbox, which starts the activation, or refuses it at once.
@@ -28,7 +28,7 @@ pub(super) fn receive(node: &Arc<Node>, from: &Peer, request: IncomingRequest) {
         Envelope { message: call.message.into(), data: call.data.into(), origin, reply: ReplyTo::default() };
     envelope.unwrap_metadata();
     if node.cpu.sheds(|| envelope.timeout_if_external(&grain)) {
-        responder.respond(not_delivered(NotDeliveredReason::Expired, ""));
+        responder.respond(not_delivered(SHED, ""));
         return;
     }
 

@@ -14,7 +14,7 @@ use super::event::ConnectionEvent;
 use super::{RemotingMessage, by_identity, relay};
 use crate::call::outcome::Outcome;
 use crate::call::reserved::{BY_IDENTITY, HEARTBEAT, IS_ACTIVE, RELAY};
-use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo};
+use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo, SHED};
 use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
 };
@@ -166,7 +166,7 @@ fn envelope(request: IncomingRequest) -> Envelope {
 fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) {
     let grain = handle.identity();
     if node.cpu.sheds(|| envelope.timeout_if_external(grain)) {
-        envelope.refuse(NotDeliveredReason::Expired);
+        envelope.refuse(SHED);
         return;
     }
     if node.backlog.has(grain) {

@@ -35,8 +35,7 @@ pub(super) fn of_members(facts: &Facts<'_>) -> Vec<Problem> {
             Problem::new(Level::Error, "cpu_overloaded", About::Member(name), "is overloaded: it is short of CPU")
                 .since(report.short_of_cpu_since)
                 .effect(format!("{CALLS_FAIL} {}{remedy}", longest_running(report)))
-                .explains([Symptom::of_cluster().waiting()])
-                .explains(report.methods.iter().map(|method| Symptom::of_kind(&method.kind).failing()));
+                .explains([Symptom::of_cluster().waiting()]);
         problems.push(problem);
     }
     problems

@@ -64,8 +64,11 @@ impl Facts<'_> {
 
     /// A sentence to append to the effect of a problem that the storage backend may have caused, or nothing.
     pub(super) fn storage_cause(&self) -> &'static str {
+        let reports = || self.view.reports().filter_map(|(_, node)| node.report.diagnostics.as_ref());
         match self.storage.map(|storage| storage.state) {
             None | Some(StorageState::Ok) => "",
+            // The latency of an operation includes its wait for a thread.
+            Some(StorageState::Slow) if reports().any(|it| it.short_of_cpu_since.is_some()) => "",
             Some(StorageState::Slow) => " The likely cause is the slow storage backend.",
             Some(StorageState::Failing | StorageState::Down) => " The likely cause is the failing storage backend.",
         }

@@ -13,8 +13,11 @@ struct Runtime {
     next_tick: u64,
     queue: VecDeque<Task>,
     is_blocked: bool,
-    /// Calls are dropped for another reason, as by a hot grain.
-    drops_calls: bool,
+    /// The calls that are dropped in each tick for another reason, as by a hot grain.
+    dropped_calls: usize,
+    dropped_timeout: Duration,
+    /// That of the calls in the run queue.
+    timeout: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -36,8 +39,18 @@ struct Tally {
 
 impl Runtime {
     fn new() -> Self {
-        let monitor = CpuMonitor::new(Duration::from_millis(TIMEOUT));
-        Self { monitor, now: 0, next_tick: 0, queue: VecDeque::new(), is_blocked: false, drops_calls: false }
+        let timeout = Duration::from_millis(TIMEOUT);
+        let monitor = CpuMonitor::new(timeout);
+        Self {
+            monitor,
+            now: 0,
+            next_tick: 0,
+            queue: VecDeque::new(),
+            is_blocked: false,
+            dropped_calls: 0,
+            dropped_timeout: timeout,
+            timeout,
+        }
     }
 
     fn spawn(&mut self, count: u64, task: Task) {
@@ -61,9 +74,13 @@ impl Runtime {
     }
 
     fn tick(&mut self) {
-        let sample =
-            Sample { queued: self.queue.len(), has_progressed: !self.is_blocked, has_dropped_call: self.drops_calls };
-        self.queue.push_back(Task::Probe(self.monitor.tick(sample)));
+        let sample = Sample {
+            queued: self.queue.len(),
+            has_progressed: !self.is_blocked,
+            dropped_calls: self.dropped_calls,
+            dropped_timeout: self.dropped_timeout,
+        };
+        self.queue.extend(self.monitor.tick(sample).map(Task::Probe));
         self.next_tick = self.now + u64::from(self.monitor.interval().subsec_millis());
     }
 
@@ -71,7 +88,7 @@ impl Runtime {
         while let Some(task) = self.queue.pop_front() {
             match task {
                 Task::Probe(probe) => self.monitor.probe_has_run(probe),
-                Task::Call { .. } if self.monitor.sheds() => tally.shed += 1,
+                Task::Call { .. } if self.monitor.shed_timeout() > Some(self.timeout) => tally.shed += 1,
                 Task::Call { arrival } => {
                     tally.served += 1;
                     tally.max_latency = tally.max_latency.max(self.now - arrival);
@@ -90,11 +107,11 @@ fn overload_keeps_the_throughput_and_ends_with_the_load() {
         let onset = runtime.run(20 * SECOND, load);
         assert!(onset.max_latency < TIMEOUT, "{load}: {onset:?}");
         let steady = runtime.run(10 * SECOND, load);
-        assert!(steady.served > 9 * SECOND && steady.max_latency < TIMEOUT / 10, "{load}: {steady:?}");
+        assert!(steady.served > 9 * SECOND && steady.max_latency < TIMEOUT / 4, "{load}: {steady:?}");
 
         runtime.run(SECOND, 90);
         assert_eq!(runtime.run(6 * SECOND, 90).shed, 0, "{load}");
-        assert!(!runtime.monitor.is_short());
+        assert!(!runtime.monitor.is_overloaded());
     }
 }
 
@@ -102,46 +119,69 @@ fn overload_keeps_the_throughput_and_ends_with_the_load() {
 fn shortage_ends_although_calls_arrive_in_bursts() {
     let mut runtime = Runtime::new();
     runtime.run(10 * SECOND, 200);
-    assert!(runtime.monitor.is_short());
+    assert!(runtime.monitor.is_overloaded());
     for _ in 0..20 {
         runtime.spawn(350, Task::Call { arrival: runtime.now });
         runtime.run(500, 0);
     }
-    assert!(!runtime.monitor.is_short());
+    assert!(!runtime.monitor.is_overloaded());
 }
 
 #[test]
-fn burst_of_any_size_is_served() {
+fn burst_of_tasks_that_each_make_a_call_is_served() {
     let mut runtime = Runtime::new();
     let spawning = runtime.run(SECOND, 3_000);
     assert_eq!(spawning.served + runtime.run(30 * SECOND, 0).served, 30 * SECOND);
 }
 
 #[test]
-fn constant_backlog_is_served() {
-    let mut runtime = Runtime::new();
+fn constant_backlog_is_served_despite_a_few_cancellations() {
+    let mut runtime = Runtime { dropped_calls: 1, ..Runtime::new() };
     runtime.spawn(4 * SECOND, Task::Call { arrival: 0 });
     assert_eq!(runtime.run(30 * SECOND, 100).shed, 0);
 }
 
 #[test]
 fn blocked_runtime_is_no_shortage() {
-    let mut runtime = Runtime { is_blocked: true, drops_calls: true, ..Runtime::new() };
+    let mut runtime = Runtime { is_blocked: true, dropped_calls: 100, ..Runtime::new() };
     runtime.run(10 * SECOND, 10);
-    assert!(!runtime.monitor.is_short());
+    assert!(!runtime.monitor.is_overloaded());
 }
 
 #[test]
 fn dropped_calls_alone_are_no_shortage() {
-    let mut runtime = Runtime { drops_calls: true, ..Runtime::new() };
+    let mut runtime = Runtime { dropped_calls: 100, ..Runtime::new() };
     runtime.spawn(300, Task::Busy);
     assert_eq!(runtime.run(10 * SECOND, 10).shed, 0);
 }
 
 #[test]
 fn delay_that_other_tasks_cause_is_tolerated() {
-    let mut runtime = Runtime { drops_calls: true, ..Runtime::new() };
+    let mut runtime = Runtime { dropped_calls: 100, ..Runtime::new() };
     runtime.spawn(700, Task::Busy);
     assert!(runtime.run(5 * SECOND, 10).shed > 0);
     assert_eq!(runtime.run(60 * SECOND, 10).shed, 0);
+    assert!(!runtime.monitor.is_overloaded());
+}
+
+#[test]
+fn shortage_ends_although_the_runtime_is_never_idle() {
+    let mut runtime = Runtime::new();
+    runtime.spawn(100, Task::Busy);
+    runtime.run(20 * SECOND, 200);
+    assert!(runtime.monitor.is_overloaded());
+    runtime.run(10 * SECOND, 65);
+    assert_eq!(runtime.run(10 * SECOND, 65).shed, 0);
+    assert!(!runtime.monitor.is_overloaded());
+}
+
+#[test]
+fn dropped_calls_with_a_short_timeout_affect_only_similar_calls() {
+    let short = Duration::from_millis(800);
+    let shed = [short, 4 * short].map(|timeout| {
+        let mut runtime = Runtime { dropped_calls: 10, dropped_timeout: short, timeout, ..Runtime::new() };
+        runtime.spawn(400, Task::Call { arrival: 0 });
+        runtime.run(5 * SECOND, 100).shed > 0
+    });
+    assert_eq!(shed, [true, false]);
 }

@@ -90,7 +90,7 @@ impl Activation {
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
         let snapshot = self.driver.stored_snapshot(now)?;
         if is_abandoned(envelope, now) {
-            self.context.cluster.instance().cpu.note_dropped_call();
+            self.context.cluster.instance().telemetry.statistics.dropped_calls.add(envelope.origin.deadline);
             return None;
         }
         if !may_begin {

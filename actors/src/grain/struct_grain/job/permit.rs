@@ -8,11 +8,31 @@ use tokio::time::sleep;
 
 use crate::grain::struct_grain::shared::run::Run;
 use crate::node::Permit;
+use crate::runtime::clock::{milliseconds, wall_clock};
 
 /// How often an attempt with a permit checks whether it still uses it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The shortest time for which a job leaves the queue. It exceeds the interval of wake-ups.
+const MIN_POSTPONEMENT: Duration = Duration::from_secs(12);
+
 impl Run {
+    /// Like [`waits_until`](Self::waits_until), but a job with a long wait for its permit could leave the queue.
+    pub(super) fn could_wait_until(&self, revision: u64) -> Option<u64> {
+        self.waits_until(revision).or_else(|| self.end_of_postponement(revision, |_| MIN_POSTPONEMENT))
+    }
+
+    /// The same, and it reserves the time at which such a job returns.
+    pub(super) fn postpone(&self, revision: u64) -> Option<u64> {
+        self.waits_until(revision).or_else(|| self.end_of_postponement(revision, |it| it.postpone(MIN_POSTPONEMENT)))
+    }
+
+    fn end_of_postponement(&self, revision: u64, delay: fn(&Permit) -> Duration) -> Option<u64> {
+        let end = self.waits_in_queue_until(revision)?;
+        let permit = self.lock().permit.upgrade()?;
+        (permit.expected_wait() > 2 * MIN_POSTPONEMENT).then(|| end.min(wall_clock() + milliseconds(delay(&permit))))
+    }
+
     /// Waits for the attempt's permit, and requests it unless another step has.
     pub(super) async fn acquire_permit(&self, request: impl Fn() -> Permit) -> Arc<Permit> {
         let _queued = self.queue();

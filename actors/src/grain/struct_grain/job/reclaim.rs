@@ -40,7 +40,7 @@ impl JobHost {
         let Ok(Current { jobs: Some(jobs), revision, .. }) = Current::of(snapshot.as_ref()) else { return false };
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
-        runners.are_all_waiting(jobs, |job| runs.get(job)?.may_pause_until(*revision), wall_clock())
+        runners.are_all_waiting(jobs, |job| runs.get(job)?.could_wait_until(*revision), wall_clock())
     }
 
     async fn wake_up_early(self: Arc<Self>) {

@@ -95,7 +95,7 @@ impl JobHost {
 
         let may_stand_by = self.may_stand_by(jobs);
         // Only the memory budget makes a job give up its position in the queue for a permit.
-        let deadline_of = if self.is_reclaiming() { Run::may_pause_until } else { Run::waits_until };
+        let deadline_of = if self.is_reclaiming() { Run::postpone } else { Run::waits_until };
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
         let waits_until = |job: &_| deadline_of(runs.get(job)?, revision);

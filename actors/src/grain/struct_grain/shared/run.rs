@@ -21,7 +21,6 @@ use super::waker::FlagWaker;
 use crate::call::GrainError;
 use crate::grain::settings::KindSettings;
 use crate::node::Permit;
-use crate::runtime::clock::{milliseconds, wall_clock};
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::Registration;
 
@@ -395,12 +394,9 @@ impl Run {
         self.lock().idle?.end_at(revision)
     }
 
-    /// Like [`waits_until`](Self::waits_until), but a job that waits for the permit may leave the queue for a while.
-    pub(crate) fn may_pause_until(&self, revision: u64) -> Option<u64> {
-        let in_queue = self.lock().idle_in_queue;
-        let Some(wait) = in_queue else { return self.waits_until(revision) };
-        let permit = self.lock().permit.upgrade()?;
-        Some(wait.end_at(revision)?.min(wall_clock() + milliseconds(permit.postponement())))
+    /// The same if the function also waits for the permit.
+    pub(crate) fn waits_in_queue_until(&self, revision: u64) -> Option<u64> {
+        self.lock().idle_in_queue?.end_at(revision)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The part of a node's report that only `gristmill-admin` reads.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use gristmill_core::membership::Downing;
 
@@ -99,6 +100,9 @@ pub struct Diagnostics {
     /// The time since which it sheds calls because it is short of CPU.
     #[prost(uint64, optional, tag = "27")]
     pub short_of_cpu_since: Option<u64>,
+    /// The number of such calls since the process started.
+    #[prost(uint64, tag = "28")]
+    pub cpu_shed_calls: u64,
 }
 
 impl Diagnostics {
@@ -140,7 +144,8 @@ impl Diagnostics {
             memory: lock(&statistics.memory).clone(),
             broken_links: node.broken_links.load().values().cloned().collect(),
             admission: node.config.storage.as_ref().map(|_| node.admission.report()),
-            short_of_cpu_since: *lock(&node.cpu.short_since),
+            short_of_cpu_since: node.cpu.overloaded_since(),
+            cpu_shed_calls: statistics.cpu_shed_calls.load(Ordering::Relaxed),
         }
     }
 }

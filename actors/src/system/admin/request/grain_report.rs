@@ -146,6 +146,9 @@ pub(super) async fn report(node: &Node, grain: &ClusterIdentity) -> GrainReport 
 
 /// Says what a call to the grain would wait for.
 pub(super) async fn describe_status(node: &Node, grain: &ClusterIdentity) -> String {
+    if node.cpu.overloaded_since().is_some() {
+        return "its member is short of CPU, and sheds calls".into();
+    }
     if !node.lease.holds(Instant::now(), &mut None) {
         return "its member is paused until it has renewed its lease".into();
     }

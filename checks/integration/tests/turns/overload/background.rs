@@ -206,22 +206,26 @@ async fn jobs_that_wait_for_their_limit_fit_into_the_memory_budget() {
     const LIMIT: u32 = 2;
 
     let workers = Kind::of::<Worker>().max_concurrent_jobs(NonZeroUsize::new(LIMIT as usize));
-    let fixture = Fixture::start_with(LIMITED, TestCluster::builder().kind(workers), |config| config.memory_budget(1 << 20)).await;
+    let fixture =
+        Fixture::start_with(LIMITED, TestCluster::builder().kind(workers), |config| config.memory_budget(1 << 20))
+            .await;
     let began = schedule_jobs(&fixture, JOBS, SECOND).await;
     sleep_until(began).await;
     fixture.database.begin_measurement();
     let mut active = Vec::new();
     let is_done = async || {
-        active.push(fixture.context().metrics().activations);
+        active.push(fixture.context().metrics().unwrap().activations);
         fixture.database.done() == JOBS
     };
     Wait::up_to(60 * MINUTE).every(10 * SECOND).until("all are done", is_done).await;
 
     let usage = fixture.database.usage();
-    println!("done after {:?}, with these active grains: {active:?}; {usage:?}", began.elapsed());
+    println!("done after {:?}, with these active grains: {active:?}\n{usage:?}", began.elapsed());
     assert!(active.iter().skip(3).all(|active| *active < u64::from(JOBS / 3)));
     let time_of_steps = 3 * SECOND * JOBS / LIMIT;
     assert!(began.elapsed() < time_of_steps * 5 / 4, "the permits were unused");
+    // A step has its record, and a few writes each time that its job leaves the queue.
+    assert!(usage.transactions < 10 * 3 * JOBS);
 }
 
 #[tokio::test(start_paused = true)]

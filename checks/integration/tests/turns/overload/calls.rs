@@ -127,6 +127,18 @@ async fn slow_changes_keep_goodput_at_10x() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn pairs_of_first_calls_keep_goodput_at_10x() {
+    assert_goodput(Form::FirstPair, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn first_atomic_calls_keep_goodput_at_10x() {
+    assert_goodput(Form::FirstAtomic, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn first_calls_keep_goodput_at_2x() {
     assert_goodput(Form::First, 2.0).await;
 }
@@ -183,7 +195,10 @@ async fn every_form_recovers_from_10x() {
         Form::Plain,
         Form::Save,
         Form::Slow(20 * MILLISECOND),
+        Form::Worker,
         Form::First,
+        Form::FirstPair,
+        Form::FirstAtomic,
         Form::Durable,
         Form::Atomic,
         Form::Hot,

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use gristmill::report::Wanted;
 use gristmill::storage::MemoryStorage;
-use gristmill::{CallError, Cluster, ClusterActor, ClusterConfig, ClusterContext, Kind, RequestError};
+use gristmill::{CallError, Cluster, ClusterActor, ClusterConfig, ClusterContext, Kind, RequestError, Turn};
 use gristmill_support::wait::{Wait, eventually};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
@@ -24,10 +23,12 @@ const GRAINS: u32 = 2_000;
 const MULTIPLE: u32 = 4;
 
 /// The number of consecutive calls that are judged together, for each member.
-const BATCH: u32 = 1_500;
+const BATCH: u32 = 2_000;
 
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
+static SHED_IN_TASKS: AtomicU32 = AtomicU32::new(0);
 static EXECUTED: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+static SHED: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 #[gristmill::value]
 #[derive(Default, Clone)]
@@ -45,6 +46,17 @@ impl Solver {
 
     fn change(&mut self, id: u32) {
         self.solved = self.read(id) + 1;
+    }
+
+    fn count_in_task(&mut self, turn: &Turn<Self>) {
+        self.count();
+        let call = SolverClient::new(turn, GRAINS + 1).count();
+        turn.spawn(async move {
+            let sent = Instant::now();
+            // A call can also expire in a mailbox, before the member has detected the overload.
+            let is_shed = call.await.is_err() && sent.elapsed() < DEFAULT_TIMEOUT / 2;
+            SHED_IN_TASKS.fetch_add(is_shed.into(), Ordering::Relaxed);
+        });
     }
 
     fn count(&mut self) {
@@ -115,14 +127,14 @@ impl Node {
             let result = form.call(&context, id).await;
             // An atomic call undoes its parts.
             if matches!(result, Err(CallError::Failed(RequestError::Overloaded))) && !matches!(form, Form::Atomic) {
-                assert!(!EXECUTED.lock().unwrap().contains(&id), "a call that was shed has run");
+                SHED.lock().unwrap().insert(id);
             }
             (arrival.elapsed() < DEFAULT_TIMEOUT).then_some(result)
         })
     }
 
     /// Overloads the members until they use at least half of their capacity, and shed all other calls in time.
-    fn flood_until_calm(&self, form: Form, members: u32) {
+    fn flood_until_stable(&self, form: Form, members: u32) {
         let arrive = || {
             thread::sleep(METHOD_TIME);
             (0..MULTIPLE * members).map(|_| self.spawn_call(form))
@@ -145,13 +157,14 @@ impl Node {
             tally
         };
         let capacity = members * BATCH / MULTIPLE;
-        let is_calm = |tally: &Tally| tally.other == 0 && tally.shed > capacity && tally.in_time > capacity / 2;
-        Wait::up_to(2 * MINUTE).value_blocking(batch, is_calm);
+        let is_stable = |tally: &Tally| tally.other == 0 && tally.shed > capacity && tally.in_time > capacity / 2;
+        Wait::up_to(2 * MINUTE).value_blocking(|| [batch(), batch()], |both| both.iter().all(is_stable));
+        assert!(SHED.lock().unwrap().is_disjoint(&EXECUTED.lock().unwrap()), "a call that was shed has run");
     }
 }
 
 fn sheds_and_recovers(member: &Node, caller: &Node, form: Form) {
-    caller.flood_until_calm(form, 1);
+    caller.flood_until_stable(form, 1);
     member.runtime.block_on(async {
         assert!(member.is_short_of_cpu().await);
         eventually("the shortage ends", async || !member.is_short_of_cpu().await).await;
@@ -174,27 +187,28 @@ fn member_sheds_the_calls_of_its_own_process() {
 
 #[test]
 #[ignore = "drill"]
-fn three_members_shed_the_calls_of_a_client_and_stay_in_the_cluster() {
+fn three_members_shed_remote_calls_and_stay_in_the_cluster() {
     let storage = MemoryStorage::new();
     let members = [(); 3].map(|()| Node::member(&storage));
     let client = Node::client_of(&members[2]);
     let ids = || members.each_ref().map(|member| member.context.id());
     let before = ids();
-    client.flood_until_calm(Form::Read, 3);
+    client.flood_until_stable(Form::Read, 3);
     assert_eq!(ids(), before);
     assert!(members.iter().all(|member| member.context.topology().members().len() == 3));
 }
 
 #[test]
 #[ignore = "drill"]
-fn batch_with_a_long_timeout_is_not_shed() {
+fn long_timeouts_and_calls_of_grains_are_not_shed() {
     let member = Node::member(&MemoryStorage::new());
-    member.flood_until_calm(Form::Read, 1);
-    let call = |name| {
-        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        member.runtime.spawn(SolverClient::new(&member.context, name).read(id).deadline(MINUTE))
-    };
-    for result in member.runtime.block_on(join_all((0..200).map(call))) {
-        result.unwrap().unwrap();
-    }
+    let solver = SolverClient::new(&member.context, GRAINS);
+    thread::scope(|scope| {
+        let flood = scope.spawn(|| member.flood_until_stable(Form::Read, 1));
+        while !flood.is_finished() {
+            member.runtime.block_on(solver.count_in_task().deadline(MINUTE)).unwrap();
+            thread::sleep(10 * METHOD_TIME);
+        }
+    });
+    assert_eq!(SHED_IN_TASKS.load(Ordering::Relaxed), 0);
 }

@@ -30,6 +30,10 @@ pub(super) enum Form {
     First,
     /// The same, with a timeout of one second.
     UrgentFirst,
+    /// Two keyed changes at once, which activate their grain. It succeeds if one of them does.
+    FirstPair,
+    /// An atomic call that activates its two grains.
+    FirstAtomic,
     /// A keyed change that sends a durable call.
     Durable,
     /// A keyed atomic call of two grains.
@@ -63,7 +67,7 @@ impl Load {
         let context = fixture.context().clone();
         let saver = |number: u32| SaverClient::new(&context, number.to_string());
         match form {
-            Form::First | Form::UrgentFirst | Form::Hot => {}
+            Form::First | Form::UrgentFirst | Form::FirstPair | Form::FirstAtomic | Form::Hot => {}
             Form::Worker => prepare(grains, async |number| fixture.worker(number).is_done().await).await,
             Form::Save => prepare(grains, async |number| saver(number).count().await.map_err(CallError::Failed)).await,
             _ => prepare(grains, async |number| fixture.counter(number).count().await).await,
@@ -104,7 +108,8 @@ impl Load {
         let Self { form, grains, .. } = *self;
         let id = self.next_id.replace(self.next_id.get() + 1);
         let grain = match form {
-            Form::First | Form::UrgentFirst => id,
+            Form::First | Form::UrgentFirst | Form::FirstPair => id,
+            Form::FirstAtomic => 2 * id,
             Form::Hot => 0,
             Form::Atomic => 2 * target % grains,
             _ => target % grains,
@@ -130,7 +135,11 @@ impl Form {
             Self::Save => return SaverClient::new(context, grain.to_string()).add(id).await,
             Self::Slow(time) => counter.add_slowly(id, time).once(key).await,
             Self::Durable => counter.add_and_send(id).once(key).await,
-            Self::Atomic => {
+            Self::FirstPair => {
+                let (one, other) = tokio::join!(counter.add(id).once("one"), counter.add(id).once("other"));
+                one.or(other)
+            }
+            Self::Atomic | Self::FirstAtomic => {
                 let other = CounterClient::new(context, (grain + 1).to_string());
                 context.atomically((counter.add(id), other.add(id))).once(key).await.map(drop)
             }
