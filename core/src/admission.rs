@@ -12,7 +12,7 @@
 //!    permits as calls do, so calls cannot starve it.
 //! 3. **Each kind and method has a queue.** A free permit goes to the class that holds fewer, and there to the queue
 //!    that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies. Slow
-//!    SQL therefore neither blocks other methods nor uses their window. Beyond 256 calls, it has a shorter target.
+//!    SQL therefore neither blocks other methods nor uses their window.
 //! 4. **Work that is stuck does not count**, once later work of its queue has overtaken it. A queue that gets no permit
 //!    admits one probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
 //! 5. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
@@ -29,7 +29,6 @@
 //! short queue under overload follows Maurer, "Fail at Scale" (ACM Queue 13.8, 2015).
 
 pub mod cpu;
-mod depth;
 mod queue;
 #[cfg(test)]
 mod tests;
@@ -195,10 +194,10 @@ impl<T> Admission<T> {
     /// Returns a permit.
     pub fn finish(&mut self, now: Timestamp, grant: Grant, outcome: Outcome) {
         let now = self.advance(now);
-        let is_slow = self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window));
+        self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window));
         if outcome == Outcome::Succeeded {
             self.last_success = Some(now);
-            if is_slow == Some(true) {
+            if grant.is_slow(now) {
                 self.advance_rounds(now, grant.latency(now));
             }
         }
@@ -208,7 +207,7 @@ impl<T> Admission<T> {
     /// has to [release](Self::release) it after the returned time. Without that delay, a whole backlog could begin at
     /// once, and commit together.
     pub fn suspend(&mut self, now: Timestamp, grant: Grant) -> Option<Duration> {
-        let hold = self.queues.get_mut(&grant.queue)?.suspend(micros(now));
+        let hold = self.queues.get(&grant.queue)?.hold_time(micros(now));
         if hold == 0 {
             self.release(now, grant);
             return None;

@@ -102,6 +102,7 @@ struct Shortage {
 /// An uninterrupted period of shedding. It is divided into passes through the whole run queue.
 #[derive(Debug, Default)]
 struct SheddingPeriod {
+    began: Duration,
     passes: u32,
     pass_began: Duration,
     longest_pass: Duration,
@@ -136,6 +137,9 @@ impl CpuMonitor {
             self.shortage.get_or_insert_default();
         }
         self.advance_shortage();
+        if sample.dropped_calls > 0 {
+            self.await_backlog();
+        }
 
         if self.now < self.spawned + self.delay() / PROBES_PER_DELAY {
             return None;
@@ -208,6 +212,15 @@ impl CpuMonitor {
         self.delay() >= self.default_timeout / 2 && queued > first + first / 4 + MIN_GROWTH
     }
 
+    /// The calls that were accepted before the shedding keep the delay up until the last of them has expired.
+    fn await_backlog(&mut self) {
+        if let Some(Shortage { shedding: Some(period), .. }) = &mut self.shortage
+            && self.now.saturating_sub(period.began) < self.timeout
+        {
+            period.passes = 0;
+        }
+    }
+
     fn advance_shortage(&mut self) {
         let delay = self.delay();
         let harmful = self.harmful_delay();
@@ -246,7 +259,8 @@ impl Shortage {
 
     fn keep_shedding(&mut self, now: Duration, probed: Duration) {
         self.last_shed = now;
-        let period = self.shedding.get_or_insert(SheddingPeriod { pass_began: now, ..SheddingPeriod::default() });
+        let period =
+            self.shedding.get_or_insert(SheddingPeriod { began: now, pass_began: now, ..SheddingPeriod::default() });
         if let Some(remaining) = period.advance(now, probed) {
             // That leaves calls as much of the run queue as the other tasks have.
             self.floor = 2 * remaining;

@@ -11,7 +11,6 @@ use alloc::string::String;
 use core::mem::{replace, take};
 use core::time::Duration;
 
-use super::depth::Depth;
 use super::window::{FLOOR, Returned, TARGET_MICROS, Window, target_of};
 use super::work::{Class, Deadline, Grant, MethodId, Micros, Outcome, QueueId, Work};
 
@@ -61,7 +60,6 @@ pub(super) struct Queue<T> {
     /// The target of the latest request. Loads use it, because they do not know the deadlines of their callers.
     target: u32,
     returned: Returned,
-    depth: Depth,
     waiters: BTreeMap<u64, Waiter<T>>,
     /// The calls that had waited for long when an overload began. They get the permits that newer calls leave.
     stale: BTreeMap<u64, Waiter<T>>,
@@ -167,7 +165,6 @@ impl<T> Queue<T> {
             in_flight: 0,
             target: target_of(work.deadline),
             returned: Returned::default(),
-            depth: Depth::default(),
             waiters: BTreeMap::new(),
             stale: BTreeMap::new(),
             served: 0,
@@ -284,30 +281,20 @@ impl<T> Queue<T> {
         sheds
     }
 
-    /// Returns whether this is a slow success, which shows that the permits have stopped growing.
     #[inline]
-    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: Outcome, window: &mut Window) -> bool {
-        let in_flight = self.in_flight;
+    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: Outcome, window: &mut Window) {
         self.uncount(grant, window);
         self.returned.permits += window.record(now, grant, self.class, outcome);
-        if outcome != Outcome::Succeeded {
-            return false;
+        if outcome == Outcome::Succeeded {
+            self.uncount_overtaken(now, grant, window);
+            if self.is_limited && grant.is_slow(now) {
+                self.congested_until = now + CONGESTION_LIFETIME;
+            }
         }
-        self.uncount_overtaken(now, grant, window);
-        if self.is_limited && grant.is_slow(now) {
-            self.congested_until = now + CONGESTION_LIFETIME;
-        }
-        let is_deep = self.class == Class::Call && self.depth.record(grant.latency(now), grant.depth, in_flight);
-        is_deep || grant.is_slow(now)
     }
 
-    /// Returns how long the suspended permit still counts.
-    pub(super) fn suspend(&mut self, now: Micros) -> Micros {
-        self.depth.hold = self.hold_time(now);
-        self.depth.hold
-    }
-
-    fn hold_time(&self, now: Micros) -> Micros {
+    /// How long a suspended permit still counts.
+    pub(super) fn hold_time(&self, now: Micros) -> Micros {
         match self.class {
             Class::Background => BACKGROUND_HOLD,
             Class::Call | Class::Activation if now < self.congested_until => TARGET_MICROS / 2,
@@ -411,9 +398,6 @@ impl<T> Queue<T> {
     fn has_room(&self, window: &Window) -> bool {
         let in_flight = self.in_flight as f32;
         let own = self.returned.permits;
-        if self.class == Class::Call && !self.depth.has_room(self.in_flight, own) {
-            return false;
-        }
         let is_guaranteed = in_flight <= own * window.scale(self.class) / 2.0;
         is_guaranteed || in_flight < FLOOR as f32 + 2.0 * own && window.has_room(self.class)
     }
@@ -435,10 +419,9 @@ impl<T> Queue<T> {
         self.served = now;
         *window.held_by(self.class) += 1;
         let is_baseline = window.is_baseline();
-        let depth = self.in_flight;
         let may_delay_commit = self.class == Class::Background && deadline.is_none();
         let target = if deadline.is_some() { target_of(deadline) } else { self.target };
-        Grant { queue: self.id, number, began: now, target, is_read, is_baseline, depth, may_delay_commit }
+        Grant { queue: self.id, number, began: now, target, is_read, is_baseline, may_delay_commit }
     }
 
     /// Work that has taken twice as long as a later success does not wait in the same queue of the backend.

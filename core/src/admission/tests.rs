@@ -92,15 +92,8 @@ fn window_opens_for_a_distant_backend() {
     assert_eq!([Class::Call, Class::Background].map(|class| window_after_batches(class, |_| 150)), [1_000; 2]);
 }
 
-/// The window alone would admit 2,500.
 #[test]
-fn fast_backend_gets_no_more_calls_than_it_needs() {
-    let size = window_after_batches(Class::Call, |size| size as u64 / 5);
-    assert!((256..=800).contains(&size), "{size}");
-}
-
-#[test]
-fn depth_follows_a_backend_that_becomes_distant() {
+fn window_follows_a_backend_that_becomes_distant() {
     let mut controller = Controller::default();
     let mut in_flight = VecDeque::new();
     for now in 0..8_000 {

@@ -9,8 +9,8 @@ use super::work::{Class, Deadline, Grant, Micros, Outcome};
 pub const TARGET: Duration = Duration::from_micros(TARGET_MICROS);
 pub(super) const TARGET_MICROS: Micros = 500_000;
 
-/// The lower bound for a target that follows a baseline. That of background work is twice the latency without it.
-pub(super) const MIN_SHORT_TARGET: f32 = 50_000.0;
+/// The target of background work is twice the latency without it, but at least this.
+const MIN_BACKGROUND_TARGET: f32 = 50_000.0;
 
 /// The permits of an idle member, and the part of them that background work may take.
 pub(super) const FLOOR: u32 = 16;
@@ -38,12 +38,9 @@ pub(super) struct Window {
     calls: u32,
     activations: u32,
     background: u32,
-    baseline: Baseline,
+    /// The mean latency of commits while little else is in flight, in microseconds. It is 0 before the first.
+    baseline: f32,
 }
-
-/// The mean latency of commits while little else is in flight, in microseconds. It is 0 before the first.
-#[derive(Debug, Default)]
-pub(super) struct Baseline(pub(super) f32);
 
 /// The number of permits that were returned in the last [`TARGET`], as an exponential moving sum.
 #[derive(Debug, Default)]
@@ -78,7 +75,7 @@ impl Window {
     pub(super) fn scale(&self, class: Class) -> f32 {
         match class {
             Class::Call | Class::Activation => 1.0,
-            Class::Background => ((2.0 * self.baseline.0).max(MIN_SHORT_TARGET) / TARGET_MICROS as f32).min(1.0),
+            Class::Background => ((2.0 * self.baseline).max(MIN_BACKGROUND_TARGET) / TARGET_MICROS as f32).min(1.0),
         }
     }
 
@@ -99,7 +96,7 @@ impl Window {
 
     /// Whether a burst of such calls would time out while the window grows.
     pub(super) fn grows_too_slowly_for(&self, deadline: Deadline) -> bool {
-        (deadline.timeout() as f32) < RAMP_UP_ROUND_TRIPS * self.baseline.0
+        (deadline.timeout() as f32) < RAMP_UP_ROUND_TRIPS * self.baseline
     }
 
     /// Records the return of a permit. The result is the fraction of a permit that it has earned.
@@ -112,22 +109,12 @@ impl Window {
         let mut earned = (target / TARGET_MICROS as f32 * (target / latency)).min(1.0);
         if outcome == Outcome::Other || grant.is_read {
             earned *= (READ_GAIN * latency / (target * self.scale(class))).min(1.0);
-        } else {
-            self.baseline.record(latency.min(target), grant.is_baseline);
+        } else if grant.is_baseline || latency < self.baseline {
+            let samples = if self.baseline > 0.0 { BASELINE_SAMPLES } else { 1.0 };
+            self.baseline += (latency.min(target) - self.baseline) / samples;
         }
         self.returned.permits += earned;
         earned
-    }
-}
-
-impl Baseline {
-    /// A commit under load can only lower it.
-    #[inline]
-    pub(super) fn record(&mut self, latency: f32, is_unloaded: bool) {
-        if is_unloaded || latency < self.0 {
-            let samples = if self.0 > 0.0 { BASELINE_SAMPLES } else { 1.0 };
-            self.0 += (latency - self.0) / samples;
-        }
     }
 }
 

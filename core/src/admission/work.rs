@@ -66,8 +66,6 @@ pub struct Grant {
     pub(super) is_read: bool,
     /// Few activations and little background work were in flight when it began.
     pub(super) is_baseline: bool,
-    /// The permits of its own queue then.
-    pub(super) depth: u32,
     /// It is for background work without a deadline.
     pub may_delay_commit: bool,
 }

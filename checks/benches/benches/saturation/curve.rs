@@ -79,9 +79,9 @@ fn measure(case: &str, form: Form, system: &System) -> Curve {
     for multiple in MULTIPLES {
         let tally = isolated(setup.serve(&server, form, async |caller| {
             let load = OpenLoop::start(multiple * capacity, caller);
-            // At twice the capacity, a queue takes one deadline to fill, and up to another to reach its steady state.
-            sleep(if multiple > 1.0 { 2 * DEADLINE } else { Duration::from_secs(1) }).await;
-            load.measure(sleep(window(3_000))).await
+            // An overload takes up to three deadlines to reach its steady state.
+            sleep(if multiple > 1.0 { 3 * DEADLINE } else { Duration::from_secs(1) }).await;
+            load.measure(sleep(window(7_000))).await
         }));
         tally.report_relative(&format!("{case} {multiple}x"), capacity, multiple);
         let was_offered = tally.has_offered(multiple * capacity);

@@ -29,7 +29,7 @@
 //!
 //! | setting | meaning | default |
 //! | --- | --- | --- |
-//! | `LOOP_MS` | how long arrivals are counted | 3000 for the curve, otherwise 10000 to 25000 |
+//! | `LOOP_MS` | how long arrivals are counted | 7000 for the curve, otherwise 10000 to 25000 |
 //! | `GRAINS` | the number of active accounts | 10000 for the curve, otherwise 1000 |
 //! | `IN_FLIGHT` | the limit of calls in flight, which bounds the memory | 1000000 |
 //! | `POOL_WAIT_MS` | how long plain SQL waits for a connection | the deadline |

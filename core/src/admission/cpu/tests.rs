@@ -159,7 +159,7 @@ fn dropped_calls_alone_are_no_shortage() {
 fn delay_that_other_tasks_cause_is_tolerated() {
     let mut runtime = Runtime { dropped_calls: 100, ..Runtime::new() };
     runtime.spawn(700, Task::Busy);
-    assert!(runtime.run(5 * SECOND, 10).shed > 0);
+    assert!(runtime.run(2 * TIMEOUT, 10).shed > 0);
     assert_eq!(runtime.run(60 * SECOND, 10).shed, 0);
     assert!(!runtime.monitor.is_overloaded());
 }
@@ -184,4 +184,14 @@ fn dropped_calls_with_a_short_timeout_affect_only_similar_calls() {
         runtime.run(5 * SECOND, 100).shed > 0
     });
     assert_eq!(shed, [true, false]);
+}
+
+#[test]
+fn delay_of_a_backlog_that_expires_is_not_tolerated() {
+    let mut runtime = Runtime { dropped_calls: 100, ..Runtime::new() };
+    runtime.spawn(700, Task::Busy);
+    runtime.run(TIMEOUT, 200);
+    runtime.queue.retain(|task| !matches!(task, Task::Busy));
+    runtime.dropped_calls = 0;
+    assert!(runtime.run(3 * SECOND, 200).max_latency < 100);
 }
