@@ -41,8 +41,8 @@ pub enum RequestError {
         /// A description of the cause.
         detail: String,
     },
-    /// The grain did not run: a mailbox or queue was full, or the call would have waited too long, there or for the
-    /// storage backend. Retry later, with a backoff.
+    /// The grain did not run: a mailbox or queue was full, or the call would have waited too long, there, for the
+    /// storage backend or for the CPU. Retry later, with a backoff.
     #[error("overloaded")]
     Overloaded,
     /// The grain may have run: no reply arrived before the deadline. Retrying may run it twice. The log of the calling

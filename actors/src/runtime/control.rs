@@ -4,8 +4,8 @@
 //! witness, the storage ownership and the health checks. Code of the user never runs there, except for the subscriber
 //! of `tracing`. Design decision 35 has the reasons.
 //!
-//! The thread also runs the [`Watchdog`]. It ends with the node, or with the application's runtime: dropping that
-//! still closes the node's ports and releases its storage backend before it returns.
+//! The thread also runs the [`Watchdog`] and the CPU monitor. It ends with the node, or with the application's runtime:
+//! dropping that still closes the node's ports and releases its storage backend before it returns.
 
 use std::future::poll_fn;
 use std::io;

@@ -4,8 +4,8 @@
 //! they begin and again at each step, and so do the tasks of the storage backend.
 //!
 //! # Rules
-//! 1. The driver spawns empty tasks, the *probes*. Their wait is the *scheduling delay*. It is *harmful* from a tenth of
-//!    the default timeout, or from a quarter of a shorter timeout.
+//! 1. The driver spawns empty tasks, the *probes*. Their wait is the *scheduling delay*. It is *harmful* from a tenth
+//!    of the default timeout, or from a quarter of a shorter timeout.
 //! 2. A *shortage* begins if many calls are dropped while the delay is harmful to them, or if the run queue still grows
 //!    at half of the default timeout. A burst that fits its deadline, a constant backlog and a blocked runtime are no
 //!    shortage. Calls with a much longer timeout than the dropped ones are not shed.
