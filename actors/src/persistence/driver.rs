@@ -158,8 +158,7 @@ struct CommitWaiter {
     deadline: Option<Instant>,
     kind: WaiterKind,
     actions: Option<Box<Actions>>,
-    /// Boxed, because a waiter is moved many times.
-    permit: Option<Box<TurnPermit>>,
+    permit: TurnPermit,
 }
 
 enum WaiterKind {
@@ -503,9 +502,7 @@ impl Driver {
                     CommitWaiter { kind: WaiterKind::Call(reply, answer), actions: Some(actions), deadline, permit },
                     Verdict::Confirmed,
                 ) => {
-                    if let Some(permit) = permit {
-                        permit.finish(true);
-                    }
+                    permit.finish(true);
                     self.answer_after_publications(*actions, reply, deadline, answer);
                 }
                 Effect::Reply(caller, verdict) => caller.answer(verdict, self),
@@ -617,7 +614,7 @@ impl DriverState {
 
 impl CommitWaiter {
     fn new(deadline: Option<Instant>, kind: WaiterKind) -> Self {
-        Self { deadline, kind, actions: None, permit: None }
+        Self { deadline, kind, actions: None, permit: TurnPermit::default() }
     }
 
     fn take_reply(&mut self) -> ReplyTo {
@@ -625,9 +622,7 @@ impl CommitWaiter {
     }
 
     fn answer(self, verdict: Verdict<StorageError>, driver: &Driver) {
-        if let Some(permit) = self.permit {
-            permit.finish(matches!(verdict, Verdict::Confirmed));
-        }
+        self.permit.finish(matches!(verdict, Verdict::Confirmed));
         match self.kind {
             WaiterKind::Call(reply, own) => reply.answer(result_of_call(own, verdict)),
             WaiterKind::OneWay(own) => {

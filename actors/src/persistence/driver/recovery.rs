@@ -11,7 +11,7 @@ use gristmill_storage::{Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::io::Io;
-use super::{CommitWaiter, Continuation, Driver, Input, Out, WaiterKind};
+use super::{CommitWaiter, Continuation, Driver, Input, Out, TurnPermit, WaiterKind};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::{after_activation, changed_nothing, outage};
 use crate::call::{EarlierCommits, GrainError, Reply, Running};
@@ -229,7 +229,7 @@ pub(super) fn hold_turns(out: &mut Out) -> Box<[CommitWaiter]> {
             let caller = CommitWaiter::new(turn.deadline, WaiterKind::Call(turn.take_reply(), Reply::empty()));
             out.effect(super::Effect::Reply(caller, verdict));
         }
-        held.push(CommitWaiter { permit: None, ..turn });
+        held.push(CommitWaiter { permit: TurnPermit::default(), ..turn });
     }
     held.into()
 }

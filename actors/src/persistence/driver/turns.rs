@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::actions::{Actions, CommitStatus};
+use super::permit::TurnPermit;
 use super::{CommitWaiter, Driver, Input, Lookup, WaiterKind};
 #[cfg(feature = "serde")]
 use crate::call::atomic::Visit;
@@ -225,10 +226,7 @@ impl Driver {
     ) -> Result<(), StorageError> {
         let (done, saved) = oneshot::channel();
         let kind = WaiterKind::Save { done, is_activating: !Running::has_activated() };
-        let caller = CommitWaiter {
-            permit: Some(Box::new(self.permit_for_save())),
-            ..CommitWaiter::new(Running::deadline(), kind)
-        };
+        let caller = CommitWaiter { permit: self.permit_for_save(), ..CommitWaiter::new(Running::deadline(), kind) };
         self.submit(self.lock(), Input::Save(caller, state, entries));
         let mut guard = SaveGuard(Some(self));
         let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has stopped".into())));
@@ -378,7 +376,7 @@ impl Driver {
         let commits = inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed));
         let mut held = inner.permit.take();
         let delayed = self.take_if_delayed(&mut held).filter(|_| commits);
-        let permit = commits.then(|| Box::new(self.permit_for_commit(held, message)));
+        let permit = if commits { self.permit_for_commit(held, message) } else { TurnPermit::default() };
         if let Some(flusher) = self.flusher().filter(|_| commits) {
             drop(inner);
             // After an error, the machine fails the turn.

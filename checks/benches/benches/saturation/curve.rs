@@ -16,7 +16,7 @@ use crate::account::Form;
 use crate::load::{Caller, OpenLoop, closed_loop};
 use crate::member::Member;
 use crate::tally::Outcome;
-use crate::{DEADLINE, isolated, new_database, window};
+use crate::{DEADLINE, figure, isolated, new_database, window};
 
 const FORMS: [Form; 2] = [Form::Keyed, Form::Atomic];
 const MULTIPLES: [f64; 5] = [0.5, 1.0, 2.0, 5.0, 10.0];
@@ -77,13 +77,16 @@ fn measure(case: &str, form: Form, system: &System) -> Curve {
     let (setup, capacity) = capacities.max_by(|(_, one), (_, other)| one.total_cmp(other)).unwrap();
     let mut points = Vec::new();
     for multiple in MULTIPLES {
-        let tally = isolated(setup.serve(&server, form, async |caller| {
-            let load = OpenLoop::start(multiple * capacity, caller);
+        let (tally, afterwards) = isolated(setup.serve(&server, form, async |caller| {
+            let load = OpenLoop::start(multiple * capacity, caller.clone());
             // An overload takes up to three deadlines to reach its steady state.
             sleep(if multiple > 1.0 { 3 * DEADLINE } else { Duration::from_secs(1) }).await;
-            load.measure(sleep(window(7_000))).await
+            let tally = load.measure(sleep(window(7_000))).await;
+            (tally, if multiple > 1.0 { capacity_after_recovery(caller).await } else { f64::NAN })
         }));
-        tally.report_relative(&format!("{case} {multiple}x"), capacity, multiple);
+        let case = format!("{case} {multiple}x");
+        tally.report_relative(&case, capacity, multiple);
+        figure(&case, "goodput relative to the capacity afterwards", "%", 100.0 * tally.goodput() / afterwards);
         let was_offered = tally.has_offered(multiple * capacity);
         points.push(Point {
             multiple,
@@ -101,6 +104,12 @@ async fn capacity(caller: Caller) -> f64 {
         highest = highest.max(closed_loop(vec![caller.clone(); count], window(3_000) / 2).await.goodput());
     }
     highest
+}
+
+/// The tables have grown since the first measurement, and the speed of a virtual machine drifts.
+async fn capacity_after_recovery(caller: Caller) -> f64 {
+    sleep(Duration::from_secs(3)).await;
+    capacity(caller).await
 }
 
 impl Setup {
