@@ -131,7 +131,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "BusyWait",
         rule: "waiting_job_lets_its_grain_deactivate",
         file: "actors/src/grain/struct_grain/job/turns.rs",
-        text: ".waits_until(revision)",
+        text: "deadline_of(runs.get(job)?, revision)",
         replacement: "$0.filter(|_| !$ON)",
     },
     // A caller is answered when its method returns.
