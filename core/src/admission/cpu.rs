@@ -8,7 +8,7 @@
 //!    of the default timeout, or from a quarter of a shorter timeout.
 //! 2. A *shortage* begins if many calls are dropped while the delay is harmful to them, or if the run queue still grows
 //!    at half of the default timeout. A burst that fits its deadline, a constant backlog and a blocked runtime are no
-//!    shortage. Calls with a much longer timeout than the dropped ones are not shed.
+//!    shortage. Calls that have more time left than the dropped ones had are not shed.
 //! 3. In a shortage, new calls are shed while the delay exceeds a threshold. A harmful delay resets the threshold to
 //!    its floor. It rises while the run queue is empty, and after [`HOLD`] in any case. So shedding continues only for
 //!    as long as accepting calls makes the delay harmful again.
@@ -164,12 +164,12 @@ impl CpuMonitor {
         self.shortage.as_ref().is_some_and(|shortage| self.now < shortage.last_shed + RECOVERY_PERIOD)
     }
 
-    /// New calls are shed now if they have less time left than this. A call with four times the timeout is not, even
-    /// if it has spent some of that on its way.
+    /// New calls are shed now if they have less time left than this. The margin is small, because a call with a long
+    /// timeout may have spent much of it before it reaches this member.
     #[must_use]
     pub fn shed_timeout(&self) -> Option<Duration> {
         let sheds = self.shortage.as_ref().is_some_and(|shortage| self.delay() > shortage.threshold);
-        sheds.then(|| self.timeout.saturating_mul(3))
+        sheds.then(|| self.timeout.saturating_add(self.timeout / 8))
     }
 
     /// The probe of the latest tick has had no time to run.
@@ -186,7 +186,7 @@ impl CpuMonitor {
         let drops_many = self.count_drops(sample);
         let keeps_growing = self.measure_growth(sample.queued);
         if keeps_growing {
-            self.timeout = self.default_timeout;
+            self.timeout = self.timeout.max(self.default_timeout);
         }
         sample.has_progressed && (keeps_growing || drops_many && self.delay() >= self.harmful_delay())
     }
@@ -196,7 +196,9 @@ impl CpuMonitor {
         if self.shortage.is_none() && self.recent_drops < 0.5 {
             self.timeout = MIN_TIMEOUT;
         }
-        self.timeout = sample.dropped_timeout.clamp(self.timeout, self.default_timeout);
+        // One cancelled call of a batch program must not expose its other calls.
+        let is_batch = sample.dropped_timeout / 2 > self.default_timeout;
+        self.timeout = self.timeout.max(if is_batch { self.default_timeout } else { sample.dropped_timeout });
         self.recent_drops *= 1.0 - self.interval().as_secs_f32();
         self.recent_drops += sample.dropped_calls as f32;
         self.recent_drops >= (MIN_DROPS + sample.queued / TASKS_PER_DROP) as f32

@@ -178,7 +178,7 @@ fn shortage_ends_although_the_runtime_is_never_idle() {
 #[test]
 fn dropped_calls_with_a_short_timeout_affect_only_similar_calls() {
     let short = Duration::from_millis(800);
-    let shed = [short, 4 * short].map(|timeout| {
+    let shed = [short, 2 * short].map(|timeout| {
         let mut runtime = Runtime { dropped_calls: 10, dropped_timeout: short, timeout, ..Runtime::new() };
         runtime.spawn(400, Task::Call { arrival: 0 });
         runtime.run(5 * SECOND, 100).shed > 0
