@@ -10,10 +10,10 @@
 //!    at half of the default timeout. A burst that fits its deadline, a constant backlog and a blocked runtime are no
 //!    shortage. Calls that have more time left than the dropped ones had are not shed.
 //! 3. In a shortage, new calls are shed while the delay exceeds a threshold. A harmful delay resets the threshold to
-//!    its floor. It rises while the run queue is empty, and after [`HOLD`] in any case. So shedding continues only for
+//!    its floor. It rises while the run queue is empty, and after 5 s in any case. So shedding continues only for
 //!    as long as accepting calls makes the delay harmful again.
 //! 4. If shedding does not reduce the delay, other tasks cause it. The floor then rises above that delay.
-//! 5. A shortage ends after [`RECOVERY_PERIOD`] with neither shedding nor a harmful delay.
+//! 5. A shortage ends after 5 s with neither shedding nor a harmful delay.
 //!
 //! Time is the sum of the intervals between ticks, so a pause of the whole process does not count.
 
