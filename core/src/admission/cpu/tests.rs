@@ -176,7 +176,7 @@ fn shortage_ends_although_the_runtime_is_never_idle() {
 }
 
 #[test]
-fn dropped_calls_with_a_short_timeout_affect_only_similar_calls() {
+fn short_timeouts_cause_shedding_only_of_similar_calls() {
     let short = Duration::from_millis(800);
     let shed = [short, 2 * short].map(|timeout| {
         let mut runtime = Runtime { dropped_calls: 10, dropped_timeout: short, timeout, ..Runtime::new() };
