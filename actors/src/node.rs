@@ -60,7 +60,7 @@ use self::tables::stream_peers::StreamPeers;
 pub(crate) use self::tables::stream_peers::{ReaderNode, SourceNode};
 pub(crate) use self::tables::topics;
 use self::tables::wakes::Wakes;
-pub(crate) use self::tables::wakes::{WakeLane, WakeTarget};
+pub(crate) use self::tables::wakes::{Pushed, WakeLane, WakeTarget};
 pub(crate) use self::tables::wind_down::InternalCaller;
 use self::tables::wind_down::WindDown;
 use crate::call::request_error::RequestError;

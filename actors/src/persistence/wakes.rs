@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use gristmill_core::admission::PROBE_INTERVAL;
 use gristmill_core::transaction::{Due, StoredCall};
 use gristmill_messages::ClusterIdentity;
@@ -15,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::effects::wake;
 use crate::node::context::ClusterContext;
-use crate::node::{WakeLane, WakeTarget, Work};
+use crate::node::{Pushed, WakeLane, WakeTarget, Work};
 use crate::runtime::tasks::spawn_boxed_on;
 
 /// The number of grains of a kind that may wait for a permit, or be about to.
@@ -28,36 +27,40 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Wakes the target of durable calls that have just been committed.
 pub(super) async fn wake_receiver(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
-    let target = WakeTarget { grain, is_inbox: true };
-    // The scan for a wake in flight may have missed these calls.
-    if is_active(cluster, &target.grain) || cluster.instance().wakes.is_in_flight(&target) {
-        return wake(cluster.clone(), target.grain, &due).await;
+    if is_cached(cluster, &grain) {
+        return wake(cluster.clone(), grain, &due).await;
     }
+    let target = WakeTarget { grain, is_inbox: true };
     let method = StoredCall::decode(due.call.clone()).map(|call| call.method).unwrap_or_default();
-    // A new activation reads its inbox anyway.
-    enqueue(cluster, method, target, Due { call: Bytes::new(), ..due });
+    if let Pushed::InFlight(due) = enqueue(cluster, method, &target, due) {
+        // The earlier wake may have missed these calls.
+        wake(cluster.clone(), target.grain, &due).await;
+    }
 }
 
 /// Wakes a grain that the sweeper has found, unless it has a pending wake.
 pub(crate) fn wake_swept(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
     let target = WakeTarget { grain, is_inbox: due.calls.is_empty() };
-    if !is_active(cluster, &target.grain) {
-        enqueue(cluster, if target.is_inbox { Work::INBOX } else { Work::SCHEDULE }.into(), target, due);
+    if !is_cached(cluster, &target.grain) {
+        enqueue(cluster, if target.is_inbox { Work::INBOX } else { Work::SCHEDULE }.into(), &target, due);
     } else if cluster.instance().wakes.begin(&target) {
         send(cluster, target, due);
     }
 }
 
-fn is_active(cluster: &ClusterContext, grain: &ClusterIdentity) -> bool {
+/// A grain that is not cached may still be active on another member.
+fn is_cached(cluster: &ClusterContext, grain: &ClusterIdentity) -> bool {
     cluster.node().pids.get(grain.stable_hash(), grain).is_some()
 }
 
-fn enqueue(cluster: &ClusterContext, method: String, target: WakeTarget, due: Due) {
+fn enqueue(cluster: &ClusterContext, method: String, target: &WakeTarget, due: Due) -> Pushed {
     let node = cluster.instance();
     let lane = WakeLane { kind: target.grain.kind.clone(), method };
-    if node.wakes.push(&lane, target, due) {
+    let pushed = node.wakes.push(&lane, target, due);
+    if pushed == Pushed::NewLane {
         spawn_boxed_on(&node.runtime, serve(cluster.clone(), lane));
     }
+    pushed
 }
 
 /// Sends the wakes of a lane. Grains that always have work must not starve the others, so none waits for long.

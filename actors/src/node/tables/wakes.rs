@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 
+use bytes::Bytes;
 use gristmill_core::transaction::Due;
 use gristmill_messages::ClusterIdentity;
 
@@ -11,6 +12,9 @@ use crate::runtime::sync::lock;
 
 /// The number of wakes in one lane. Further ones are dropped, and the sweeper repeats them.
 const MAX_QUEUED: usize = 50_000;
+
+/// The number of wakes in one lane that keep the call that they carry. It saves an active grain a scan of its inbox.
+const MAX_CARRIED: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Wakes(Mutex<WakesState>);
@@ -38,20 +42,40 @@ pub(crate) struct WakeTarget {
     pub(crate) is_inbox: bool,
 }
 
+/// The result of [`Wakes::push`].
+#[derive(Debug, PartialEq)]
+pub(crate) enum Pushed {
+    /// The caller has to serve the lane.
+    NewLane,
+    /// A queued wake covers it, or the sweeper will repeat it.
+    Covered,
+    /// The target has a wake in flight, so this one is not queued.
+    InFlight(Due),
+}
+
 impl Wakes {
-    /// Queues a wake, unless its target has one. Returns `true` if the caller has to serve the lane.
-    pub(crate) fn push(&self, lane: &WakeLane, target: WakeTarget, due: Due) -> bool {
+    /// Queues a wake, unless its target has one.
+    pub(crate) fn push(&self, lane: &WakeLane, target: &WakeTarget, mut due: Due) -> Pushed {
         let WakesState { lanes, pending } = &mut *lock(&self.0);
-        if pending.contains_key(&target) {
-            return false;
+        match pending.get_mut(target) {
+            Some(Some(queued)) => {
+                // Only a scan finds the calls of both.
+                queued.call = Bytes::new();
+                return Pushed::Covered;
+            }
+            Some(None) => return Pushed::InFlight(due),
+            None => {}
         }
         let is_new = !lanes.contains_key(lane);
         let queue = lanes.entry(lane.clone()).or_default();
+        if queue.len() >= MAX_CARRIED {
+            due.call = Bytes::new();
+        }
         if queue.len() < MAX_QUEUED {
             queue.push_back(target.clone());
-            pending.insert(target, Some(due));
+            pending.insert(target.clone(), Some(due));
         }
-        is_new
+        if is_new { Pushed::NewLane } else { Pushed::Covered }
     }
 
     /// Takes the next wake, which is in flight until it is [finished](Self::finish). `None` removes the lane.
@@ -71,15 +95,44 @@ impl Wakes {
         !matches!(lock(&self.0).pending.insert(target.clone(), None), Some(None))
     }
 
-    pub(crate) fn is_in_flight(&self, target: &WakeTarget) -> bool {
-        matches!(lock(&self.0).pending.get(target), Some(None))
-    }
-
     pub(crate) fn finish(&self, target: &WakeTarget) {
         let pending = &mut lock(&self.0).pending;
         pending.remove(target);
         if pending.is_empty() {
             pending.shrink_to(MAX_QUEUED / 64);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::from_fn;
+
+    use super::*;
+
+    const LANE: WakeLane = WakeLane { kind: String::new(), method: String::new() };
+
+    fn push(wakes: &Wakes, grain: usize) -> Pushed {
+        let target = WakeTarget { grain: ClusterIdentity::new("account", grain.to_string()), is_inbox: true };
+        wakes.push(&LANE, &target, Due { call: "deposit".into(), ..Due::default() })
+    }
+
+    fn carried_calls(wakes: &Wakes) -> usize {
+        from_fn(|| wakes.pop(&LANE)).filter(|(_, due)| !due.call.is_empty()).count()
+    }
+
+    #[test]
+    fn only_the_front_of_a_lane_keeps_its_calls() {
+        let wakes = Wakes::default();
+        (0..2 * MAX_CARRIED).for_each(|grain| drop(push(&wakes, grain)));
+        assert_eq!(carried_calls(&wakes), MAX_CARRIED);
+    }
+
+    #[test]
+    fn second_call_to_a_grain_is_not_missed() {
+        let wakes = Wakes::default();
+        assert_eq!([push(&wakes, 0), push(&wakes, 0)], [Pushed::NewLane, Pushed::Covered]);
+        assert_eq!(carried_calls(&wakes), 0);
+        assert!(matches!(push(&wakes, 0), Pushed::InFlight(_)));
     }
 }
