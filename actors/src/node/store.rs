@@ -147,9 +147,9 @@ impl Store {
     pub(crate) fn commit_owned(
         &self,
         caller: Caller,
-        commit: Commit,
+        commit: impl FnOnce() -> Commit,
     ) -> impl Future<Output = Result<Vec<Appended>, StorageError>> {
-        self.run_for(Some(caller), Self::writes, || self.shared.backend.commit_owned(commit))
+        self.run_for(Some(caller), Self::writes, || self.shared.backend.commit_owned(commit()))
     }
 
     /// The first rows of a range.

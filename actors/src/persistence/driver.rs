@@ -188,9 +188,8 @@ type ReadVerdict = SetOnce<Option<Snapshot>>;
 /// The effects that the task which submitted the input must perform.
 #[derive(Default)]
 struct Continuation {
-    io: Option<Io>,
     durable: Option<Box<StoredCall>>,
-    keyed: Option<CommitWaiter>,
+    keyed: Option<ReplyTo>,
     lookup: Lookup,
     pauses: bool,
 }
@@ -434,15 +433,21 @@ impl Driver {
 
     /// Like [`handle`](Self::handle), but spawns all I/O in other tasks.
     fn submit(self: &Arc<Self>, inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
-        let mut next = self.handle(inner, input);
-        if let Some(io) = next.io.take() {
+        let mut io = None;
+        let next = self.handle(inner, input, &mut io);
+        if let Some(io) = io {
             self.spawn(io);
         }
         next
     }
 
-    /// Feeds an input to the machine, and performs its effects after releasing the lock.
-    fn handle(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
+    /// Feeds an input to the machine, and performs its effects after releasing the lock. The last I/O is left in `io`.
+    fn handle(
+        self: &Arc<Self>,
+        mut inner: MutexGuard<'_, DriverState>,
+        input: Input,
+        io: &mut Option<Io>,
+    ) -> Continuation {
         let is_alive = |id| self.cluster.is_alive(id);
         let mut out = SPARE_OUT.try_with(Cell::take).unwrap_or_default();
         let environment = Environment {
@@ -486,16 +491,16 @@ impl Driver {
         let mut next = Continuation::default();
         for effect in out.drain_effects() {
             match effect {
-                Effect::Prepare => self.continue_with(Io::Prepare, &mut next),
-                Effect::Commit(write) => self.continue_with(Io::Commit(write), &mut next),
+                Effect::Prepare => self.continue_with(Io::Prepare, io),
+                Effect::Commit(write) => self.continue_with(Io::Commit(write), io),
                 Effect::Forward(write) => self.pass_to_part(write),
                 Effect::Scan(Scan::Answers, ranges, limit) => next.lookup = Lookup { ranges, limit },
-                Effect::Scan(purpose, ranges, limit) => self.continue_with(Io::Scan(purpose, ranges, limit), &mut next),
-                Effect::Load(purpose) => self.continue_with(Io::Load(purpose), &mut next),
-                Effect::SetTimer(delay) => self.continue_with(Io::Sleep(Duration::from_millis(delay)), &mut next),
-                Effect::WakeGrain(grain, due) => self.continue_with(Io::Wake(grain, due), &mut next),
+                Effect::Scan(purpose, ranges, limit) => self.continue_with(Io::Scan(purpose, ranges, limit), io),
+                Effect::Load(purpose) => self.continue_with(Io::Load(purpose), io),
+                Effect::SetTimer(delay) => self.continue_with(Io::Sleep(Duration::from_millis(delay)), io),
+                Effect::WakeGrain(grain, due) => self.continue_with(Io::Wake(grain, due), io),
                 Effect::RunTurn(call) => next.durable = Some(call),
-                Effect::RunKeyed(caller) => next.keyed = Some(caller),
+                Effect::RunKeyed(mut caller) => next.keyed = Some(caller.take_reply()),
                 Effect::Pause => next.pauses = true,
                 Effect::Enqueue => self.enqueue_hint(Envelope::ticket()),
                 Effect::Reply(
@@ -512,7 +517,7 @@ impl Driver {
                         flusher.perform(effect);
                     }
                 }
-                Effect::Recovery(effect) => self.recovery().perform(effect, &mut next),
+                Effect::Recovery(effect) => self.recovery().perform(effect, io),
                 // Handled above, under the lock, so that the cell sees it as soon as the machine has settled.
                 Effect::Reload => {}
             }
@@ -522,9 +527,10 @@ impl Driver {
     }
 
     /// Leaves the latest I/O to the current task, and spawns any earlier one.
-    fn continue_with(self: &Arc<Self>, io: Io, next: &mut Continuation) {
-        if let Some(earlier) = next.io.replace(io) {
-            self.spawn(earlier);
+    fn continue_with(self: &Arc<Self>, io: Io, next: &mut Option<Io>) {
+        match next {
+            Some(earlier) => self.spawn(std::mem::replace(earlier, io)),
+            None => *next = Some(io),
         }
     }
 

@@ -312,6 +312,9 @@ impl Changes {
 
     /// One wake for each target of the appended calls. `positions` is what their commit has returned.
     pub(super) fn wakes(&self, positions: &[Appended]) -> Vec<(ClusterIdentity, Due)> {
+        if self.appended.is_empty() {
+            return Vec::new();
+        }
         let positions = positions.iter().map(Some).chain(repeat(None));
         let mut calls: Vec<_> = self.appended.iter().zip(positions).collect();
         calls.sort_unstable_by_key(|(call, _)| &call.inbox);

@@ -240,7 +240,9 @@ impl Flusher<'_> {
             return Ok(None);
         };
         let encoded = write_behind::Input::Encoded(activation.encode(&snapshot));
-        Ok(driver.handle(driver.lock(), Input::WriteBehind(encoded)).io)
+        let mut io = None;
+        driver.handle(driver.lock(), Input::WriteBehind(encoded), &mut io);
+        Ok(io)
     }
 
     async fn wait_until(self, is_done: fn(&Machine) -> bool) {

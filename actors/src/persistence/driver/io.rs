@@ -1,5 +1,6 @@
 //! The effects that have to wait, most of them for the storage backend.
 
+use std::mem::take;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
@@ -87,7 +88,7 @@ impl Driver {
     pub(super) fn run(self: Arc<Self>, io: Io, mut permit: Option<AdmissionPermit>) -> BoxFuture<'static, ()> {
         let mut next = Some(io);
         Box::pin(async move {
-            while let Some(io) = next.take()
+            while let Some(io) = &mut next
                 && let Some(input) = self.perform(io).await
             {
                 if let Input::Committed(result) = &input
@@ -96,7 +97,8 @@ impl Driver {
                     permit.finish(result.is_ok());
                 }
                 let has_read_schedule = matches!(input, Input::Scanned(Scan::Schedule, _));
-                next = self.handle(self.lock(), input).io;
+                next = None;
+                self.handle(self.lock(), input, &mut next);
                 // This commit forwards scheduled calls to other grains. While it is slow, further scans wait.
                 if has_read_schedule && matches!(next, Some(Io::Prepare)) {
                     permit = Some(self.admission().force_acquire(Work::background(&self.grain.kind, Work::SCHEDULE)));
@@ -105,17 +107,18 @@ impl Driver {
         })
     }
 
-    /// Returns the machine's next input, if the effect has one. The larger paths are boxed, because each commit
-    /// allocates this future.
-    async fn perform(self: &Arc<Self>, io: Io) -> Option<Input> {
+    /// Consumes the contents of an effect, and returns the machine's next input if there is one.
+    ///
+    /// Each commit allocates this future. So the larger paths are boxed, and a write is passed by reference.
+    async fn perform(self: &Arc<Self>, io: &mut Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
-                Box::pin(wake_receiver(&self.cluster, grain, due)).await;
+                Box::pin(wake_receiver(&self.cluster, take(grain), take(due))).await;
                 None
             }
             Io::Prepare => Some(Input::Prepare),
             Io::Sleep(delay) => {
-                sleep(delay).await;
+                sleep(*delay).await;
                 Some(Input::Timer)
             }
             Io::Commit(write) => Some(Input::Committed(self.commit_as_member(write).await)),
@@ -124,8 +127,7 @@ impl Driver {
                 Ok(_) => recovery::Input::Fenced,
                 Err(_) => recovery::Input::FenceFailed,
             })),
-            Io::Scan(Scan::Commit, ranges, limit) if self.is_movable => {
-                let ranges = &ranges;
+            &mut Io::Scan(Scan::Commit, ref ranges, limit) if self.is_movable => {
                 let attempt = |caller| async move {
                     self.storage.on_behalf_of(caller).first_rows_of_each(ranges.clone(), limit).await
                 };
@@ -133,10 +135,10 @@ impl Driver {
                 Some(Input::Scanned(Scan::Commit, rows.map_err(changed_nothing)))
             }
             Io::Scan(purpose, ranges, limit) => {
-                let rows = Box::pin(self.scan(purpose, ranges, limit)).await;
-                Some(Input::Scanned(purpose, rows.map_err(changed_nothing)))
+                let rows = Box::pin(self.scan(*purpose, take(ranges), *limit)).await;
+                Some(Input::Scanned(*purpose, rows.map_err(changed_nothing)))
             }
-            Io::Load(purpose) => Some(Input::Loaded(purpose, Box::pin(self.load_version(purpose)).await)),
+            Io::Load(purpose) => Some(Input::Loaded(*purpose, Box::pin(self.load_version(*purpose)).await)),
         }
     }
 
@@ -166,8 +168,11 @@ impl Driver {
         Ok(version)
     }
 
-    /// The outcome is unknown if this member withdraws or loses its lease in the meantime.
-    pub(super) async fn commit_as_member(&self, write: Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
+    /// Leaves `write` empty. The outcome is unknown if this member withdraws or loses its lease in the meantime.
+    pub(super) async fn commit_as_member(
+        &self,
+        write: &mut Write<Sql>,
+    ) -> Result<Vec<Appended>, CommitError<StorageError>> {
         let committed = {
             // Pinned, so that this future holds only one copy of it.
             let commit = pin!(self.commit(write));
@@ -179,19 +184,13 @@ impl Driver {
         Ok(appended)
     }
 
-    async fn commit(
-        &self,
-        Write { state, rows, statements: sql }: Write<Sql>,
-    ) -> Result<Vec<Appended>, CommitError<StorageError>> {
-        let mut commit = Commit::new(state, rows);
-        commit.sql = sql;
-        self.record_size_after(commit.state.as_ref());
-
+    async fn commit(&self, write: &mut Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
+        self.record_size_after(write.state.as_ref());
         let is_save = self.lock().machine.is_saving();
-        if is_save || self.is_movable || !commit.sql.is_empty() {
-            return Box::pin(self.commit_borrowed(commit, is_save)).await;
+        if is_save || self.is_movable || !write.statements.is_empty() {
+            return Box::pin(self.commit_borrowed(take_commit(write), is_save)).await;
         }
-        let stored = self.storage.commit_owned(self.caller_of_commit(), commit).await;
+        let stored = self.storage.commit_owned(self.caller_of_commit(), || take_commit(write)).await;
         stored.map_err(|error| self.commit_error(error, &[]))
     }
 
@@ -304,4 +303,10 @@ impl Driver {
             is_release || callers().any(|caller| matches!(caller.kind, WaiterKind::Save { is_activating: true, .. }));
         StorageCaller { deadline: end, is_last_attempt: !activates, is_control_plane: false }
     }
+}
+
+fn take_commit(write: &mut Write<Sql>) -> Commit {
+    let mut commit = Commit::new(write.state.take(), take(&mut write.rows));
+    commit.sql = take(&mut write.statements);
+    commit
 }

@@ -227,7 +227,9 @@ impl Participant<'_> {
         let outcome = Outcome::Returned { name: ATOMIC.into(), data: Payload::default() };
         inner.read = Weak::new();
 
-        match self.0.handle(inner, Input::TurnEnded(caller, outcome, Some(turn.transaction))).io {
+        let mut io = None;
+        self.0.handle(inner, Input::TurnEnded(caller, outcome, Some(turn.transaction)), &mut io);
+        match io {
             // No other turn can share the commit.
             Some(Io::Prepare) => drop(self.0.submit(self.0.lock(), Input::Prepare)),
             Some(io) => self.0.spawn(io),

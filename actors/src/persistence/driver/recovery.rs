@@ -11,7 +11,7 @@ use gristmill_storage::{Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::io::Io;
-use super::{CommitWaiter, Continuation, Driver, Input, Out, TurnPermit, WaiterKind};
+use super::{CommitWaiter, Driver, Input, Out, TurnPermit, WaiterKind};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::{after_activation, changed_nothing, outage};
 use crate::call::{EarlierCommits, GrainError, Reply, Running};
@@ -180,7 +180,7 @@ impl Recovery<'_> {
         }
     }
 
-    pub(super) fn perform(self, effect: Effect<Sql>, next: &mut Continuation) {
+    pub(super) fn perform(self, effect: Effect<Sql>, next: &mut Option<Io>) {
         match effect {
             Effect::Commit(write) => self.0.continue_with(Io::CommitWithLease(write), next),
             Effect::Fence(write) => self.0.continue_with(Io::Fence(write), next),
@@ -189,7 +189,7 @@ impl Recovery<'_> {
         }
     }
 
-    pub(super) async fn commit(self, write: Box<Write<Sql>>) -> Result<Vec<Appended>, CommitError<StorageError>> {
+    pub(super) async fn commit(self, write: &mut Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
         let stale = || Err(CommitError::NotStored(StorageError::StaleWriter));
         let Some(struct_grain) = &self.0.struct_grain else { return stale() };
         tokio::select! {
@@ -200,7 +200,7 @@ impl Recovery<'_> {
         // A commit that waits for a connection could otherwise create the record after a successor has deleted it.
         let committed = tokio::select! {
             biased;
-            committed = self.0.commit_as_member(*write) => committed,
+            committed = self.0.commit_as_member(write) => committed,
             _ = struct_grain.ended.wait() => Err(CommitError::Unknown(StorageError::StaleWriter)),
         };
         match committed {

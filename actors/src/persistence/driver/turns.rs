@@ -210,10 +210,10 @@ impl Driver {
         }
 
         let waiter = CommitWaiter::new(deadline, WaiterKind::Call(caller.take(), Reply::empty()));
-        let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), waiter)).keyed else {
+        let Some(runs) = self.submit(inner, Input::KeyedCall(key.clone(), waiter)).keyed else {
             return KeyedStep::Duplicate;
         };
-        *caller = runs.take_reply();
+        *caller = runs;
         self.lock().turn = Some(Box::new(OpenTurn { key: Some(key.clone()), ..OpenTurn::default() }));
         KeyedStep::Runs
     }
@@ -386,7 +386,9 @@ impl Driver {
         inner.read = Weak::new();
         let kind = if reports_error { WaiterKind::OneWay(answer) } else { WaiterKind::Call(reply, answer) };
         let caller = CommitWaiter { deadline, kind, actions, permit };
-        match (self.handle(inner, Input::TurnEnded(caller, outcome, transaction)).io, delayed) {
+        let mut io = None;
+        self.handle(inner, Input::TurnEnded(caller, outcome, transaction), &mut io);
+        match (io, delayed) {
             (Some(io), Some(permit)) => self.commit_when_admitted(io, permit),
             (Some(io), None) => self.spawn(io),
             (None, _) => {}
