@@ -6,6 +6,7 @@ mod cpu;
 mod database;
 mod grains;
 mod load;
+mod postponed;
 mod within_capacity;
 
 use std::time::Duration;
