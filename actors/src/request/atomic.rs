@@ -227,8 +227,8 @@ impl Hop {
             };
             let earlier = request.maybe_ran();
             let attempts = request.attempts();
-            let effect = failure_of(&error)
-                .map(|failure| request.handle(clock.now(), failure, random(), || cluster.node().may_retry()));
+            // An outage would exhaust the retry budget. Admission control limits the attempts instead.
+            let effect = failure_of(&error).map(|failure| request.handle(clock.now(), failure, random(), || true));
             let Some(Effect::Retry { after, .. }) = effect else {
                 return Err(final_error(call, error, earlier, attempts));
             };

@@ -6,7 +6,7 @@ use std::slice;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use gristmill::{ClusterIdentity, Commit, MemoryStorage, NewState, StateChange};
+use gristmill::{ClusterIdentity, Commit, MemoryStorage, NewState, StateChange, StorageError};
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use tokio::time::{Instant, sleep_until};
 
@@ -46,6 +46,7 @@ struct State {
     free_at: Instant,
     /// When the last two batches begin.
     batches: VecDeque<Instant>,
+    down_until: Instant,
     hangs: fn(u32) -> bool,
     usage: Usage,
     stored: HashSet<ClusterIdentity>,
@@ -59,6 +60,7 @@ impl Database {
             model,
             free_at: Instant::now(),
             batches: VecDeque::new(),
+            down_until: Instant::now(),
             hangs: |_| false,
             usage: Usage::default(),
             stored: HashSet::new(),
@@ -71,9 +73,14 @@ impl Database {
         let storage = FaultyStorage::new(MemoryStorage::new());
         let database = self.clone();
         storage.before(move |operation| {
-            let end = database.state().submit(&operation);
+            let mut state = database.state();
+            let end = if Instant::now() < state.down_until {
+                Err(StorageError::Unavailable("the database is down".into()))
+            } else {
+                Ok(state.submit(&operation))
+            };
             async move {
-                let Some(end) = end else { return pending().await };
+                let Some(end) = end? else { return pending().await };
                 sleep_until(end).await;
                 Ok(())
             }
@@ -90,6 +97,11 @@ impl Database {
     pub(super) fn pause(&self, duration: Duration) {
         let mut state = self.state();
         state.free_at = state.free_at.max(Instant::now()) + duration;
+    }
+
+    /// New operations fail for this time.
+    pub(super) fn refuse(&self, duration: Duration) {
+        self.state().down_until = Instant::now() + duration;
     }
 
     /// The commits of the grains with these numbers never end, and use no capacity.
@@ -142,6 +154,9 @@ impl State {
             && grain.kind == "worker"
         {
             self.loaded_workers.insert(grain.identity.clone());
+        }
+        if let StorageOperation::Other { method: "replace_reminder", .. } = operation {
+            return Some(self.reserve(2));
         }
         let rows = changes(operation).count() + commits(operation).iter().map(|it| it.rows.len()).sum::<usize>();
         if rows > 0 && changes(operation).all(|change| change.grain.kind != "gristmill") {

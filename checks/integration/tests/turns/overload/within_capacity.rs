@@ -83,6 +83,16 @@ async fn calls_wait_out_a_failover() {
     load.open_loop(0.5 * CAPACITY, failover).await.assert_success(100);
 }
 
+/// They need more attempts than the retry budget of a node has.
+#[tokio::test(start_paused = true)]
+async fn atomic_calls_are_retried_until_an_outage_ends() {
+    let fixture = Fixture::start(Model::Distant(MILLISECOND)).await;
+    let load = Load::new(&fixture, Form::Atomic, 400).await;
+    load.burst(200).await.assert_success(100);
+    fixture.database.refuse(SECOND);
+    load.burst(200).await.assert_success(100);
+}
+
 #[tokio::test(start_paused = true)]
 async fn grains_that_await_each_other_are_served() {
     let fixture = Fixture::start(LIMITED).await;
