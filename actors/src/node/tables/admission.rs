@@ -82,6 +82,7 @@ impl<'a> Work<'a> {
     pub(crate) const FLUSH: &'static str = "(flush)";
     pub(crate) const INBOX: &'static str = "(inbox)";
     pub(crate) const JOBS: &'static str = "(jobs)";
+    pub(crate) const REMINDERS: &'static str = "(reminders)";
     pub(crate) const SCHEDULE: &'static str = "(schedule)";
     pub(crate) const TIMERS: &'static str = "(timers)";
     pub(crate) const UPKEEP: &'static str = "(upkeep)";

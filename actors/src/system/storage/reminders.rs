@@ -21,9 +21,10 @@ use tokio::time::timeout;
 use self::unknown::{UnknownReminders, is_unknown};
 use crate::call::Reply;
 use crate::call::request_error::RequestError;
-use crate::node::Node;
+use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
+use crate::node::{Node, Work};
 use crate::request::GrainRef;
 use crate::runtime::clock::{milliseconds, since_1970};
 use crate::runtime::environment::random_range;
@@ -43,8 +44,11 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of reminders that are leased at once.
 const LEASE_BATCH: usize = 500;
 
-/// The maximum number of calls in flight. It bounds their memory, and their wait within the lease.
+/// The maximum number of calls in flight. It bounds their memory.
 const MAX_CALLS: usize = 2_000;
+
+/// No further batch is leased while this many reminders wait for a permit, so that they end within their lease.
+const MAX_WAITING: usize = 100;
 
 /// The timeout of a call, and the time after which a failed one is retried.
 const LEASE_DURATION: Duration = Duration::from_secs(30);
@@ -111,7 +115,8 @@ impl Actor for ReminderActor {
                 if state.cluster.node().is_stopping() {
                     return Ok(());
                 }
-                if state.calls.len() + LEASE_BATCH <= MAX_CALLS {
+                let waiting = state.cluster.instance().admission.backlog_of(SWEEPER_KIND);
+                if state.calls.len() + LEASE_BATCH <= MAX_CALLS && waiting < MAX_WAITING {
                     let lease = lease_due(myself.clone(), state.storage.clone());
                     state.calls.spawn(supervised("reminder poll", lease, myself, ReminderMessage::Panicked));
                     return Ok(());
@@ -191,6 +196,11 @@ async fn deliver(
     }
 
     let node = Arc::clone(cluster.node());
+    // Work without a deadline is never shed.
+    let Some(mut permit) = node.admission.acquire(Work::background(SWEEPER_KIND, Work::REMINDERS), 0).await else {
+        return;
+    };
+    permit.suspend();
     let next = next_occurrence(&reminder);
     if let Err(error) = call_grain(cluster, &grain, &reminder).await {
         node.telemetry.metrics.failed_reminders.add_one();
@@ -206,8 +216,13 @@ async fn deliver(
     }
 
     node.telemetry.metrics.reminders.add_one();
+    let permit = permit.acquire_again().await;
     let done = storage.replace_reminder(&grain, &reminder.method, Some(reminder.version), next);
-    match timeout(LEASE_DURATION, done).await {
+    let done = timeout(LEASE_DURATION, done).await;
+    if let Some(permit) = permit {
+        permit.finish(matches!(done, Ok(Ok(()) | Err(StorageError::StaleWriter))));
+    }
+    match done {
         // A stale write means that the grain has replaced the reminder in the meantime.
         Ok(Ok(()) | Err(StorageError::StaleWriter)) => {}
         Ok(Err(error)) => warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder will fire twice"),
