@@ -18,7 +18,9 @@ use tokio::time::Instant;
 
 use crate::call::by_identity::Answer;
 use crate::call::metadata::Values;
-use crate::call::reserved::{ATOMIC, KEYED, PERMITTED, RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH};
+use crate::call::reserved::{
+    ATOMIC, JOB, KEYED, PERMITTED, PUBLISHED, RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH,
+};
 use crate::call::{GrainError, Origin, Reply};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
@@ -208,6 +210,12 @@ impl Envelope {
     #[inline]
     pub(crate) fn wraps_method(&self) -> bool {
         self.message == KEYED || self.message == ATOMIC
+    }
+
+    /// Whether someone other than a topic or the runner of a job waits for its answer.
+    #[inline]
+    pub(crate) fn is_direct_call(&self) -> bool {
+        self.origin.deadline.is_some() && !(self.is_reserved() && [PUBLISHED, JOB, WAKE].contains(&&*self.message))
     }
 
     /// Whether it is a part of an atomic call that already holds other grains.
@@ -405,7 +413,7 @@ mod tests {
     use super::*;
     use crate::call::KeyedCall;
     use crate::call::atomic::AtomicCall;
-    use crate::call::reserved::{JOB, TOPIC_KIND};
+    use crate::call::reserved::TOPIC_KIND;
 
     fn call(name: &str, data: Payload) -> Envelope {
         let mut call = Envelope::new(name.into(), data);

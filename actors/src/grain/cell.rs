@@ -184,6 +184,13 @@ impl Cell {
     }
 
     #[inline]
+    fn expedite_commits(&self) {
+        if let Some(driver) = self.context.known_driver() {
+            driver.expedite_commits();
+        }
+    }
+
+    #[inline]
     fn dropped_calls(&self) -> &DroppedCalls {
         &self.context.cluster.instance().telemetry.statistics.dropped_calls
     }
@@ -284,6 +291,7 @@ impl Cell {
 
         let deadline = deadlock::check_time(&envelope).or_else(|| envelope.local_deadline());
         let is_tick = is_reserved && envelope.is_tick();
+        let is_direct_call = envelope.is_direct_call();
         queue.push_back(envelope);
         if inner.is_busy() {
             self.expire_at(&mut inner, deadline);
@@ -293,6 +301,9 @@ impl Cell {
             inner.is_in_use = true;
         }
         self.wake(inner);
+        if is_direct_call {
+            self.expedite_commits();
+        }
         Ok(())
     }
 
@@ -373,6 +384,7 @@ impl ActivationHandle for Cell {
         }
         let activated = inner.activated;
         self.wake(inner);
+        self.expedite_commits();
         if !activated {
             // Nothing has run, so the callers can retry, here or on another member.
             self.fail_queue(&Failure::NotDelivered(NotDeliveredReason::Stopping, String::new()));

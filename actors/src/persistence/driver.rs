@@ -89,6 +89,8 @@ pub(crate) struct Driver {
     may_delay_turn: AtomicBool,
     /// Mirrors the machine too.
     serves_from_memory: AtomicBool,
+    /// See [`expedite_commits`](Self::expedite_commits).
+    is_expedited: AtomicBool,
     is_memory_grain: bool,
     is_movable: bool,
     /// The activation may be stale, so no read and no step of a job may begin.
@@ -239,6 +241,7 @@ impl Driver {
             is_closed: AtomicBool::new(false),
             may_delay_turn: AtomicBool::new(false),
             serves_from_memory: AtomicBool::new(false),
+            is_expedited: AtomicBool::new(true),
             is_memory_grain: false,
             is_movable: false,
             is_discarded: AtomicBool::new(false),

@@ -39,6 +39,7 @@ impl Cell {
             driver.defer(message, self.take_caller().reply, needs);
             return Ok(InternalStep::Done);
         }
+        self.allow_commit_delay(driver);
         match published {
             Some(published) => Box::pin(self.handle_published(driver, message, published)).await,
             None if message.message == TICKET => Ok(self.handle_ticket(driver).await),
@@ -61,6 +62,19 @@ impl Cell {
             }
         }
         self.begin_background(driver, &first, Some(permit)).await
+    }
+
+    /// Lets the commit of the next turn wait for a permit, unless a caller or a drain would wait with it.
+    fn allow_commit_delay(&self, driver: &Driver) {
+        if !driver.is_settled() {
+            return;
+        }
+        let work = lock(&self.work);
+        let inner = self.lock();
+        let mut queued = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox);
+        if inner.drain.is_none() && !queued.any(Envelope::is_direct_call) {
+            driver.allow_commit_delay();
+        }
     }
 
     fn needs_of_published(&self, driver: &Driver, published: &Published) -> Needs {

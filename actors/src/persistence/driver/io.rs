@@ -33,7 +33,7 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTAGE_BACKOFF: Duration = Duration::from_millis(250);
 
-/// How long the commit of background work waits for a permit. The grain's callers and its drain wait with it.
+/// How long the commit of background work waits for a permit. A topic waits 30 s for its subscriber.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(20);
 
 pub(super) enum Io {
@@ -64,6 +64,7 @@ impl Driver {
                 biased;
                 permit = suspended.acquire_again() => permit,
                 () = this.cluster.instance().end_of_commits.cancelled() => None,
+                () = this.expedited() => None,
                 () = this.outage_blocks_memory() => None,
                 () = sleep(MAX_COMMIT_DELAY) => None,
             };

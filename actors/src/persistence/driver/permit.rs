@@ -5,6 +5,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gristmill_core::request::Failure;
@@ -137,6 +138,27 @@ impl Driver {
         held.as_mut()?
             .admission
             .take_if(|permit| permit.is_suspended() && permit.may_delay_commit() && !self.is_movable)
+    }
+
+    /// Called when a caller or a drain begins to wait for the grain. From now on, no commit waits for a permit.
+    #[inline]
+    pub(crate) fn expedite_commits(&self) {
+        if !self.is_expedited.load(Ordering::Relaxed) {
+            self.is_expedited.store(true, Ordering::Relaxed);
+            self.lock().earlier.iter().for_each(|earlier| earlier.send_modify(|_| {}));
+        }
+    }
+
+    /// Undoes [`expedite_commits`](Self::expedite_commits) when nobody waits any more.
+    pub(crate) fn allow_commit_delay(&self) {
+        self.is_expedited.store(false, Ordering::Relaxed);
+    }
+
+    /// Completes when the pending commit is [expedited](Self::expedite_commits) or discarded.
+    pub(super) async fn expedited(&self) {
+        if let Some(mut earlier) = self.earlier() {
+            drop(earlier.wait_for(|_| self.is_expedited.load(Ordering::Relaxed)).await);
+        }
     }
 
     /// Counts an operation of the code that runs on this thread.

@@ -229,6 +229,7 @@ impl Driver {
         inner.read = Arc::downgrade(&verdict);
         let waiter = CommitWaiter::new(None, WaiterKind::Read(Arc::clone(&verdict)));
         self.submit(inner, Input::Read(waiter));
+        self.expedite_commits();
         verdict
     }
 }

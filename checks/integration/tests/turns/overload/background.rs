@@ -3,14 +3,14 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use gristmill::Kind;
 use gristmill::durable::DurableCallStatus;
+use gristmill::{CallError, Kind};
 use gristmill_support::wait::{Wait, eventually};
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::database::{CAPACITY, LIMITED};
-use super::grains::{NEWS, Worker};
+use super::grains::{NEWS, SaverClient, Worker};
 use super::load::{Form, Load};
 use super::{Fixture, MILLISECOND, MINUTE, SECOND, prepare};
 
@@ -141,6 +141,24 @@ async fn calls_succeed_beside_1000_scheduled_calls() {
     assert_calls_succeed_beside(Work::ScheduledCalls, 1_000).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn calls_succeed_beside_1200_reminders() {
+    const REMINDERS: u32 = 1_200;
+
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, Form::Keyed, 200).await;
+    let due = Instant::now() + 20 * SECOND;
+    prepare(REMINDERS, async |number| {
+        let saver = SaverClient::new(fixture.context(), number.to_string());
+        saver.remind((due - Instant::now()).as_secs()).await.map_err(CallError::Failed)
+    })
+    .await;
+    sleep_until(due - SECOND).await;
+    // That outlasts their lease, after which an unfinished one would fire again.
+    load.open_loop(0.3 * CAPACITY, sleep(35 * SECOND)).await.assert_success(99);
+    assert_eq!(fixture.context().metrics().unwrap().reminders, u64::from(REMINDERS));
+}
+
 /// All of them begin before the first one commits.
 #[tokio::test(start_paused = true)]
 async fn calls_succeed_beside_durable_calls_that_await_something() {
@@ -155,6 +173,53 @@ async fn calls_succeed_beside_durable_calls_that_await_something() {
     load.open_loop(0.1 * CAPACITY, sleep(20 * SECOND)).await.assert_success(100);
     for number in 0..CALLS {
         assert_eq!(target(number).count().await, Ok(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn caller_does_not_wait_for_a_delayed_commit_of_its_grain() {
+    const CALLS: u32 = 800;
+
+    let fixture = Fixture::start(LIMITED).await;
+    let due = due_time(CALLS);
+    let schedule = async |number| fixture.counter(number).schedule_slow_call(due - Instant::now(), 3 * SECOND).await;
+    prepare(CALLS, schedule).await;
+    sleep_until(due + 7 * SECOND).await;
+    for number in 0..12 {
+        let counter = fixture.counter(number);
+        let began = Instant::now();
+        match number % 3 {
+            0 => drop(counter.count().await.unwrap()),
+            1 => counter.add(0).await.unwrap(),
+            _ => drop(counter.as_ref().deactivate().await.unwrap()),
+        }
+        assert!(began.elapsed() < SECOND, "call {number} has taken {:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_does_not_starve_flushes_or_deliveries() {
+    const WORKERS: u32 = 200;
+
+    for work in [Work::Flushes, Work::Deliveries] {
+        let mut fixture = Fixture::start(LIMITED).await;
+        let load = Load::new(&fixture, Form::Keyed, 600).await;
+        prepare(WORKERS, async |number| fixture.worker(number).listen().await).await;
+        sleep(10 * SECOND).await;
+        let background = async {
+            sleep(3 * SECOND).await;
+            if let Work::Flushes = work {
+                prepare(WORKERS, async |number| fixture.worker(number).finish_in_memory().await).await;
+            } else {
+                NEWS.publish(fixture.context(), &true).await.unwrap();
+            }
+            let time = fixture.until_done(WORKERS).await;
+            println!("{work:?}: {WORKERS} take {time:?}");
+            // The database needs up to 2 s for them.
+            assert!(time < 8 * 2 * SECOND);
+        };
+        load.open_loop(3.0 * CAPACITY, background).await;
+        fixture.cluster.crash(0).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gristmill::report::Wanted;
 use gristmill::{ClusterConfigBuilder, ClusterEvent};
 use gristmill_testkit::{TestCluster, TestNode};
 use tokio::time::{Instant, sleep};
@@ -56,6 +57,10 @@ async fn assert_goodput(form: Form, factor: f64) {
     assert!(100 * outcomes.shed().count() >= 95 * outcomes.failures().count(), "too few failures are `Overloaded`");
     assert!(median_latency(outcomes.shed()) < SECOND, "calls are shed too late");
     assert_eq!(outcomes.shed().filter(|it| has_run(it.id)).count(), 0, "shed calls have run");
+
+    let report = fixture.context().report(Wanted::default().diagnostics()).await;
+    let admission = report.diagnostics.unwrap().admission.unwrap();
+    assert!(admission.shed_calls > 0 && admission.overloaded_since.is_some(), "the overload is not reported");
 }
 
 /// Offers a multiple of the peak for 3 s, and then 70 % of it.

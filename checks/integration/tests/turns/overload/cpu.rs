@@ -167,6 +167,8 @@ fn sheds_and_recovers(member: &Node, caller: &Node, form: Form) {
     caller.flood_until_stable(form, 1);
     member.runtime.block_on(async {
         assert!(member.is_short_of_cpu().await);
+        let report = member.context.report(Wanted::default().diagnostics()).await;
+        assert!(report.diagnostics.unwrap().cpu_shed_calls > 0);
         eventually("the shortage ends", async || !member.is_short_of_cpu().await).await;
     });
     caller.runtime.block_on(caller.spawn_call(form)).unwrap().unwrap().unwrap();

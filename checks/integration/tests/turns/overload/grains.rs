@@ -137,6 +137,8 @@ impl Worker {
 pub(super) trait Saver {
     async fn add(&mut self, id: u32) -> Result<(), GrainError>;
     async fn count(&self) -> Result<u32, GrainError>;
+    async fn remind(&mut self, seconds: u64, context: &GrainContext) -> Result<(), GrainError>;
+    async fn ring(&mut self) -> Result<(), GrainError>;
 }
 
 #[derive(Default)]
@@ -155,6 +157,16 @@ impl Saver for SavedCount {
 
     async fn count(&self) -> Result<u32, GrainError> {
         Ok(*self.0)
+    }
+
+    #[expect(deprecated, reason = "released programs have reminders")]
+    async fn remind(&mut self, seconds: u64, context: &GrainContext) -> Result<(), GrainError> {
+        context.remind(Self::RING, Duration::from_secs(seconds)).await?;
+        Ok(())
+    }
+
+    async fn ring(&mut self) -> Result<(), GrainError> {
+        Ok(())
     }
 }
 
