@@ -143,3 +143,30 @@ fn by_kind(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result 
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overload_has_the_series_that_the_alerts_use() {
+        let mut report = NodeReport::default();
+        report.at = 90_000;
+        let diagnostics = report.diagnostics.get_or_insert_default();
+        diagnostics.has_metrics = true;
+        diagnostics.short_of_cpu_since = Some(80_000);
+        diagnostics.cpu_shed_calls = 3;
+        let admission = diagnostics.admission.get_or_insert_default();
+        admission.overloaded_since = Some(20_000);
+        admission.shed_calls = 5;
+
+        let mut registry = Registry::default();
+        let scrape = Scrape { report: Some(report), ..Scrape::default() };
+        registry.register_collector(Box::new(scrape));
+        let mut body = String::new();
+        text::encode(&mut body, &registry).unwrap();
+        let value = |name| body.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
+        assert_eq!(["cpu_overload_seconds", "cpu_shed_calls_total"].map(value), [10.0, 3.0].map(Some));
+        assert_eq!(["storage_overload_seconds", "storage_shed_calls_total"].map(value), [70.0, 5.0].map(Some));
+    }
+}

@@ -2,6 +2,8 @@ use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
 use core::iter::from_fn;
 
+use proptest::prelude::*;
+
 use super::*;
 
 /// A waiter is the name of its method.
@@ -267,4 +269,81 @@ fn unused_queues_are_dropped() {
         controller.finish(at(1_000 * second), grant, Outcome::Other);
     }
     assert!(controller.queues.len() <= CLEANUP_BATCH);
+}
+
+/// Keeps track of the work that has been passed to a controller. A waiter is its number.
+#[derive(Default)]
+struct Ledger {
+    controller: Admission<usize>,
+    now: u64,
+    waiting: BTreeMap<usize, WaiterId>,
+    held: VecDeque<Grant>,
+    suspended: VecDeque<Grant>,
+}
+
+impl Ledger {
+    fn apply(&mut self, number: usize, action: u8, choice: usize) {
+        let now = at(self.now);
+        let urgent = Work { deadline: Some(Deadline::new(now, at(self.now + 500))), ..call("add", self.now) };
+        let load = Work { class: Class::Activation, is_read: true, ..urgent };
+        let work = [call("add", self.now), urgent, load, work("mail", Class::Background)][choice % 4];
+        match action {
+            0 => self.held.push_back(self.controller.force(now, &work)),
+            1 => {
+                let Some((number, id)) = self.waiting.pop_first() else { return };
+                assert_eq!(self.controller.cancel(now, id), Some(number));
+            }
+            2 => {
+                let Some(grant) = self.held.pop_back() else { return };
+                self.controller.suspend(now, grant);
+                self.suspended.push_back(grant);
+            }
+            3 => self.held.extend(self.suspended.pop_front().map(|grant| self.controller.resume(now, grant))),
+            4 => {
+                let id = self.suspended.pop_front().and_then(|it| self.controller.request_again(now, it, number));
+                self.waiting.extend(id.map(|id| (number, id)));
+            }
+            5..=7 => {
+                let Some(grant) = self.held.remove(choice) else { return };
+                self.controller.finish(now, grant, Outcome::Succeeded);
+            }
+            _ => match self.controller.request(now, &work, choice / 4, number) {
+                Decision::Granted(grant) => self.held.push_back(grant),
+                Decision::Queued(id) => self.waiting.extend([(number, id)]),
+                Decision::Shed => assert!(work.deadline.is_some()),
+            },
+        }
+    }
+
+    fn poll(&mut self) {
+        while let Some((number, grant)) = self.controller.poll(at(self.now)) {
+            assert!(self.waiting.remove(&number).is_some(), "a waiter is answered twice");
+            self.held.extend(grant);
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_inputs_leave_no_waiter_and_no_permit(
+        inputs in proptest::collection::vec((0..20_u8, 0..8_usize, 0..20_u64), 0..600),
+    ) {
+        let mut ledger = Ledger::default();
+        for (number, (action, choice, delay)) in inputs.into_iter().enumerate() {
+            ledger.now += delay;
+            ledger.apply(number, action, choice);
+            ledger.poll();
+        }
+        while let Some(grant) = ledger.held.pop_front().or_else(|| ledger.suspended.pop_front()) {
+            ledger.controller.finish(at(ledger.now), grant, Outcome::Other);
+            ledger.poll();
+        }
+
+        prop_assert!(ledger.waiting.is_empty());
+        ledger.controller.tick(at(ledger.now + 60_000));
+        prop_assert!(!ledger.controller.is_limiting());
+        for class in [Class::Call, Class::Activation, Class::Background] {
+            prop_assert_eq!(*ledger.controller.window.held_by(class), 0);
+        }
+    }
 }

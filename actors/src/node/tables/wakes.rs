@@ -129,6 +129,14 @@ mod tests {
     }
 
     #[test]
+    fn wake_that_a_full_lane_has_dropped_can_be_repeated() {
+        let wakes = Wakes::default();
+        (0..=MAX_QUEUED).for_each(|grain| drop(push(&wakes, grain)));
+        assert_eq!(from_fn(|| wakes.pop(&LANE)).count(), MAX_QUEUED);
+        assert_eq!(push(&wakes, MAX_QUEUED), Pushed::NewLane);
+    }
+
+    #[test]
     fn second_call_to_a_grain_is_not_missed() {
         let wakes = Wakes::default();
         assert_eq!([push(&wakes, 0), push(&wakes, 0)], [Pushed::NewLane, Pushed::Covered]);

@@ -35,6 +35,19 @@ async fn limit_holds_also_after_an_outage(world: &World, work: Work) {
     assert_eq!(service.attempts().iter().map(|attempt| attempt.concurrency).max(), Some(4));
 }
 
+matrix!(work_that_has_waited_for_long_resumes_after_a_crash);
+async fn work_that_has_waited_for_long_resumes_after_a_crash(world: &World, work: Work) {
+    let service = Service::taking(world, 5 * SECOND);
+    let context = world.start(1, [limited(service.kind(), 1)]).await;
+    distribute(&context, work, 0..10).await;
+    sleep(27 * SECOND).await;
+    world.inject(Fault::new(Action::Crash, 0, Duration::ZERO));
+
+    // A call to a worker would activate it.
+    let have_begun = async || (0..10).all(|task| !service.attempts_of(task).is_empty());
+    eventually(world, 2 * MINUTE, "all tasks have begun", have_begun).await;
+}
+
 #[test]
 fn calls_and_messages_share_one_limit() {
     run_once(World::builder(), 0, async |world| {

@@ -43,12 +43,12 @@ impl Jobs {
         self.iter().any(|job| job.progress.runner.is_none())
     }
 
-    /// `is_overdue` is set for the first attempts of an activation that has found the wake-up overdue.
+    /// `is_suspect` is set for the first attempts of an activation that has found the wake-up suspect.
     #[must_use]
-    pub fn suspicion(&self, job: &JobId, is_overdue: bool) -> Suspicion {
+    pub fn suspicion(&self, job: &JobId, is_suspect: bool) -> Suspicion {
         let Some(progress) = self.jobs.get(job).map(|job| job.progress) else { return Suspicion::default() };
         let has_failed = progress.deaths > 0 || progress.position.failures > 0;
-        let needs_claim = progress.runner.is_none() && (has_failed || is_overdue);
+        let needs_claim = progress.runner.is_none() && (has_failed || is_suspect);
         Suspicion { deaths: progress.deaths, has_failed, needs_claim }
     }
 }

@@ -200,6 +200,16 @@ fn wake_up_never_changes() {
     });
 }
 
+#[test]
+fn standby_of_a_wake_up_never_changes() {
+    Grain::default().turn(|jobs, turn| {
+        jobs.start(call(), turn).unwrap();
+        jobs.stand_by(turn);
+        let [Outgoing::Schedule(_, call)] = turn.transaction.calls() else { panic!("no wake-up") };
+        assert_eq!((call.next, call.due), (10_000, 3_610_000));
+    });
+}
+
 /// The stored wake-up of a grain whose job with this name has failed with `timeout`.
 fn failing_wake_up(name: &str) -> Entry {
     let mut rows = Vec::new();

@@ -19,7 +19,7 @@ use gristmill_messages::logging;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::recovery::is_wake_up_overdue;
+use super::recovery::is_wake_up_suspect;
 use super::runner::{attempt, own_grain, send};
 use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::shared::activation::Activation;
@@ -177,7 +177,7 @@ impl Supervisor {
         let host = Arc::clone(&self.host);
         let Activation { context, driver, .. } = &*host.activation;
         let grain = own_grain(&host.activation.context);
-        let mut is_overdue = is_wake_up_overdue(&host.activation).await;
+        let mut is_suspect = is_wake_up_suspect(&host.activation).await;
         // An attempt is forgotten only before this wait, so the snapshot has its end.
         while let Some(snapshot) = driver.readable_snapshot().await {
             let Some(jobs) = JobHost::jobs_of(&snapshot) else { return };
@@ -186,10 +186,10 @@ impl Supervisor {
 
             self.abort(&plan.abort);
             for job in plan.start {
-                let suspicion = jobs.suspicion(&job, is_overdue);
+                let suspicion = jobs.suspicion(&job, is_suspect);
                 self.start(job, jobs, suspicion);
             }
-            is_overdue = false;
+            is_suspect = false;
             if plan.needs_wake_up && send(&grain, &Message::default()).await.is_ok() {
                 continue;
             }
