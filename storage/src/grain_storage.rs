@@ -58,6 +58,8 @@ pub type StorageFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StorageErr
 ///   [`StorageError::StaleWriter`], [`StorageError::Unavailable`], and [`StorageError::Constraint`] or
 ///   [`StorageError::Statement`] for an SQL statement of the application. Return [`StorageError::Failed`] when in
 ///   doubt, for example if the connection is lost after the commit was sent.
+/// - **Timeouts.** A grain serves nothing while its commit hangs, and a member does not cancel it. Fail an operation
+///   that has had no answer for a few seconds.
 /// - **Scans** are ordered by the unsigned bytes of the keys. A range whose start is not below its end is empty. The
 ///   limit can be 0 or `usize::MAX`.
 /// - **Versions** are below 2^63. They are random, so compare them only for equality.

@@ -475,7 +475,7 @@ impl GrainStorage for SqliteStorage {
         Box::pin(async move {
             sql.check()?;
             let limit =
-                Budget::current().deadline.saturating_duration_since(Instant::now()).min(Duration::from_secs(30));
+                Budget::deadline_of_query().saturating_duration_since(Instant::now()).min(Duration::from_secs(30));
             let rows =
                 self.run_on(Reader::Queries, move |connection| user_sql::select(connection, &sql, limit)).await?;
             rows.map_err(|error| user_sql::statement_error(&error).unwrap_or_else(|| self.unavailable(&error)))

@@ -45,6 +45,13 @@ impl Budget {
             }
         }
     }
+
+    /// The deadline for a query of the user. A method that outlasts its caller may still need a long one.
+    pub(crate) fn deadline_of_query() -> Instant {
+        let now = Instant::now();
+        let is_late = Caller::current().deadline.is_some_and(|end| end <= now);
+        if is_late { now + DEFAULT_TIMEOUT } else { Self::current().deadline }
+    }
 }
 
 #[cfg(test)]
@@ -61,5 +68,12 @@ mod tests {
         let punctual = budget(Instant::now() + Duration::from_secs(5)).await;
         assert!(late.deadline < punctual.deadline);
         assert!(late.outage_deadline < punctual.outage_deadline);
+    }
+
+    #[tokio::test]
+    async fn late_query_gets_the_default_timeout() {
+        let now = Instant::now();
+        let caller = Caller { deadline: Some(now), ..Caller::default() };
+        assert!(caller.scope(async { Budget::deadline_of_query() }).await >= now + DEFAULT_TIMEOUT);
     }
 }

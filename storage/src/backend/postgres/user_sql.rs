@@ -99,7 +99,7 @@ pub(super) async fn select(
     sql: &Sql,
 ) -> Result<Vec<SqlRow>, StorageError> {
     sql.check()?;
-    database.run(Select { dialect, sql: sql.clone(), deadline: Budget::current().deadline }).await
+    database.run(Select { dialect, sql: sql.clone(), deadline: Budget::deadline_of_query() }).await
 }
 
 impl Dialect {

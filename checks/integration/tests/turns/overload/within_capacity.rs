@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill::CallError;
+use gristmill::{CallError, Kind, SqliteStorage};
+use gristmill_support::folder::Folder;
+use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use super::background::Work;
 use super::database::{CAPACITY, LIMITED, Model};
-use super::grains::PAUSED;
+use super::grains::{Counter, CounterClient, PAUSED};
 use super::load::{Form, Load, median_latency};
-use super::{Fixture, MILLISECOND, SECOND, prepare};
+use super::{Fixture, MILLISECOND, MINUTE, SECOND, prepare};
 
 const DISTANT: Model = Model::Distant(Duration::from_millis(100));
 
@@ -198,4 +200,22 @@ async fn write_behind_calls_do_not_wait_behind_keyed_ones() {
         assert_eq!(began.elapsed(), Duration::ZERO);
     };
     tokio::join!(join_all((0..300).map(keyed)), in_memory);
+}
+
+#[tokio::test]
+async fn late_commit_does_not_block_its_grain_for_a_minute() {
+    let folder = Folder::new("late-commit");
+    let path = folder.0.join("state");
+    let storage = SqliteStorage::open(&path).unwrap();
+    let builder = TestCluster::builder().kind(Kind::of::<Counter>());
+    let cluster = builder.configure(move |config| config.storage(storage.clone())).start().await;
+    let counter = CounterClient::new(cluster.member(0).context(), "0");
+    counter.add(0).await.unwrap();
+
+    let other_program = rusqlite::Connection::open(&path).unwrap();
+    other_program.execute_batch("BEGIN IMMEDIATE").unwrap();
+    counter.add_slowly(1, SECOND + SECOND / 10).deadline(SECOND).await.unwrap_err();
+    // Once the turn has ended, a read waits for its commit.
+    sleep(SECOND).await;
+    assert_eq!(counter.count().deadline(MINUTE / 2).await, Ok(1));
 }
