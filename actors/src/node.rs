@@ -51,6 +51,8 @@ pub(crate) use self::tables::lease::Lease;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache, RemoteEntry};
 use self::tables::memory::{MemoryActivity, key_filter_memory};
 use self::tables::permits::Permits;
+#[cfg(feature = "serde")]
+pub(crate) use self::tables::permits::postponed::Recall;
 pub(crate) use self::tables::permits::{Limited, Permit};
 pub(crate) use self::tables::send_queue::{
     Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Retries, SendQueues, Unsent,

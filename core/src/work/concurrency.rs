@@ -2,8 +2,12 @@
 //!
 //! Nothing that holds a permit ever needs a second one of the same [`Limiter`]: direct calls need none, work waits for
 //! its permit outside the mailbox, and the concurrent steps of a job share one.
+//!
+//! A request can be *postponed*, so that its grain needs no memory meanwhile. It keeps its position, but gets no permit
+//! and blocks no other request until it is resumed. The driver recalls it when it reaches the *front* of the queue.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::num::NonZeroUsize;
 use core::time::Duration;
@@ -18,16 +22,18 @@ pub const MAX_TOTAL_JOBS: usize = 10_000;
 const MIN_HORIZON: Duration = Duration::from_secs(60);
 const MAX_HORIZON: Duration = Duration::from_secs(60 * 60);
 
+/// The front of the queue has two requests for each permit, but at least this many.
+const MIN_FRONT: usize = 4;
+
 /// A semaphore in which each request states its own limit. That limit holds for as long as the request has its permit.
 #[derive(Debug, Default)]
 pub struct Limiter {
     requests: u64,
     waiting: BTreeSet<PermitId>,
+    postponed: BTreeSet<PermitId>,
     running: BTreeSet<PermitId>,
     /// The permits that were granted since the queue was last empty.
     contended_grants: u64,
-    /// When the last postponed request returns, counted from the same time.
-    last_return: Duration,
 }
 
 /// A request to a [`Limiter`]. Permits are granted in this order: the highest limit first, and then the oldest request.
@@ -40,9 +46,8 @@ pub struct PermitId {
 impl Limiter {
     /// Queues a request to run as one of at most `limit`.
     pub fn request(&mut self, limit: NonZeroUsize) -> PermitId {
-        if self.waiting.is_empty() {
+        if !self.is_contended() {
             self.contended_grants = 0;
-            self.last_return = Duration::ZERO;
         }
         self.requests += 1;
         let id = PermitId { limit: Reverse(limit), number: self.requests };
@@ -53,6 +58,7 @@ impl Limiter {
     /// Returns a permit, or withdraws its request.
     pub fn release(&mut self, id: PermitId) {
         self.waiting.remove(&id);
+        self.postponed.remove(&id);
         self.running.remove(&id);
     }
 
@@ -69,32 +75,51 @@ impl Limiter {
         Some(next)
     }
 
-    /// The time until a request is granted, at the throughput so far. `contended_for` is the time since the queue was
-    /// last empty.
+    /// For how long a request could be postponed, at the throughput so far. `None` at the front of the queue.
+    /// `contended_for` is the time since the queue was last empty.
     #[must_use]
-    pub fn expected_wait(&self, id: PermitId, contended_for: Duration) -> Duration {
-        let ahead = self.waiting.first().map_or(0, |first| id.number.saturating_sub(first.number));
-        self.interval(id, contended_for).saturating_mul(ahead.try_into().unwrap_or(u32::MAX))
+    pub fn expected_wait(&self, id: PermitId, contended_for: Duration) -> Option<Duration> {
+        let first = self.queue().next().filter(|_| self.front().all(|other| other < id))?;
+        let ahead = u32::try_from(id.number.saturating_sub(first.number)).unwrap_or(u32::MAX);
+        let interval = contended_for.div_f64(self.contended_grants as f64 + id.limit.0.get() as f64);
+        Some(interval.saturating_mul(ahead).min(contended_for.clamp(MIN_HORIZON, MAX_HORIZON)))
     }
 
-    /// Returns when a request should be repeated if it is withdrawn now, which is after `min` at the earliest. Such
-    /// requests return a third faster than permits are granted, so that none is unused.
-    pub fn postpone(&mut self, id: PermitId, contended_for: Duration, min: Duration) -> Duration {
-        let after_others = self.last_return.saturating_sub(contended_for) + self.interval(id, contended_for) * 3 / 4;
-        let delay = after_others.min(contended_for.clamp(MIN_HORIZON, MAX_HORIZON)).max(min);
-        self.last_return = contended_for + delay;
-        delay
+    /// Postpones a request. Returns `false` if it is not waiting.
+    pub fn postpone(&mut self, id: PermitId) -> bool {
+        self.waiting.remove(&id) && self.postponed.insert(id)
     }
 
-    /// The mean time between two grants.
-    fn interval(&self, id: PermitId, contended_for: Duration) -> Duration {
-        contended_for.div_f64(self.contended_grants as f64 + id.limit.0.get() as f64)
+    /// Makes a postponed request wait again.
+    pub fn resume(&mut self, id: PermitId) {
+        self.waiting.extend(self.postponed.take(&id));
+    }
+
+    /// The postponed requests that have to be resumed now, so that no permit stays unused.
+    #[must_use]
+    pub fn to_recall(&self) -> Vec<PermitId> {
+        self.front().filter(|id| self.postponed.contains(id)).collect()
+    }
+
+    /// Whether any request waits or is postponed.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        !self.waiting.is_empty() || !self.postponed.is_empty()
     }
 
     /// The number of requests that are waiting.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.len()
+    }
+
+    fn queue(&self) -> impl Iterator<Item = PermitId> {
+        self.waiting.union(&self.postponed).copied()
+    }
+
+    fn front(&self) -> impl Iterator<Item = PermitId> {
+        let limit = self.queue().next().map_or(0, |first| first.limit.0.get());
+        self.queue().take(limit.saturating_mul(2).max(MIN_FRONT))
     }
 }
 
@@ -113,7 +138,6 @@ pub fn has_room_for_job(depth: u32, others: impl ExactSizeIterator<Item = u32>) 
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
     use core::iter::{from_fn, repeat_n};
 
     use super::*;
@@ -152,13 +176,20 @@ mod tests {
     }
 
     #[test]
-    fn postponed_requests_return_one_after_the_other() {
+    fn postponed_request_keeps_its_position() {
         let limiter = &mut Limiter::default();
-        let [running, waiting @ ..] = request(limiter, [1; 6]);
+        let [running, front @ .., postponed, last] = request(limiter, [1; 7]);
         assert_eq!(granted(limiter), [running]);
-        let elapsed = Duration::from_secs(40);
-        assert_eq!(waiting.map(|id| limiter.expected_wait(id, elapsed).as_secs()), [0, 20, 40, 60, 80]);
-        assert_eq!(waiting.map(|id| limiter.postpone(id, elapsed, elapsed / 2).as_secs()), [20, 35, 50, 60, 60]);
+        let wait = |id| limiter.expected_wait(id, Duration::from_secs(26)).map(|wait| wait.as_secs());
+        assert_eq!([running, front[3], postponed, last].map(wait), [None, None, Some(52), Some(60)]);
+        assert!(limiter.postpone(postponed) && !limiter.postpone(running));
+        assert_eq!(limiter.to_recall(), []);
+
+        front.into_iter().for_each(|id| limiter.release(id));
+        assert_eq!(limiter.to_recall(), [postponed]);
+        limiter.resume(postponed);
+        limiter.release(running);
+        assert_eq!(granted(limiter), [postponed]);
     }
 
     #[test]

@@ -1,7 +1,11 @@
 //! The concurrency limits of durable work on a node. A [`Limiter`] decides who gets a permit.
 
+#[cfg(feature = "serde")]
+pub(in crate::node) mod postponed;
+
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -36,6 +40,8 @@ pub(crate) struct Permit {
     id: PermitId,
     pool: SharedPool,
     granted: Arc<SetOnce<()>>,
+    /// It no longer owns its id, which a postponed job passes to its next request.
+    has_ended: AtomicBool,
 }
 
 type SharedPool = Arc<Mutex<Pool>>;
@@ -46,6 +52,8 @@ struct Pool {
     waiting: BTreeMap<PermitId, Arc<SetOnce<()>>>,
     /// When a request last found the queue empty.
     contended_since: Option<Instant>,
+    #[cfg(feature = "serde")]
+    postponed: postponed::PostponedJobs,
 }
 
 impl Permits {
@@ -74,16 +82,17 @@ impl Permits {
 
 impl Permit {
     fn request(shared: SharedPool, limit: NonZeroUsize) -> Self {
+        Self::enqueue(shared, |pool| pool.request(limit))
+    }
+
+    fn enqueue(shared: SharedPool, request: impl FnOnce(&mut Pool) -> PermitId) -> Self {
         let granted = Arc::default();
         let mut pool = lock(&shared);
-        if pool.waiting.is_empty() {
-            pool.contended_since = Some(Instant::now());
-        }
-        let id = pool.limiter.request(limit);
+        let id = request(&mut pool);
         pool.waiting.insert(id, Arc::clone(&granted));
         pool.grant();
         drop(pool);
-        Self { id, pool: shared, granted }
+        Self { id, pool: shared, granted, has_ended: AtomicBool::new(false) }
     }
 
     pub(crate) fn is_granted(&self) -> bool {
@@ -92,21 +101,6 @@ impl Permit {
 
     pub(crate) async fn granted(&self) {
         self.granted.wait().await;
-    }
-
-    /// See [`Limiter::expected_wait`].
-    #[cfg(feature = "serde")]
-    pub(crate) fn expected_wait(&self) -> Duration {
-        let pool = lock(&self.pool);
-        pool.limiter.expected_wait(self.id, pool.contended_for())
-    }
-
-    /// See [`Limiter::postpone`].
-    #[cfg(feature = "serde")]
-    pub(crate) fn postpone(&self, min: Duration) -> Duration {
-        let mut pool = lock(&self.pool);
-        let contended_for = pool.contended_for();
-        pool.limiter.postpone(self.id, contended_for, min)
     }
 
     /// Completes when an isolated attempt has to release its permit, although it is still running.
@@ -122,6 +116,9 @@ impl Permit {
         // It may have been granted.
         let _ = self.granted.set(());
         let mut pool = lock(&self.pool);
+        if self.has_ended.swap(true, Ordering::Relaxed) {
+            return;
+        }
         pool.limiter.release(self.id);
         pool.waiting.remove(&self.id);
         pool.grant();
@@ -135,9 +132,11 @@ impl Drop for Permit {
 }
 
 impl Pool {
-    #[cfg(feature = "serde")]
-    fn contended_for(&self) -> Duration {
-        self.contended_since.map_or(Duration::ZERO, |since| since.elapsed())
+    fn request(&mut self, limit: NonZeroUsize) -> PermitId {
+        if !self.limiter.is_contended() {
+            self.contended_since = Some(Instant::now());
+        }
+        self.limiter.request(limit)
     }
 
     fn grant(&mut self) {
@@ -145,6 +144,8 @@ impl Pool {
             // Each request is granted once.
             let _ = granted.set(());
         }
+        #[cfg(feature = "serde")]
+        self.postponed.queue_changed();
     }
 }
 

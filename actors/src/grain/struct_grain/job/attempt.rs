@@ -18,7 +18,7 @@ use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::losses;
 use crate::grain::struct_grain::shared::run::{Busy, Named, Run, UnrecordedStep, Update, Wait, ending};
 use crate::grain::struct_grain::shared::state::Current;
-use crate::node::{Limited, Permit};
+use crate::node::Permit;
 use crate::runtime::clock::{milliseconds, wall_clock};
 use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::{Registration, RunningWork};
@@ -249,7 +249,7 @@ impl Attempt<'_> {
         let busy = self.enter().await;
         let context = &self.scope.context;
         let request =
-            || context.cluster.instance().permits.request(Limited::Jobs(context.identity.kind.clone()), limit);
+            || context.cluster.instance().permits.request_for_job(&context.identity.kind, &self.run.id, limit);
         tokio::select! {
             biased;
             () = self.run.halted() => self.halt(Some(busy), None).await,

@@ -4,33 +4,30 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::transaction::job::Message;
 use tokio::time::sleep;
 
+use super::runner::send;
 use crate::grain::struct_grain::shared::run::Run;
-use crate::node::Permit;
+use crate::node::context::ClusterContext;
+use crate::node::{JobPhase, Permit, Recall};
 use crate::runtime::clock::{milliseconds, wall_clock};
 
 /// How often an attempt with a permit checks whether it still uses it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The shortest time for which a job leaves the queue. It exceeds the interval of wake-ups.
-const MIN_POSTPONEMENT: Duration = Duration::from_secs(12);
+/// A job with a shorter wait keeps its grain active. It exceeds the interval of wake-ups.
+const MIN_POSTPONEMENT: Duration = Duration::from_secs(24);
 
 impl Run {
-    /// Like [`waits_until`](Self::waits_until), but a job with a long wait for its permit could leave the queue.
+    /// Like [`waits_until`](Self::waits_until), but also for a job that expects a long wait for its permit.
     pub(super) fn could_wait_until(&self, revision: u64) -> Option<u64> {
-        self.waits_until(revision).or_else(|| self.end_of_postponement(revision, |_| MIN_POSTPONEMENT))
-    }
-
-    /// The same, and it reserves the time at which such a job returns.
-    pub(super) fn postpone(&self, revision: u64) -> Option<u64> {
-        self.waits_until(revision).or_else(|| self.end_of_postponement(revision, |it| it.postpone(MIN_POSTPONEMENT)))
-    }
-
-    fn end_of_postponement(&self, revision: u64, delay: fn(&Permit) -> Duration) -> Option<u64> {
-        let end = self.waits_in_queue_until(revision)?;
-        let permit = self.lock().permit.upgrade()?;
-        (permit.expected_wait() > 2 * MIN_POSTPONEMENT).then(|| end.min(wall_clock() + milliseconds(delay(&permit))))
+        self.waits_until(revision).or_else(|| {
+            let end = self.waits_in_queue_until(revision)?;
+            let permit = self.lock().permit.upgrade()?;
+            let wait = permit.expected_wait().filter(|wait| *wait > MIN_POSTPONEMENT)?;
+            Some(end.min(wall_clock() + milliseconds(wait)))
+        })
     }
 
     /// Waits for the attempt's permit, and requests it unless another step has.
@@ -80,5 +77,20 @@ impl Run {
                 }
             }
         }
+    }
+}
+
+/// Wakes the grains of postponed jobs for as long as the node runs jobs.
+pub(super) async fn recall_jobs(cluster: ClusterContext, recall: Recall) {
+    let mut phases = cluster.instance().jobs.phase.subscribe();
+    let wake_up = |grain| {
+        let grain = cluster.grain(grain).idempotent();
+        // After an error, the stored wake-up resumes the job.
+        async move { drop(send(&grain, &Message::default()).await) }
+    };
+    tokio::select! {
+        biased;
+        _ = phases.wait_for(|phase| *phase != JobPhase::Running) => {}
+        () = recall.run(wake_up) => {}
     }
 }

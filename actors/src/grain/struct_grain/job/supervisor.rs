@@ -19,6 +19,7 @@ use gristmill_messages::logging;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::permit::recall_jobs;
 use super::recovery::is_wake_up_suspect;
 use super::runner::{attempt, own_grain, send};
 use crate::grain::settings::KindSettings;
@@ -127,6 +128,21 @@ impl JobHost {
         }
     }
 
+    /// Lets the jobs of a grain that was [reclaimed](Self::reclaim) keep their positions in the queue for permits.
+    fn keep_positions(&self) {
+        let Activation { context, driver, .. } = &*self.activation;
+        // In any other deactivation, the wake-up is due soon.
+        if !self.may_run() || driver.has_deleted() || lock(&self.latest).as_ref().is_none_or(Jobs::is_busy) {
+            return;
+        }
+        for run in lock(&self.runs).values() {
+            let permit = run.lock().permit.upgrade();
+            if let Some(recall) = permit.and_then(|permit| permit.postpone(context.identity(), &run.id)) {
+                context.cluster.instance().runtime.spawn(recall_jobs(context.cluster.clone(), recall));
+            }
+        }
+    }
+
     fn jobs_of(snapshot: &Snapshot) -> Option<&Jobs> {
         Current::of(Some(snapshot)).ok()?.jobs.as_deref()
     }
@@ -214,6 +230,7 @@ impl Supervisor {
 
     async fn hand_over(&mut self) {
         let host = &self.host;
+        host.keep_positions();
         for run in lock(&host.runs).values() {
             run.halt(None);
         }

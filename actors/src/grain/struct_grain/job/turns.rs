@@ -94,8 +94,8 @@ impl JobHost {
         let cluster = &self.activation.context.cluster;
 
         let may_stand_by = self.may_stand_by(jobs);
-        // Only the memory budget makes a job give up its position in the queue for a permit.
-        let deadline_of = if self.is_reclaiming() { Run::postpone } else { Run::waits_until };
+        // Only the memory budget postpones a job that waits for its permit.
+        let deadline_of = if self.is_reclaiming() { Run::could_wait_until } else { Run::waits_until };
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
         let waits_until = |job: &_| deadline_of(runs.get(job)?, revision);

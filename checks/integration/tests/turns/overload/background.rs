@@ -269,24 +269,25 @@ async fn jobs_that_wait_for_their_limit_cost_no_writes() {
 async fn jobs_that_wait_for_their_limit_fit_into_the_memory_budget() {
     const JOBS: u32 = 500;
     const LIMIT: u32 = 2;
+    /// Room for a fifth of the jobs.
+    const BUDGET: usize = 1 << 20;
 
     let workers = Kind::of::<Worker>().max_concurrent_jobs(NonZeroUsize::new(LIMIT as usize));
     let fixture =
-        Fixture::start_with(LIMITED, TestCluster::builder().kind(workers), |config| config.memory_budget(1 << 20))
-            .await;
+        Fixture::start_with(LIMITED, TestCluster::builder().kind(workers), |config| config.memory_budget(BUDGET)).await;
     let began = schedule_jobs(&fixture, JOBS, SECOND).await;
     sleep_until(began).await;
     fixture.database.begin_measurement();
-    let mut active = Vec::new();
+    let mut used = Vec::new();
     let is_done = async || {
-        active.push(fixture.context().metrics().unwrap().activations);
+        used.push(100 * fixture.context().metrics().unwrap().grain_memory_bytes / BUDGET as u64);
         fixture.database.done() == JOBS
     };
     Wait::up_to(60 * MINUTE).every(10 * SECOND).until("all are done", is_done).await;
 
     let usage = fixture.database.usage();
-    println!("done after {:?}, with these active grains: {active:?}\n{usage:?}", began.elapsed());
-    assert!(active.iter().skip(3).all(|active| *active < u64::from(JOBS / 3)));
+    println!("done after {:?}, with these percentages of the budget: {used:?}\n{usage:?}", began.elapsed());
+    assert!(used.iter().skip(3).all(|percent| (1..150).contains(percent)));
     let time_of_steps = 3 * SECOND * JOBS / LIMIT;
     assert!(began.elapsed() < time_of_steps * 5 / 4, "the permits were unused");
     // A step has its record, and a few writes each time that its job leaves the queue.

@@ -206,3 +206,24 @@ async fn postponement_ends_at_the_time_limit_of_its_job() {
     began.sort();
     assert!(began[began.len() - 1] - began[0] < TIME_LIMIT + SECOND / 2, "a step began after it had lost its race");
 }
+
+#[tokio::test(start_paused = true)]
+async fn jobs_are_recalled_when_their_service_recovers() {
+    let backlog = Backlog::start(1, NO_TIME_LIMIT).await;
+    backlog.service.state().latency = MILLISECOND;
+    Wait::up_to(STEP + 2 * SECOND).value(async || backlog.service.uploads(), |uploads| *uploads == JOBS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_jobs_do_not_overtake_postponed_ones() {
+    let backlog = Backlog::start(1, NO_TIME_LIMIT).await;
+    backlog.service.state().latency = SECOND;
+    for number in JOBS..2 * JOBS {
+        backlog.export(number).start(NO_TIME_LIMIT).await.unwrap();
+        sleep(SECOND).await;
+    }
+    backlog.until_empty(2 * MINUTE).await;
+    let began = |number: u32| backlog.service.state().uploads[&number.to_string()][0];
+    assert!((0..JOBS).all(|number| began(number) < began(JOBS)));
+    assert!((JOBS..2 * JOBS).map(began).is_sorted());
+}
