@@ -16,7 +16,7 @@
 //! | `stored-integer` | a stored struct grain adds an integer, and commits it to `MemoryStorage` |
 //! | `stored-large`, `stored-large-checked` | the same, but the state has 10 KB |
 //! | `keyed-fields` | like `stored-integer`, with ten fields and an idempotency key; also counts the canonical form |
-//! | `job` | a stored struct grain starts a job of ten steps, and a read waits for its end |
+//! | `job` | a stored struct grain starts a job of ten steps, and a read waits for its end; under Valgrind, these jobs also wait for admission |
 //! | `item-integer`, `item-fields`, `item-fields-checked` | not a call, but one item of a stream |
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
