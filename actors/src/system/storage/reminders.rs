@@ -16,7 +16,8 @@ use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use self::unknown::{UnknownReminders, is_unknown};
 use crate::call::Reply;
@@ -24,7 +25,7 @@ use crate::call::request_error::RequestError;
 use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
-use crate::node::{Node, Work};
+use crate::node::{AdmissionPermit, Node, Work};
 use crate::request::GrainRef;
 use crate::runtime::clock::{milliseconds, since_1970};
 use crate::runtime::environment::random_range;
@@ -76,9 +77,17 @@ pub(crate) struct ReminderState {
     storage: Store,
     calls: JoinSet<()>,
     unknown: Arc<Mutex<UnknownReminders>>,
+    /// Ends the waits for permits.
+    finishing: CancellationToken,
     /// Whether the last poll failed.
     is_failing: bool,
     is_graceful: bool,
+}
+
+/// The time for which no other member calls a reminder.
+struct Lease {
+    began: Instant,
+    finishing: CancellationToken,
 }
 
 #[async_trait]
@@ -95,7 +104,15 @@ impl Actor for ReminderActor {
         myself.cast(ReminderMessage::Poll)?;
         let cluster = ClusterContext::new(node);
         let calls = JoinSet::new();
-        Ok(ReminderState { cluster, storage, calls, unknown: Arc::default(), is_failing: false, is_graceful: false })
+        Ok(ReminderState {
+            cluster,
+            storage,
+            calls,
+            unknown: Arc::default(),
+            finishing: CancellationToken::new(),
+            is_failing: false,
+            is_graceful: false,
+        })
     }
 
     async fn handle(
@@ -138,6 +155,7 @@ impl Actor for ReminderActor {
                 }
             }
             ReminderMessage::Finish => {
+                state.finishing.cancel();
                 // A member that withdraws would only wait for the backend.
                 state.is_graceful = !state.cluster.instance().has_lost_storage();
                 return Ok(());
@@ -163,9 +181,21 @@ impl Actor for ReminderActor {
 impl ReminderState {
     fn spawn_calls(&mut self, due: Vec<(ClusterIdentity, Reminder)>) {
         for (grain, reminder) in due {
-            let call = deliver(self.cluster.clone(), self.storage.clone(), Arc::clone(&self.unknown), grain, reminder);
-            self.calls.spawn(call);
+            let lease = Lease { began: Instant::now(), finishing: self.finishing.clone() };
+            let unknown = Arc::clone(&self.unknown);
+            self.calls.spawn(deliver(self.cluster.clone(), self.storage.clone(), unknown, lease, grain, reminder));
         }
+    }
+}
+
+impl Lease {
+    /// Returns `None` when the lease is `max_age` old, or the member stops.
+    async fn await_permit(
+        &self,
+        max_age: Duration,
+        permit: impl Future<Output = Option<AdmissionPermit>>,
+    ) -> Option<AdmissionPermit> {
+        self.finishing.run_until_cancelled(timeout_at(self.began + max_age, permit)).await?.ok()?
     }
 }
 
@@ -187,6 +217,7 @@ async fn deliver(
     cluster: ClusterContext,
     storage: Store,
     unknown: Arc<Mutex<UnknownReminders>>,
+    lease: Lease,
     grain: ClusterIdentity,
     reminder: Reminder,
 ) {
@@ -196,10 +227,9 @@ async fn deliver(
     }
 
     let node = Arc::clone(cluster.node());
-    // Work without a deadline is never shed.
-    let Some(mut permit) = node.admission.acquire(Work::background(SWEEPER_KIND, Work::REMINDERS), 0).await else {
-        return;
-    };
+    let admitted = node.admission.acquire(Work::background(SWEEPER_KIND, Work::REMINDERS), 0);
+    // Without a permit, the reminder is left to its next lease.
+    let Some(mut permit) = lease.await_permit(LEASE_DURATION / 2, admitted).await else { return };
     permit.suspend();
     let next = next_occurrence(&reminder);
     if let Err(error) = call_grain(cluster, &grain, &reminder).await {
@@ -216,7 +246,8 @@ async fn deliver(
     }
 
     node.telemetry.metrics.reminders.add_one();
-    let permit = permit.acquire_again().await;
+    // It is marked even without a permit, or it would fire twice.
+    let permit = lease.await_permit(LEASE_DURATION * 3 / 4, permit.acquire_again()).await;
     let done = storage.replace_reminder(&grain, &reminder.method, Some(reminder.version), next);
     let done = timeout(LEASE_DURATION, done).await;
     if let Some(permit) = permit {
