@@ -39,7 +39,9 @@ impl Cell {
             driver.defer(message, self.take_caller().reply, needs);
             return Ok(InternalStep::Done);
         }
-        self.allow_commit_delay(driver);
+        if needs.method.is_some() {
+            self.allow_commit_delay(driver);
+        }
         match published {
             Some(published) => Box::pin(self.handle_published(driver, message, published)).await,
             None if message.message == TICKET => Ok(self.handle_ticket(driver).await),
@@ -66,7 +68,7 @@ impl Cell {
 
     /// Lets the commit of the next turn wait for a permit, unless a caller or a drain would wait with it.
     fn allow_commit_delay(&self, driver: &Driver) {
-        if !driver.is_settled() {
+        if !driver.is_expedited() || !driver.is_settled() {
             return;
         }
         let work = lock(&self.work);

@@ -143,10 +143,15 @@ impl Driver {
     /// Called when a caller or a drain begins to wait for the grain. From now on, no commit waits for a permit.
     #[inline]
     pub(crate) fn expedite_commits(&self) {
-        if !self.is_expedited.load(Ordering::Relaxed) {
+        if !self.is_expedited() {
             self.is_expedited.store(true, Ordering::Relaxed);
             self.lock().earlier.iter().for_each(|earlier| earlier.send_modify(|_| {}));
         }
+    }
+
+    #[inline]
+    pub(crate) fn is_expedited(&self) -> bool {
+        self.is_expedited.load(Ordering::Relaxed)
     }
 
     /// Undoes [`expedite_commits`](Self::expedite_commits) when nobody waits any more.
@@ -157,7 +162,7 @@ impl Driver {
     /// Completes when the pending commit is [expedited](Self::expedite_commits) or discarded.
     pub(super) async fn expedited(&self) {
         if let Some(mut earlier) = self.earlier() {
-            drop(earlier.wait_for(|_| self.is_expedited.load(Ordering::Relaxed)).await);
+            drop(earlier.wait_for(|_| self.is_expedited()).await);
         }
     }
 

@@ -85,8 +85,7 @@ pub(super) async fn recall_jobs(cluster: ClusterContext, recall: Recall) {
     let mut phases = cluster.instance().jobs.phase.subscribe();
     let wake_up = |grain| {
         let grain = cluster.grain(grain).idempotent();
-        // After an error, the stored wake-up resumes the job.
-        async move { drop(send(&grain, &Message::default()).await) }
+        async move { send(&grain, &Message::default()).await.is_ok() }
     };
     tokio::select! {
         biased;

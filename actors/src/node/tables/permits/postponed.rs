@@ -8,18 +8,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use gristmill_core::transaction::job::JobId;
 use gristmill_core::work::concurrency::PermitId;
 use gristmill_messages::ClusterIdentity;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Limited, Permit, Permits, SharedPool};
 use crate::runtime::sync::lock;
 
 /// The number of positions that a kind keeps. Each takes about 250 bytes.
 const MAX_POSTPONED: usize = 50_000;
+
+/// For how long a job whose wake-up fails stays at the front of the queue, and the backoff between the attempts.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(10);
+const RECALL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A recalled job has to load its steps. It gets this multiple of the time that its wake-up has taken, plus a minimum.
 const RETURN_FACTOR: u32 = 4;
@@ -28,9 +33,16 @@ const MIN_RETURN_TIMEOUT: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(super) struct PostponedJobs {
     positions: BTreeMap<JobId, PermitId>,
-    jobs: BTreeMap<PermitId, (JobId, ClusterIdentity)>,
+    /// Those that have not been recalled yet.
+    jobs: BTreeMap<PermitId, PostponedJob>,
     /// `Some` while a [`Recall`] exists.
     queue_changed: Option<Arc<Notify>>,
+}
+
+#[derive(Debug)]
+struct PostponedJob {
+    id: JobId,
+    grain: ClusterIdentity,
 }
 
 /// Wakes the grains of a kind's postponed jobs, as these reach the front of the queue.
@@ -84,7 +96,7 @@ impl Permit {
         // The id shares the buffer of a row.
         let job = JobId::copy_from_slice(job);
         pool.postponed.positions.insert(job.clone(), self.id);
-        pool.postponed.jobs.insert(self.id, (job, grain.clone()));
+        pool.postponed.jobs.insert(self.id, PostponedJob { id: job, grain: grain.clone() });
 
         if pool.postponed.queue_changed.is_some() {
             pool.postponed.queue_changed();
@@ -96,44 +108,74 @@ impl Permit {
 }
 
 impl Recall {
-    /// Returns when no job is postponed.
-    pub(crate) async fn run<F: Future<Output = ()>>(self, wake_up: impl Fn(ClusterIdentity) -> F) {
-        while let Some((jobs, grains)) = self.next_batch() {
-            if jobs.is_empty() {
-                self.queue_changed.notified().await;
-                continue;
-            }
-            let began = Instant::now();
-            join_all(grains.into_iter().map(&wake_up)).await;
-            if timeout(MIN_RETURN_TIMEOUT + RETURN_FACTOR * began.elapsed(), self.returned(&jobs)).await.is_err() {
-                // They have ended, or moved to another member.
-                self.forget(&jobs);
+    /// Returns when no job is postponed. `wake_up` returns whether it has succeeded.
+    pub(crate) async fn run<F: Future<Output = bool>>(self, wake_up: impl Fn(ClusterIdentity) -> F) {
+        let mut in_flight = FuturesUnordered::new();
+        while let Some(due) = self.take_due() {
+            in_flight.extend(due.into_iter().map(|(id, job)| self.recall(id, job, &wake_up)));
+            tokio::select! {
+                biased;
+                Some(()) = in_flight.next() => {}
+                () = self.queue_changed.notified() => {}
             }
         }
     }
 
     /// `None` ends this recall.
-    fn next_batch(&self) -> Option<(Vec<JobId>, Vec<ClusterIdentity>)> {
+    fn take_due(&self) -> Option<Vec<(PermitId, PostponedJob)>> {
         let pool = &mut *lock(&self.pool);
-        if pool.postponed.jobs.is_empty() {
+        if pool.postponed.positions.is_empty() {
             pool.postponed.queue_changed = None;
             return None;
         }
-        Some(pool.limiter.to_recall().iter().filter_map(|id| pool.postponed.jobs.get(id)).cloned().unzip())
+        Some(pool.limiter.to_recall().iter().filter_map(|id| pool.postponed.jobs.remove_entry(id)).collect())
     }
 
-    async fn returned(&self, jobs: &[JobId]) {
-        for job in jobs {
-            while lock(&self.pool).postponed.positions.contains_key(job) {
-                self.queue_changed.notified().await;
+    async fn recall<F>(&self, id: PermitId, job: PostponedJob, wake_up: impl Fn(ClusterIdentity) -> F)
+    where
+        F: Future<Output = bool>,
+    {
+        let began = Instant::now();
+        let _ = timeout(RECALL_TIMEOUT, async {
+            while !wake_up(job.grain.clone()).await {
+                sleep(RECALL_BACKOFF).await;
             }
-        }
-    }
+            sleep(MIN_RETURN_TIMEOUT + RETURN_FACTOR * began.elapsed()).await;
+        })
+        .await;
 
-    fn forget(&self, jobs: &[JobId]) {
+        // A job that has not returned by now has ended, has moved to another member, or cannot be activated.
         let pool = &mut *lock(&self.pool);
-        for id in jobs.iter().filter_map(|job| pool.postponed.remove(job)) {
+        if pool.postponed.positions.get(&job.id) == Some(&id) && !pool.postponed.jobs.contains_key(&id) {
+            pool.postponed.remove(&job.id);
             pool.limiter.release(id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn failing_grain_is_retried_and_delays_no_other() {
+        let permits = Permits::default();
+        let request = |name: &str| permits.request_for_job("export", &name.to_owned().into(), NonZeroUsize::MIN);
+        let running = request("running");
+        let postpone = |name: String| request(&name).postpone(&ClusterIdentity::new("export", &*name), &name.into());
+        let mut recalls = Vec::from_iter((0..20).map(|number| number.to_string()).filter_map(postpone));
+        assert_eq!(recalls.len(), 1);
+        drop(running);
+
+        let woken = RefCell::new(Vec::new());
+        let wake_up = |grain: ClusterIdentity| {
+            woken.borrow_mut().push(grain.identity.parse::<u32>().unwrap());
+            ready(grain.identity != "0" && request(&grain.identity).is_granted())
+        };
+        recalls.remove(0).run(wake_up).await;
+        assert!(woken.take().starts_with(&Vec::from_iter((0..20).chain([0, 0]))));
     }
 }
