@@ -1,4 +1,4 @@
-//! The rules of live grains, on simulated real nodes. `.ci/defects` plants a defect for each.
+//! The rules of live grains, on simulated real nodes.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod configuration;

@@ -1,8 +1,8 @@
-//! Checks that the mixed workload and the tests of live grains find defects in the real code. `.ci/defects` starts it.
+//! Checks that the mixed workload and the other explorations find defects in the real code. `.ci/defects` starts it.
 //!
 //! It plants all defects in one copy of the source, each behind a switch, so that one build is enough.
 
-mod live;
+mod explorations;
 mod plant;
 mod table;
 mod workload;
@@ -36,8 +36,8 @@ fn run(folder: &Path, names: &[String]) -> io::Result<()> {
     let mut survivors = Vec::new();
     for defect in defects {
         let Defect { name, rule, .. } = defect;
-        let is_scripted = live::defects().any(|it| it.name == *name);
-        let found = if is_scripted { workload.fails_its_test(defect)?.then_some(0) } else { workload.find(defect)? };
+        let names_test = explorations::DEFECTS.iter().any(|it| it.name == *name);
+        let found = if names_test { workload.fails_its_test(defect)?.then_some(0) } else { workload.find(defect)? };
         let Some(seed) = found else {
             println!("{name:<19} {rule:<42} SURVIVES");
             survivors.push(*name);

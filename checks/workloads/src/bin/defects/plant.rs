@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-use crate::live;
+use crate::explorations;
 use crate::table::{DEFECTS, Defect};
 
 /// The environment variable that names the defect to switch on.
 pub(crate) const SWITCH: &str = "GRISTMILL_DEFECT";
 
 pub(crate) fn all_defects() -> impl Iterator<Item = &'static Defect> {
-    DEFECTS.iter().chain(live::defects())
+    DEFECTS.iter().chain(explorations::DEFECTS)
 }
 
 pub(crate) fn copy_with_defects(folder: &Path) -> io::Result<()> {

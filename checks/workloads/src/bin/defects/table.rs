@@ -2,7 +2,7 @@
 
 pub(crate) struct Defect {
     pub(crate) name: &'static str,
-    /// The rule of the workload that it violates.
+    /// The rule of the workload that it violates, or the test that it fails.
     pub(crate) rule: &'static str,
     pub(crate) file: &'static str,
     /// It must occur once in the file.

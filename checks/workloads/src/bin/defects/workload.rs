@@ -1,4 +1,4 @@
-//! Builds and runs the mixed workload and the tests of live grains in the copy.
+//! Builds and runs the mixed workload and the other explorations in the copy.
 
 use std::env;
 use std::io;
@@ -11,7 +11,7 @@ use crate::table::Defect;
 /// A defect survives if none of these seeds finds it. `GRISTMILL_SEEDS` selects others.
 const SEEDS: &str = "2000";
 
-/// The scripted tests apart from those of live grains.
+/// The suites with explorations, apart from `mixed` and `live`.
 const OTHER_SUITES: [&str; 4] = ["--test", "work", "--test", "membership"];
 
 pub(crate) struct Workload<'a> {
