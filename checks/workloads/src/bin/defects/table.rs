@@ -180,10 +180,10 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "AnyVersion",
         rule: "commit_is_never_overwritten",
         file: "actors/src/persistence/driver/io.rs",
-        text: "commit.sql = sql;",
-        replacement: "$0 if $ON && let Some(state) = &mut commit.state \
+        text: "let is_save =",
+        replacement: "if $ON && let Some(state) = &mut write.state \
                       && let Ok(record) = self.storage.load(&self.grain).await \
-                      { state.old = record.map(|record| record.version); }",
+                      { state.old = record.map(|record| record.version); } $0",
     },
     // An activation ignores the jobs that it has read with its record.
     Defect {
@@ -198,9 +198,9 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "LostAnswer",
         rule: "keyed_call_has_one_outcome",
         file: "actors/src/persistence/driver/io.rs",
-        text: "let mut commit = Commit::new(state, rows);",
-        replacement: "$0 commit.rows.retain(|(key, _)| \
-                      !$ON || !gristmill_core::transaction::keys::Table::Answers.has(key));",
+        text: "let is_save =",
+        replacement: "write.rows.retain(|(key, _)| \
+                      !$ON || !gristmill_core::transaction::keys::Table::Answers.has(key)); $0",
     },
     // A commit appends its durable calls in reverse.
     Defect {
@@ -208,7 +208,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "durable_calls_stay_in_order",
         file: "actors/src/persistence/driver/io.rs",
         text: "let is_save =",
-        replacement: "if $ON { commit.rows.reverse(); } $0",
+        replacement: "if $ON { write.rows.reverse(); } $0",
     },
     // A read takes the latest snapshot without waiting for its commit.
     Defect {
