@@ -43,6 +43,9 @@ use crate::telemetry::unhandled::ErrorSource;
 
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// For how long only ractor messages keep an actor active before that is logged.
+const IDLE_TIMEOUTS_BEFORE_WARNING: u32 = 10;
+
 /// A message to a ractor actor that is hosted as a grain. If it is dropped without being opened, the caller learns that
 /// it was not handled.
 #[derive(Debug)]
@@ -300,6 +303,16 @@ impl HostedHandle {
         Ok(())
     }
 
+    fn warn_of_ractor_messages(&self) {
+        if !self.settings.has_warned_of_ractor_messages.swap(true, Ordering::Relaxed) {
+            logging::warn!(
+                identity = %self.mailbox.context.identity,
+                "only ractor messages keep this actor active: set Kind::idle_ignores_ractor_messages to true if it \
+                 should become idle, or to false if it should not"
+            );
+        }
+    }
+
     fn cast_as<M: ractor::Message + From<HostedCall>>(&self, call: HostedCall) {
         if let Err(returned) = self.actor.send_message(M::from(call)) {
             // The actor has stopped by itself. Dropping the message notifies the caller.
@@ -387,8 +400,16 @@ impl ActivationHandle for HostedHandle {
         if without_call > 1 && self.actor.get_status() == ActorStatus::Running {
             self.mailbox.context.apply_deferred_stop();
         }
-        let Some(without_handler) = self.activity.sweep() else { return false };
-        self.settings.is_idle(without_call.min(without_handler), every) && !self.mailbox.context.has_tasks()
+        let is_quiet = self.activity.sweep().is_some_and(|sweeps| self.settings.is_idle(sweeps, every));
+        if !self.settings.is_idle(without_call, every) || self.mailbox.context.has_tasks() {
+            return false;
+        }
+        let ignores_messages = self.settings.idle_ignores_ractor_messages;
+        let is_long_unused = self.settings.is_idle(without_call, every / IDLE_TIMEOUTS_BEFORE_WARNING);
+        if !is_quiet && is_long_unused && ignores_messages.is_none() {
+            self.warn_of_ractor_messages();
+        }
+        is_quiet || ignores_messages == Some(true)
     }
 }
 

@@ -121,6 +121,8 @@ impl Kind {
             max_concurrent_jobs: None,
             max_concurrent_durable_calls: None,
             holds_diverged_jobs: false,
+            idle_ignores_ractor_messages: None,
+            has_warned_of_ractor_messages: Arc::default(),
             hosted: false,
             is_local: false,
         };
@@ -193,12 +195,23 @@ impl Kind {
     ///
     /// A grain with a [timer](GrainContext::timer) or a [spawned](GrainContext::spawn) task is not idle, nor is a
     /// hosted actor that holds a [`HostedCall`] or an [`Answer`](crate::Answer). Each ractor message of a hosted actor
-    /// counts as a message, but the ticks of `Turn::start_timer` do not. A grain that may have data to save does not
-    /// become idle in a database outage.
+    /// counts as a message [by default](Self::idle_ignores_ractor_messages), but the ticks of `Turn::start_timer` do
+    /// not. A grain that may have data to save does not become idle in a database outage.
     #[doc(alias("idle timeout", "passivation"))]
     #[must_use]
     pub fn idle_after(mut self, idle: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).idle_after = idle.into();
+        self
+    }
+
+    /// Sets whether only the calls and one-way messages of the cluster keep a hosted actor active.
+    ///
+    /// With `true`, an actor that only sends itself ticks becomes [idle](Self::idle_after), as in version 0.1.3. With
+    /// `false`, each ractor message and supervision event keeps it active. That is also the default, but it logs one
+    /// warning when an actor has had nothing else for ten idle timeouts.
+    #[must_use]
+    pub fn idle_ignores_ractor_messages(mut self, ignores: bool) -> Self {
+        Arc::make_mut(&mut self.settings).idle_ignores_ractor_messages = Some(ignores);
         self
     }
 

@@ -1,6 +1,8 @@
 //! The settings of a kind.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::grain::message_types::MessageTypes;
@@ -26,6 +28,10 @@ pub(crate) struct KindSettings {
     pub(crate) message_types: MessageTypes,
     pub(crate) on_panic: OnPanic,
     pub(crate) idle_after: Option<Duration>,
+    /// `None` unless the user has chosen.
+    pub(crate) idle_ignores_ractor_messages: Option<bool>,
+    /// Set by the warning that suggests this choice.
+    pub(crate) has_warned_of_ractor_messages: Arc<AtomicBool>,
     pub(crate) activation_timeout: Option<Duration>,
     pub(crate) turn_timeout: Option<Duration>,
     pub(crate) write_behind_delay: Duration,

@@ -115,5 +115,7 @@ fn warn_of_ignored_kind_settings(kind: &Kind) {
     if settings.hosted {
         warn("on_panic", settings.on_panic == OnPanic::Keep, "is a ractor actor");
         warn("max_concurrent_durable_calls", settings.max_concurrent_durable_calls.is_some(), "is a ractor actor");
+    } else {
+        warn("idle_ignores_ractor_messages", settings.idle_ignores_ractor_messages.is_some(), "is not a ractor actor");
     }
 }

@@ -1,10 +1,11 @@
-//! A hosted actor is idle only while it handles no message at all.
+//! A hosted actor is idle only while it handles no message at all, unless its kind ignores ractor messages.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill::ractor::{Actor, ActorProcessingErr, ActorRef, ActorStatus};
 use gristmill::{GrainContext, HostedCall, Kind};
+use gristmill_support::log::{capture_log, count_logged, take_log};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::Internals as _;
 use tokio::sync::mpsc;
@@ -50,9 +51,13 @@ impl Actor for Consumer {
 }
 
 async fn start(world: &World, name: &str) -> ActorRef<Work> {
+    start_with(world, name, |kind| kind).await
+}
+
+async fn start_with(world: &World, name: &str, configure: fn(Kind) -> Kind) -> ActorRef<Work> {
     let (sender, mut actors) = mpsc::unbounded_channel();
     let kind = Kind::actor("consumer", move || Consumer(sender.clone())).idle_after(IDLE_TIMEOUT);
-    world.start(1, [kind]).await.notify(("consumer", name), ()).await.unwrap();
+    world.start(1, [configure(kind)]).await.notify(("consumer", name), ()).await.unwrap();
     actors.recv().await.unwrap()
 }
 
@@ -91,4 +96,35 @@ fn ractor_messages_do_not_delay_a_stop_in_pre_start() {
         let actor = start(world, "stopping").await;
         assert_eq!(feed(world, actor, SECOND / 10, Duration::ZERO).await, ActorStatus::Stopped);
     });
+}
+
+#[test]
+fn kind_can_ignore_ractor_messages() {
+    run_with(without_database, async |world| {
+        let actor = start_with(world, "a", |kind| kind.idle_ignores_ractor_messages(true)).await;
+        assert_eq!(feed(world, actor, SECOND / 10, Duration::ZERO).await, ActorStatus::Stopped);
+    });
+}
+
+/// Feeds an actor for 4 idle timeouts at a time, and checks the number of warnings after each.
+fn assert_warnings(configure: fn(Kind) -> Kind, expected: [usize; 4]) {
+    capture_log();
+    run_with(without_database, async move |world| {
+        take_log();
+        let actor = start_with(world, "a", configure).await;
+        for count in expected {
+            assert_eq!(feed(world, actor.clone(), SECOND, Duration::ZERO).await, ActorStatus::Running);
+            assert_eq!(count_logged("idle_ignores_ractor_messages"), count);
+        }
+    });
+}
+
+#[test]
+fn ractor_messages_alone_cause_one_warning() {
+    assert_warnings(|kind| kind, [0, 0, 1, 1]);
+}
+
+#[test]
+fn explicit_setting_causes_no_warning() {
+    assert_warnings(|kind| kind.idle_ignores_ractor_messages(false), [0; 4]);
 }
