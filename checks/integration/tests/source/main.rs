@@ -1,7 +1,6 @@
 //! Checks of the source code itself.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)] // a test fails by panicking
 
-mod bindings;
 mod layers;
 mod schema;
 mod select;
