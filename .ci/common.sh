@@ -51,3 +51,9 @@ await() {
         sleep 0.2
     done
 }
+
+# Playwright needs Node.js 20, and Debian 12 has 18.
+has_node() { command -v npm >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2>/dev/null; }
+
+# Selects the Node.js that `.ci/setup` installs, unless the machine has a suitable one. Fails if there is neither.
+use_node() { has_node || { PATH=$CONDA_TOOLS-node/bin:$PATH && has_node; }; }

@@ -23,6 +23,7 @@ jobs:
           - ${{ github.event_name == 'schedule' && '.ci/explore 10' || '.ci/run' }}
           - .ci/run advisories
     runs-on: ubuntu-24.04
+    timeout-minutes: ${{ github.event_name == 'schedule' && 300 || 180 }}
     container:
       # .ci/setup needs root on Debian. Some tests create network namespaces and mount file systems.
       image: rust:1.95-bookworm
@@ -38,7 +39,16 @@ jobs:
           init-shell: none
       # The checkout belongs to the runner's user.
       - run: chown -R root .
-      - run: rustup component add clippy rustfmt
+      # Only .ci/explore needs this target.
       - run: rustup target add x86_64-pc-windows-msvc
-      - run: micromamba --version && .ci/setup
+      # Keeps the downloaded crates, the compiled dependencies and cargo-semver-checks.
+      - uses: Swatinem/rust-cache@v2
+        if: matrix.command != '.ci/run advisories'
+        with:
+          key: ${{ github.event_name == 'schedule' && 'explore' || 'run' }}-${{ hashFiles('.ci/semver') }}
+          cache-directories: ~/.cache/gristmill
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: .ci/setup
       - run: ${{ matrix.command }}
+      # The cache action would save this directory empty, and .ci/semver would take it for a complete baseline.
+      - run: rm -rf target/semver/*-rust-*
