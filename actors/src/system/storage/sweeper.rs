@@ -6,7 +6,6 @@
 mod gauges;
 mod requests;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use gristmill_core::Outbox;
 use gristmill_core::transaction::{Job, Request, Response, Sweep, Sweeper, Upkeep, keys};
 use tokio::time::sleep;
 
+use self::gauges::Gauges;
 use self::requests::{MachineKind, NoTransactions, RequestExecutor};
 use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
@@ -33,13 +33,11 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
     let executor = RequestExecutor::new(&cluster, &storage);
     let execute = async |Step { machine, kind, requests }| (machine, executor.execute(requests, kind).await);
-    let mut slots = Slots { cluster: &cluster, machines: BTreeMap::new(), busy: BTreeSet::new() };
+    let mut slots = Slots { cluster: &cluster, slots: Default::default() };
     let mut in_flight = FuturesUnordered::new();
     loop {
         let mut next_round = pin!(sleep(random_range(ROUND_INTERVAL * 3 / 4..=ROUND_INTERVAL)));
-        for machine in slots.begin_round() {
-            in_flight.extend(slots.advance(machine, Response::Tick(storage.append_horizon())).map(&execute));
-        }
+        in_flight.extend(slots.begin_round(storage.append_horizon()).into_iter().map(&execute));
 
         while !in_flight.is_empty() {
             let (machine, response) = tokio::select! {
@@ -48,9 +46,7 @@ pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
                 Some(executed) = in_flight.next() => executed,
             };
             match response {
-                Ok(Some(response)) => in_flight.extend(slots.advance(machine, response).map(&execute)),
-                // The machine has requested only wakes, so its tick has ended.
-                Ok(None) => slots.mark_idle(machine),
+                Ok(response) => in_flight.extend(slots.respond(machine, response).map(&execute)),
                 Err(NoTransactions) => {
                     lock(&cluster.instance().telemetry.durable_calls).slots = CountedCalls::ALL_SLOTS;
                     return;
@@ -64,9 +60,21 @@ pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
 
 struct Slots<'a> {
     cluster: &'a ClusterContext,
-    machines: BTreeMap<u8, Vec<Machine>>,
-    /// The machines that wait for a response.
-    busy: BTreeSet<MachineId>,
+    slots: [Slot; keys::SLOTS as usize],
+}
+
+#[derive(Default)]
+struct Slot {
+    /// As of the start of the round.
+    is_owned: bool,
+    machines: Vec<RunningMachine>,
+}
+
+struct RunningMachine {
+    id: MachineId,
+    machine: Machine,
+    /// It waits for a response.
+    is_busy: bool,
 }
 
 enum Machine {
@@ -75,7 +83,7 @@ enum Machine {
     Answers(Box<Upkeep>),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 struct MachineId {
     slot: u8,
     position: usize,
@@ -89,68 +97,85 @@ struct Step {
 }
 
 impl Slots<'_> {
-    /// Follows the topology, and returns the machines to tick. Those of a slot that has moved finish their ticks first.
-    fn begin_round(&mut self) -> Vec<MachineId> {
-        let mut idle = Vec::new();
-        for slot in 0..keys::SLOTS {
-            if self.owns(slot) {
-                let machines = self.machines.entry(slot).or_insert_with(|| Machine::all(self.cluster, slot));
-                let all = (0..machines.len()).map(|position| MachineId { slot, position });
-                idle.extend(all.filter(|machine| !self.busy.contains(machine)));
-            } else if self.busy.iter().all(|machine| machine.slot != slot) {
-                self.machines.remove(&slot);
+    /// Follows the topology, and ticks the idle machines. Those of a slot that has moved finish their ticks first.
+    fn begin_round(&mut self, horizon: Option<u64>) -> Vec<Step> {
+        let cluster = self.cluster;
+        let now = wall_clock();
+        let mut steps = Vec::new();
+        for (number, slot) in (0..keys::SLOTS).zip(&mut self.slots) {
+            slot.is_owned = cluster.owner((SWEEPER_KIND, number.to_string())).is_some_and(|it| it.id == cluster.id());
+            if !slot.is_owned {
+                if slot.machines.iter().all(|machine| !machine.is_busy) {
+                    slot.machines.clear();
+                }
+                continue;
+            }
+            if slot.machines.is_empty() {
+                slot.machines = RunningMachine::all(cluster, number);
+            }
+            for machine in &mut slot.machines {
+                if !machine.is_busy
+                    && let Some(step) = machine.advance(cluster, now, Response::Tick(horizon))
+                {
+                    steps.push(step);
+                }
             }
         }
-        idle
+        steps
     }
 
-    fn owns(&self, slot: u8) -> bool {
-        self.cluster.owner((SWEEPER_KIND, slot.to_string())).is_some_and(|owner| owner.id == self.cluster.id())
-    }
-
-    /// Passes an input to a machine. Returns `None` once its tick has ended.
-    fn advance(&mut self, id: MachineId, input: Response) -> Option<Step> {
-        self.mark_idle(id);
-        let mut out = Outbox::new();
-        let kind = match self.machines.get_mut(&id.slot)?.get_mut(id.position)? {
-            Machine::Sweeper(sweep, sweeper) => {
-                sweeper.handle(wall_clock(), input, &mut out);
-                MachineKind::Sweeper(*sweep)
-            }
-            Machine::Calls(upkeep) | Machine::Answers(upkeep) => {
-                upkeep.handle(wall_clock(), input, &mut out);
-                MachineKind::Upkeep
-            }
-        };
-        for event in out.drain_events() {
-            report(self.cluster.instance(), event);
-        }
-
-        let requests: Vec<_> = out.drain_effects().collect();
-        if requests.is_empty() {
-            return None;
-        }
-        self.busy.insert(id);
-        Some(Step { machine: id, kind, requests })
-    }
-
-    fn mark_idle(&mut self, id: MachineId) {
-        self.busy.remove(&id);
+    /// There is no response if the machine has requested only wakes. Its tick has then ended.
+    fn respond(&mut self, id: MachineId, response: Option<Response>) -> Option<Step> {
+        let machine = self.slots.get_mut(usize::from(id.slot))?.machines.get_mut(id.position)?;
+        machine.is_busy = false;
+        machine.advance(self.cluster, wall_clock(), response?)
     }
 
     fn publish(&self) {
-        let mut sweepers = Vec::new();
-        let mut tables: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (slot, machines) in self.machines.iter().filter(|(slot, _)| self.owns(**slot)) {
-            for machine in machines {
+        let mut gauges = Gauges::default();
+        for slot in self.slots.iter().filter(|slot| slot.is_owned) {
+            for RunningMachine { id, machine, .. } in &slot.machines {
                 match machine {
-                    Machine::Sweeper(_, sweeper) => sweepers.push(sweeper),
-                    Machine::Calls(upkeep) => tables.entry(*slot).or_default().push(&**upkeep),
+                    Machine::Sweeper(_, sweeper) => gauges.add_oldest(sweeper.oldest()),
+                    Machine::Calls(upkeep) => gauges.add_table(id.slot, upkeep),
                     Machine::Answers(_) => {}
                 }
             }
         }
-        gauges::publish(&self.cluster.instance().telemetry, &sweepers, &tables);
+        gauges.publish(&self.cluster.instance().telemetry);
+    }
+}
+
+impl RunningMachine {
+    fn all(cluster: &ClusterContext, slot: u8) -> Vec<Self> {
+        let machines = Machine::all(cluster, slot).into_iter().enumerate();
+        machines.map(|(position, machine)| Self { id: MachineId { slot, position }, machine, is_busy: false }).collect()
+    }
+
+    /// Returns `None` once its tick has ended.
+    fn advance(&mut self, cluster: &ClusterContext, now: u64, input: Response) -> Option<Step> {
+        let mut out = Outbox::new();
+        let kind = match &mut self.machine {
+            Machine::Sweeper(sweep, sweeper) => {
+                sweeper.handle(now, input, &mut out);
+                MachineKind::Sweeper(*sweep)
+            }
+            Machine::Calls(upkeep) | Machine::Answers(upkeep) => {
+                upkeep.handle(now, input, &mut out);
+                MachineKind::Upkeep
+            }
+        };
+        // Most inputs of an idle member end here.
+        if out.is_empty() {
+            return None;
+        }
+        for event in out.drain_events() {
+            report(cluster.instance(), event);
+        }
+
+        let requests: Vec<_> = out.drain_effects().collect();
+        self.is_busy = !requests.is_empty();
+        self.is_busy.then_some(Step { machine: self.id, kind, requests })
     }
 }
 

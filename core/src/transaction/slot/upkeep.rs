@@ -30,6 +30,9 @@ const PAGE: usize = 500;
 /// A pass that has taken less than this is cheap to repeat, and stores its cursor only together with other changes.
 const LONG_PASS: u64 = 5_000;
 
+/// How often a backend without an index is asked again, because an operator may create it.
+const INDEX_CHECK_INTERVAL: u64 = 10_000;
+
 /// A maintenance job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
@@ -74,6 +77,8 @@ pub struct Upkeep {
     progress: Checkpoint,
     step: UpkeepStep,
     expiry: Expiry,
+    /// When the backend was last found to have no index of the answers.
+    index_missed_at: Option<u64>,
     /// Since when the backend has had an old snapshot.
     snapshot: Option<u64>,
     summaries: Summaries,
@@ -172,6 +177,7 @@ impl Upkeep {
             progress: Checkpoint::default(),
             step: UpkeepStep::Idle,
             expiry: Expiry::default(),
+            index_missed_at: None,
             snapshot: None,
             summaries: Summaries::default(),
         }
@@ -215,7 +221,10 @@ impl Upkeep {
                 self.step = UpkeepStep::Loading;
             }
             (Response::Tick(_), _) => self.begin(now, out),
-            (Response::NoIndex, _) => self.scan(now, out),
+            (Response::NoIndex, _) => {
+                self.index_missed_at = Some(now);
+                self.scan(now, out);
+            }
             (Response::Loaded(record), UpkeepStep::Loading) => {
                 self.restore(record);
                 self.begin(now, out);
@@ -311,7 +320,9 @@ impl Upkeep {
             self.scan(now, out);
             return;
         };
-        if let Some(scan) = self.expiry.scan(self.slot, retention, now, PAGE) {
+        if self.index_missed_at.is_some_and(|time| now.abs_diff(time) < INDEX_CHECK_INTERVAL) {
+            self.scan(now, out);
+        } else if let Some(scan) = self.expiry.scan(self.slot, retention, now, PAGE) {
             out.effect(Request::ScanIndex(scan));
             self.step = UpkeepStep::Expiring;
         }

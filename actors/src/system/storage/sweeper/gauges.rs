@@ -1,42 +1,60 @@
 //! Publishes what the sweepers and the counts of calls have found.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gristmill_core::transaction::{Census, Sweeper, Upkeep};
+use gristmill_core::transaction::{Census, Upkeep};
 
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 use crate::telemetry::{CountedCalls, Telemetry};
 
-/// `tables` has the upkeeps that count the calls of each slot.
-pub(super) fn publish(telemetry: &Telemetry, sweepers: &[&Sweeper], tables: &BTreeMap<u8, Vec<&Upkeep>>) {
-    let censuses = || tables.values().flatten().copied().map(Upkeep::census);
-    let sum = |count: fn(Census) -> u64| censuses().map(count).sum();
-    telemetry.metrics.durable_calls_waiting.set(sum(|census| census.waiting));
-    telemetry.metrics.durable_calls_failing.set(sum(|census| census.failing));
-    telemetry.metrics.durable_calls_scheduled.set(sum(|census| census.scheduled));
-    telemetry.metrics.durable_calls_refused.set(sum(|census| census.refused));
-    *lock(&telemetry.durable_calls) = summarize(tables);
-
-    let counted = censuses().filter_map(|census| census.oldest);
-    let oldest = sweepers.iter().copied().filter_map(Sweeper::oldest).chain(counted).min();
-    let wait = oldest.map_or(0, |since| wall_clock().saturating_sub(since));
-    telemetry.metrics.stored_calls_wait.set(Duration::from_millis(wait));
+/// The totals of the slots that a member owns.
+#[derive(Default)]
+pub(super) struct Gauges {
+    census: Census,
+    calls: CountedCalls,
+    /// A bit for each slot with a table that no pass has counted yet.
+    uncounted_slots: u32,
 }
 
-fn summarize(slots: &BTreeMap<u8, Vec<&Upkeep>>) -> CountedCalls {
-    let mut all = CountedCalls::default();
-    for (slot, tables) in slots {
-        let mut is_counted = true;
-        for (summary, counted_at) in tables.iter().copied().map(Upkeep::summary) {
-            all.summary.merge(summary);
-            is_counted &= counted_at.is_some();
-        }
-        if is_counted {
-            all.slots |= 1 << slot;
-        }
-        all.at = tables.iter().copied().filter_map(Upkeep::uncounted_since).chain(all.at).min();
+impl Gauges {
+    pub(super) fn add_oldest(&mut self, since: Option<u64>) {
+        keep_earliest(&mut self.census.oldest, since);
     }
-    all
+
+    /// Adds the upkeep that counts the calls in one table of a slot.
+    pub(super) fn add_table(&mut self, slot: u8, upkeep: &Upkeep) {
+        let Census { waiting, failing, scheduled, refused, oldest } = upkeep.census();
+        self.census.waiting += waiting;
+        self.census.failing += failing;
+        self.census.scheduled += scheduled;
+        self.census.refused += refused;
+        self.add_oldest(oldest);
+
+        let (summary, counted_at) = upkeep.summary();
+        self.calls.summary.merge(summary);
+        self.calls.slots |= 1 << slot;
+        if counted_at.is_none() {
+            self.uncounted_slots |= 1 << slot;
+        }
+        keep_earliest(&mut self.calls.at, upkeep.uncounted_since());
+    }
+
+    pub(super) fn publish(mut self, telemetry: &Telemetry) {
+        telemetry.metrics.durable_calls_waiting.set(self.census.waiting);
+        telemetry.metrics.durable_calls_failing.set(self.census.failing);
+        telemetry.metrics.durable_calls_scheduled.set(self.census.scheduled);
+        telemetry.metrics.durable_calls_refused.set(self.census.refused);
+        self.calls.slots &= !self.uncounted_slots;
+        *lock(&telemetry.durable_calls) = self.calls;
+
+        let wait = self.census.oldest.map_or(0, |since| wall_clock().saturating_sub(since));
+        telemetry.metrics.stored_calls_wait.set(Duration::from_millis(wait));
+    }
+}
+
+fn keep_earliest(earliest: &mut Option<u64>, time: Option<u64>) {
+    if let Some(time) = time {
+        *earliest = Some(earliest.map_or(time, |earliest| earliest.min(time)));
+    }
 }

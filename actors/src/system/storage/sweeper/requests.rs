@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::transaction::{Request, Response, Rows, Sweep, Write};
 use gristmill_messages::logging;
-use gristmill_storage::{Commit, StorageError};
+use gristmill_storage::{Commit, Order, StorageError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -109,6 +109,9 @@ impl<'a> RequestExecutor<'a> {
     }
 
     async fn small_scan(&self, ranges: &[Range<Bytes>], limit: usize) -> Result<Rows, StorageError> {
+        if let [Range { start, end }] = ranges {
+            return self.limit_if_stalled(|| self.storage.scan(start..end, Order::Ascending, limit)).await;
+        }
         self.limit_if_stalled(|| self.storage.first_rows_of_each(ranges.to_vec(), limit)).await
     }
 
