@@ -1,5 +1,6 @@
 //! One short test for each actor in the README's picture, with members on TCP. `checks/` has the tests with faults.
 #![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, reason = "these tests run in no simulation")]
 
 use std::process::{Command, Stdio};
 use std::time::Duration;

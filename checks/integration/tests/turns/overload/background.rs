@@ -191,7 +191,7 @@ async fn caller_does_not_wait_for_a_delayed_commit_of_its_grain() {
         match number % 3 {
             0 => drop(counter.count().await.unwrap()),
             1 => counter.add(0).await.unwrap(),
-            _ => drop(counter.as_ref().deactivate().await.unwrap()),
+            _ => counter.as_ref().deactivate().await.unwrap(),
         }
         assert!(began.elapsed() < SECOND, "call {number} has taken {:?}", began.elapsed());
     }
