@@ -15,6 +15,8 @@ pub mod pooler;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 pub mod process;
+#[cfg(feature = "cluster")]
+pub mod proxy;
 #[cfg(feature = "serde-cases")]
 pub mod serde_cases;
 #[cfg(feature = "postgres")]

@@ -5,7 +5,6 @@ pub mod database;
 pub mod deployment;
 pub mod grains;
 pub mod history;
-mod latency;
 pub mod program;
 pub mod replica;
 mod stress;

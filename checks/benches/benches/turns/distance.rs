@@ -1,8 +1,8 @@
 //! Keyed increments on one member, relative to plain SQL, with a database that is milliseconds away.
 //!
-//! A distance is the median round trip of an empty statement through the [`proxy`](crate::proxy). The proxy's delay is
-//! calibrated once for each distance, and both systems get the same. The proxy shares the CPU with them, and the system
-//! that sends more statements pays more for it, so its CPU time is reported.
+//! A distance is the median round trip of an empty statement through a [proxy](gristmill_support::proxy::with_latency).
+//! The proxy's delay is calibrated once for each distance, and both systems get the same. The proxy shares the CPU with
+//! them, and the system that sends more statements pays more for it, so its CPU time is reported.
 //!
 //! As in the [`comparison`](crate::comparison), a ratio is that of one round, against the pool with the best median.
 

@@ -38,7 +38,6 @@ mod member;
 mod node;
 mod plain;
 mod process;
-mod proxy;
 mod restart;
 mod role;
 mod scaling;
@@ -50,8 +49,8 @@ mod usage;
 
 use std::sync::LazyLock;
 
-use gristmill_benches::{argument, run, setting};
-use gristmill_support::postgres;
+use gristmill_benches::{argument, run, say, setting};
+use gristmill_support::{postgres, proxy};
 
 use crate::role::Role;
 
@@ -104,7 +103,12 @@ fn serve(argument: &str) {
         Role::Member { url, arrivals, settings } => run(member::serve(url, arrivals, settings)),
         Role::Topic { url } => run(topic::member::serve(url)),
         Role::Outbox { url, connections } => run(topic::outbox::serve(url, connections)),
-        Role::Proxy { port, delay } => proxy::serve(port, delay),
+        Role::Proxy { port, delay } => {
+            say(proxy::with_latency(&format!("127.0.0.1:{port}"), delay).port());
+            loop {
+                std::thread::park();
+            }
+        }
         Role::Host { url, grace } => run(restart::member::serve(url, grace)),
     }
 }

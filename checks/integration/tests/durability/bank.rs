@@ -56,7 +56,7 @@ async fn bank_stays_consistent_under_faults() {
 
     let tally =
         Tally::requiring(&[&PROCESS_FAULTS[..], &COMMIT_FAULTS, workers::required_faults(&database.target)].concat());
-    let proxy = Proxy::start(database.target.address(), tally.clone()).await;
+    let proxy = Proxy::start(database.target.address(), tally.clone());
     let cluster = start(layout, &database, &database.url_behind(&proxy).await).await;
     let bank = Bank::new(cluster.context(), 1);
     let mut nemesis = Nemesis::new(cluster, layout.members, tally.clone());

@@ -87,7 +87,7 @@ async fn run(settings: Settings) {
     println!("durability: {settings}");
 
     let tally = Tally::new(&database, &settings);
-    let proxy = Proxy::start(database.target.address(), tally.clone()).await;
+    let proxy = Proxy::start(database.target.address(), tally.clone());
     let cluster = members::start(layout, &database.url_behind(&proxy).await, database.target.is_distributed).await;
     assert_eq!(database.has_roster().await, settings.has_witness);
     let client = cluster.context().clone();

@@ -1,11 +1,11 @@
 //! Partitions between members. Each member accepts its connections through a relay, which a file can pause.
 
 use std::time::Duration;
-use std::{fs, io, net};
+use std::{fs, io};
 
 use gristmill::ClusterConfigBuilder;
+use gristmill_support::proxy::{Incoming, Proxy};
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -23,11 +23,9 @@ pub(crate) fn isolate(addresses: &[&str]) {
 pub(crate) fn relay(config: ClusterConfigBuilder) -> ClusterConfigBuilder {
     let public = members::address();
     let private = public.replace("127.0.0.1", "127.0.0.2");
-    let listener = net::TcpListener::bind(&public).unwrap();
-    listener.set_nonblocking(true).unwrap();
     let (isolation, is_isolated) = watch::channel(false);
     tokio::spawn(watch_file(public.clone(), isolation));
-    tokio::spawn(accept(TcpListener::from_std(listener).unwrap(), private.clone(), is_isolated));
+    Proxy::start_at(&public, &private, move |incoming| forward(incoming, is_isolated.clone())).detach();
     config.listen(private).advertise(public)
 }
 
@@ -40,18 +38,9 @@ async fn watch_file(address: String, isolation: watch::Sender<bool>) {
     }
 }
 
-async fn accept(listener: TcpListener, member: String, is_isolated: watch::Receiver<bool>) {
-    loop {
-        let (peer, _) = listener.accept().await.unwrap();
-        tokio::spawn(forward(peer, member.clone(), is_isolated.clone()));
-    }
-}
-
 /// As with a real partition, data that waits is delivered afterwards.
-async fn forward(mut peer: TcpStream, member: String, mut is_isolated: watch::Receiver<bool>) -> io::Result<()> {
-    let mut member = TcpStream::connect(member).await?;
-    peer.set_nodelay(true)?;
-    member.set_nodelay(true)?;
+async fn forward(incoming: Incoming, mut is_isolated: watch::Receiver<bool>) -> io::Result<()> {
+    let (mut peer, mut member) = incoming.connect().await?;
     let mut copying = std::pin::pin!(copy_bidirectional(&mut peer, &mut member));
     loop {
         drop(is_isolated.wait_for(|is_isolated| !is_isolated).await);

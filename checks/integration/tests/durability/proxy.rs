@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gristmill_support::proxy::{self, Incoming};
 use rand::seq::SliceRandom as _;
 use rand::{Rng, RngExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{RwLock, oneshot, watch};
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::history::Names;
@@ -42,9 +42,8 @@ const HORIZON_QUERY: &[u8] = b"FROM pg_locks";
 const ERROR_FIELD: &[u8] = b"VERROR\0";
 
 pub(crate) struct Proxy {
-    address: String,
+    listener: proxy::Proxy,
     shared: Arc<Shared>,
-    listener: JoinHandle<()>,
 }
 
 /// The faults of one workload.
@@ -94,17 +93,16 @@ struct Trigger {
 }
 
 impl Proxy {
-    pub(crate) async fn start(database: &str, tally: Tally) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+    pub(crate) fn start(database: &str, tally: Tally) -> Self {
         let (armed, awaits_shared, cut, triggers, held) = Default::default();
         let shared =
             Arc::new(Shared { tally, armed, awaits_shared, cut, blocked: watch::Sender::default(), triggers, held });
-        Self { address, listener: tokio::spawn(accept(listener, database.into(), Arc::clone(&shared))), shared }
+        let relaying = Arc::clone(&shared);
+        Self { listener: proxy::Proxy::start(database, move |incoming| Arc::clone(&relaying).relay(incoming)), shared }
     }
 
     pub(crate) fn address(&self) -> &str {
-        &self.address
+        self.listener.address()
     }
 
     /// Closes the present and future connections of the member at this address, until the next call.
@@ -143,12 +141,6 @@ impl Proxy {
     }
 }
 
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.listener.abort();
-    }
-}
-
 /// Every kind of fault in random order. `None` closes all connections.
 fn shuffled_deck(subjects: &[Subject], random: &mut impl Rng) -> Vec<Option<CommitFault>> {
     let mut millis = |range| Duration::from_millis(random.random_range(range));
@@ -168,22 +160,10 @@ fn shuffled_deck(subjects: &[Subject], random: &mut impl Rng) -> Vec<Option<Comm
     deck
 }
 
-async fn accept(listener: TcpListener, database: String, shared: Arc<Shared>) {
-    let mut connections = JoinSet::new();
-    loop {
-        let (member, _) = listener.accept().await.unwrap();
-        while connections.try_join_next().is_some() {}
-        let database = database.clone();
-        let shared = Arc::clone(&shared);
-        // An I/O error closes both sides, which the member sees as one more broken connection.
-        connections.spawn(async move { shared.relay(member, TcpStream::connect(database).await?).await });
-    }
-}
-
 impl Shared {
-    async fn relay(&self, mut member: TcpStream, mut database: TcpStream) -> io::Result<()> {
-        member.set_nodelay(true)?;
-        database.set_nodelay(true)?;
+    /// An I/O error closes both sides, which the member sees as one more broken connection.
+    async fn relay(self: Arc<Self>, incoming: Incoming) -> io::Result<()> {
+        let (mut member, mut database) = incoming.connect().await?;
         let mut request = vec![0; 64 * 1024];
         let mut answer = vec![0; 64 * 1024];
         let mut cut = self.cut.subscribe();

@@ -11,11 +11,10 @@ use gristmill::{
 };
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::{ENCRYPTED, Server, free_port};
+use gristmill_support::proxy::{Proxy, forward};
 use gristmill_testkit::storage::check_commits;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, copy_bidirectional, sink};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use crate::state::{AccountClient, start};
@@ -238,36 +237,41 @@ async fn timed_out_statement_is_cancelled() {
     assert_eq!(storage.reminders(&grain).await, Ok(vec![]), "the statement was cancelled");
 }
 
-/// A TCP proxy. On a signal it blackholes its existing connections; new ones still work.
-async fn load_balancer(port: u16) -> (u16, watch::Sender<()>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let own = listener.local_addr().unwrap().port();
+fn address(server: &Server) -> String {
+    format!("127.0.0.1:{}", server.port)
+}
+
+/// Creates a database, and returns its URL through the proxy.
+async fn create_behind(proxy: &Proxy, server: &Server, name: &str) -> String {
+    server.create(name, "").await.replace(&address(server), proxy.address())
+}
+
+/// On a signal, the proxy blackholes its existing connections; new ones still work.
+fn load_balancer(server: &Server) -> (Proxy, watch::Sender<()>) {
     let (silence, listens) = watch::channel(());
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let mut silence = listens.clone();
-            silence.mark_unchanged();
-            tokio::spawn(async move {
-                let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-                tokio::select! {
-                    // A reply that arrives after the signal must not be forwarded.
-                    biased;
-                    _ = silence.changed() => drop(server),
-                    _ = copy_bidirectional(&mut client, &mut server) => return,
-                }
-                drop(copy(&mut client, &mut sink()).await);
-            });
+    let proxy = Proxy::start(&address(server), move |incoming| {
+        let mut silence = listens.clone();
+        silence.mark_unchanged();
+        async move {
+            let (mut client, mut server) = incoming.connect().await?;
+            tokio::select! {
+                // A reply that arrives after the signal must not be forwarded.
+                biased;
+                _ = silence.changed() => drop(server),
+                _ = copy_bidirectional(&mut client, &mut server) => return Ok(()),
+            }
+            copy(&mut client, &mut sink()).await.map(drop)
         }
     });
-    (own, silence)
+    (proxy, silence)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "drill"]
 async fn saves_resume_after_busy_connections_are_blackholed() {
     let Some(server) = Server::shared().await else { return };
-    let (port, silence) = load_balancer(server.port).await;
-    let url = server.create("all_silent", "").await.replace(&server.port.to_string(), &port.to_string());
+    let (proxy, silence) = load_balancer(&server);
+    let url = create_behind(&proxy, &server, "all_silent").await;
     let storage = PostgresStorage::builder(&url).connections(3).connect().await.unwrap();
     let other = server.session("all_silent").await;
     other.batch_execute("BEGIN; LOCK TABLE gristmill_reminders").await.unwrap();
@@ -292,8 +296,8 @@ async fn saves_resume_after_busy_connections_are_blackholed() {
 #[ignore = "long"]
 async fn saves_resume_after_idle_connections_are_blackholed() {
     let Some(server) = Server::shared().await else { return };
-    let (port, silence) = load_balancer(server.port).await;
-    let url = server.create("balanced", "").await.replace(&server.port.to_string(), &port.to_string());
+    let (proxy, silence) = load_balancer(&server);
+    let url = create_behind(&proxy, &server, "balanced").await;
     let storage = PostgresStorage::connect(&url).await.unwrap();
     let saves = (0..20).map(|number| save(&storage, number));
     futures_util::future::try_join_all(saves).await.unwrap();
@@ -309,65 +313,45 @@ async fn saves_resume_after_idle_connections_are_blackholed() {
 async fn saves_resume_after_a_partly_sent_statement() {
     const LAST: u8 = 0xfe;
     let Some(server) = Server::shared().await else { return };
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let own = listener.local_addr().unwrap().port();
-    let port = server.port;
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(async move {
-                let (mut answers, mut server) = TcpStream::connect(("127.0.0.1", port)).await.unwrap().into_split();
-                let (mut requests, mut client) = client.into_split();
-                tokio::spawn(async move { copy(&mut answers, &mut client).await });
-                let mut buffer = vec![0; 65_536];
-                while let Ok(read @ 1..) = requests.read(&mut buffer).await {
-                    let cut = buffer[..read].windows(16).position(|bytes| bytes == [LAST; 16]);
-                    drop(server.write_all(&buffer[..cut.unwrap_or(read)]).await);
-                    if cut.is_some() {
-                        // The server receives nothing more, not even the close of the connection.
-                        std::future::pending::<()>().await;
-                    }
-                }
-            });
+    let proxy = Proxy::start(&address(&server), async |incoming| {
+        let (client, server) = incoming.connect().await?;
+        let (mut answers, mut server) = server.into_split();
+        let (mut requests, mut client) = client.into_split();
+        tokio::spawn(async move { copy(&mut answers, &mut client).await });
+        let mut buffer = vec![0; 65_536];
+        while let Ok(read @ 1..) = requests.read(&mut buffer).await {
+            let cut = buffer[..read].windows(16).position(|bytes| bytes == [LAST; 16]);
+            drop(server.write_all(&buffer[..cut.unwrap_or(read)]).await);
+            if cut.is_some() {
+                // The server receives nothing more, not even the close of the connection.
+                std::future::pending::<()>().await;
+            }
         }
+        Ok(())
     });
-    let url = server.create("half_sent", "").await.replace(&port.to_string(), &own.to_string()) + "?sslmode=disable";
+    let url = create_behind(&proxy, &server, "half_sent").await + "?sslmode=disable";
     let storage = PostgresStorage::builder(&url).connections(2).connect().await.unwrap();
     let saved = storage.replace(&ClusterIdentity::new("account", "cut"), None, Some(record(1, &[LAST; 100]))).await;
     assert!(matches!(saved, Err(StorageError::Failed(_))), "{saved:?}");
     retry_until_saved(&storage, "a").await;
 }
 
-/// A TCP proxy that runs until its task is aborted.
-async fn proxy_to(server: u16, own: u16) -> JoinHandle<()> {
-    let listener = TcpListener::bind(("127.0.0.1", own)).await.unwrap();
-    tokio::spawn(async move {
-        let mut connections = JoinSet::new();
-        while let Ok((mut client, _)) = listener.accept().await {
-            connections.spawn(async move {
-                let mut server = TcpStream::connect(("127.0.0.1", server)).await.unwrap();
-                drop(copy_bidirectional(&mut client, &mut server).await);
-            });
-        }
-    })
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long"]
 async fn a_save_without_a_caller_outlasts_a_failover() {
     let Some(server) = Server::shared().await else { return };
-    let port = free_port();
-    let url = server.create("away", "").await.replace(&server.port.to_string(), &port.to_string());
-    let proxy = proxy_to(server.port, port).await;
+    let public = format!("127.0.0.1:{}", free_port());
+    let proxy = Proxy::start_at(&public, &address(&server), forward);
+    let url = create_behind(&proxy, &server, "away").await;
     let cluster = start(1, PostgresStorage::connect(&url).await.unwrap()).await;
     let account = AccountClient::new(cluster.member(0).context(), "alice").deadline(TIMEOUT);
     assert_eq!(account.deposit(1).await, Ok(1));
-    proxy.abort();
-    assert!(proxy.await.unwrap_err().is_cancelled());
+    proxy.stop().await;
     // A connection that was idle for a second is checked first, so the save is not sent on a closed one.
     sleep(Duration::from_secs(1)).await;
     account.give(1).await.unwrap();
     sleep(Duration::from_secs(4)).await;
-    let _proxy = proxy_to(server.port, port).await;
+    let _proxy = Proxy::start_at(&public, &address(&server), forward);
     assert_eq!(account.balance().await, Ok(2));
 }
 

@@ -52,13 +52,13 @@ fn pool(url: &str, recycling_method: RecyclingMethod) -> Pool {
 
 /// Cuts the commits of a member after each `step` halves of a message, and waits until another can change its grains.
 async fn cut_everywhere(port: u16, database: &str, step: usize, connect: impl AsyncFn(&str) -> PostgresStorage) {
-    let survivor = connect(&Link::to(port, database).await.url).await;
+    let survivor = connect(&Link::to(port, database).url).await;
     survivor.execute_batch(NOTES).await.unwrap();
     let mut names = Vec::new();
     let mut last_cut = Instant::now();
     for (grains, notes) in [(1, &[][..]), (2, &[4_096])] {
         for halves in (1..).step_by(step) {
-            let link = Link::to(port, database).await;
+            let link = Link::to(port, database);
             let storage = connect(&link.url).await;
             let own = Vec::from_iter((0..grains).map(|grain| format!("{grain} of {grains} after {halves} halves")));
             join_all(own.iter().map(|name| create(&storage, name))).await;
@@ -126,7 +126,7 @@ async fn cut_load_on_citus_releases_its_grain() {
     let Some(server) = Server::shared().await else { return };
     let target = Target::own(server.clone(), "cut_load", true).await;
     let survivor = target.connect().await;
-    let link = Link::to(server.port, "cut_load").await;
+    let link = Link::to(server.port, "cut_load");
     let storage = connect_with_pool(&link.url).await;
     // The `BEGIN`, the settings, and all messages of the statement that locks, except for its `Sync`.
     link.quota.send_modify(|quota| quota.halves = 12);
@@ -144,7 +144,7 @@ async fn server_ends_an_idle_transaction_without_any_member() {
     let Some(server) = Server::shared().await else { return };
     server.create("no_survivor", "").await;
     let admin = server.session("no_survivor").await;
-    let link = Link::to(server.port, "no_survivor").await;
+    let link = Link::to(server.port, "no_survivor");
     let storage = connect_with_pool(&link.url).await;
     // Only the `BEGIN`.
     link.quota.send_modify(|quota| quota.halves = 2);
@@ -160,7 +160,7 @@ async fn unread_states_do_not_stay_locked() {
     let survivor = connect(&server.create("unread_states", "").await).await;
     let large = Record { version: 1, schema: 1, data: vec![0; 1 << 20].into() };
     survivor.replace(&account("alice"), None, Some(large)).await.unwrap();
-    let link = Link::to(server.port, "unread_states").await;
+    let link = Link::to(server.port, "unread_states");
     let storage = connect_with_pool(&link.url).await;
     link.quota.send_modify(|quota| quota.response_bytes = 100_000);
     tokio::spawn(async move { storage.load_many("account", &vec!["alice".to_owned(); 64]).await });
@@ -175,7 +175,7 @@ async fn script_may_wait_for_longer_than_a_commit() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("waiting_script", "").await;
     let admin = server.session("waiting_script").await;
-    let link = Link::to(server.port, "waiting_script").await;
+    let link = Link::to(server.port, "waiting_script");
     let storage = connect_with_pool(&link.url).await;
     // The query of the session's settings, and the script.
     link.quota.send_modify(|quota| quota.halves = 4);
@@ -193,7 +193,7 @@ async fn script_may_wait_for_longer_than_a_commit() {
 async fn unread_script_releases_its_lock() {
     let Some(server) = Server::shared().await else { return };
     let survivor = connect(&server.create("unread_script", "").await).await;
-    let link = Link::to(server.port, "unread_script").await;
+    let link = Link::to(server.port, "unread_script");
     let storage = connect(&link.url).await;
     link.quota.send_modify(|quota| quota.response_bytes = 100_000);
     let script = "SELECT repeat('x', 1000000) FROM generate_series(1, 64)";
@@ -226,7 +226,7 @@ impl Report for LargeReport {
 async fn unread_query_ends_after_its_deadline() {
     let Some(server) = Server::shared().await else { return };
     let survivor = connect(&server.create("unread_query", "").await).await;
-    let link = Link::to(server.port, "unread_query").await;
+    let link = Link::to(server.port, "unread_query");
     let storage = PostgresStorage::connect(&link.url).await.unwrap();
     let cluster = gristmill_testkit::TestCluster::builder()
         .configure(move |config| config.storage(storage.clone()).request_timeout(Duration::from_secs(5)));
@@ -252,7 +252,7 @@ async fn unread_query_ends_after_its_deadline() {
 async fn silent_connection_of_an_external_pool_is_replaced() {
     let Some(server) = Server::shared().await else { return };
     server.create("silent_pool", "").await;
-    let link = Link::to(server.port, "silent_pool").await;
+    let link = Link::to(server.port, "silent_pool");
     let storage = PostgresStorage::with_pool(pool(&link.url, RecyclingMethod::Verified)).await.unwrap();
     link.quota.send_modify(|quota| quota.halves = 1);
     let restore = async {
@@ -285,7 +285,7 @@ async fn slow_link_and_other_programs_keep_their_locks() {
     let admin = server.session("slow_link").await;
     admin.batch_execute("BEGIN; SELECT FROM gristmill_state WHERE identity = 'bob' FOR UPDATE").await.unwrap();
 
-    let link = Link::to(server.port, "slow_link").await;
+    let link = Link::to(server.port, "slow_link");
     let storage = connect(&link.url).await;
     link.quota.send_modify(|quota| quota.delay = Duration::from_millis(600));
     let commit = change("alice", &[8 << 20]);

@@ -31,7 +31,8 @@ use tracing_subscriber::fmt::format::Writer;
 
 use super::grains::{self, GRAINS};
 use super::history::{Operation, now};
-use super::{latency, stress};
+use super::stress;
+use crate::proxy;
 
 /// The URL of the database. Its presence makes the process a node.
 pub const DATABASE: &str = "GRISTMILL_NODE_DATABASE";
@@ -75,7 +76,7 @@ pub fn run_if_node() {
         .init();
     let workers = env::var(WORKERS).unwrap().parse().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build().unwrap();
-    let url = if is_stressed() { latency::delay(&url, STRESS_ROUND_TRIP) } else { url };
+    let url = if is_stressed() { distant(&url) } else { url };
     match runtime.block_on(start(&url)) {
         Ok(program) => runtime.block_on(Arc::new(program).serve()),
         Err(error) => println!("* failed {error}"),
@@ -85,6 +86,12 @@ pub fn run_if_node() {
 
 fn is_stressed() -> bool {
     env::var_os(STRESS).is_some()
+}
+
+/// Returns the URL through a proxy that adds latency.
+fn distant(url: &str) -> String {
+    let server = url.split(['@', '/']).nth(3).unwrap();
+    url.replace(server, &proxy::with_latency(server, STRESS_ROUND_TRIP).to_string())
 }
 
 async fn start(url: &str) -> Result<Program, Box<dyn std::error::Error>> {

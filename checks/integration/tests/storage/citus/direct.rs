@@ -3,10 +3,10 @@
 use std::sync::Mutex;
 
 use futures_util::future::join_all;
+use gristmill_support::proxy::{Incoming, Proxy};
 use gristmill_support::standby;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::net::TcpStream;
 
 use super::*;
 
@@ -22,32 +22,21 @@ const HANGING: &str = "pg_stat_activity WHERE datname = current_database() AND w
 
 /// Forwards connections to a server until it is dropped, and records their requests.
 struct Relay {
-    address: String,
+    proxy: Proxy,
     requests: Arc<Mutex<Vec<u8>>>,
-    _task: JoinSet<()>,
 }
 
 impl Relay {
-    async fn to(server: &str) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+    fn to(server: &str) -> Self {
         let requests = Arc::<Mutex<Vec<u8>>>::default();
-        let server = server.to_owned();
         let recorded = Arc::clone(&requests);
-        let mut task = JoinSet::new();
-        task.spawn(async move {
-            let mut connections = JoinSet::new();
-            while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(forward(client, server.clone(), Arc::clone(&recorded)));
-            }
-        });
-        Self { address, requests, _task: task }
+        Self { proxy: Proxy::start(server, move |incoming| forward(incoming, Arc::clone(&recorded))), requests }
     }
 
     /// Makes a relay the worker of the stand-in.
     async fn as_worker(target: &Target) -> Self {
-        let relay = Self::to(target.address()).await;
-        target.set_stand_in_address(&relay.address).await;
+        let relay = Self::to(target.address());
+        target.set_stand_in_address(relay.proxy.address()).await;
         relay
     }
 
@@ -56,10 +45,8 @@ impl Relay {
     }
 }
 
-async fn forward(mut client: TcpStream, server: String, requests: Arc<Mutex<Vec<u8>>>) -> std::io::Result<()> {
-    let mut server = TcpStream::connect(server).await?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
+async fn forward(incoming: Incoming, requests: Arc<Mutex<Vec<u8>>>) -> std::io::Result<()> {
+    let (mut client, mut server) = incoming.connect().await?;
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();
     let record = async {
@@ -116,8 +103,8 @@ async fn given_workers_pass_the_suite() {
 async fn numbers_and_sql_go_to_the_coordinator() {
     let Some(target) = stand_in("direct_routes").await else { return };
     let worker = Relay::as_worker(&target).await;
-    let coordinator = Relay::to(target.address()).await;
-    let storage = connect(&target.url_at(&coordinator.address)).await;
+    let coordinator = Relay::to(target.address());
+    let storage = connect(&target.url_at(coordinator.proxy.address())).await;
     assert_eq!(warnings(&storage).await, "");
     let goes_to = |text: &str| [&coordinator, &worker].map(|server| server.has_seen(text));
 
@@ -140,8 +127,9 @@ async fn numbers_and_sql_go_to_the_coordinator() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forwarded_settings_have_a_request_of_their_own() {
     let Some(target) = stand_in("citus_forwarded").await else { return };
-    let coordinator = Relay::to(target.address()).await;
-    let storage = PostgresStorage::builder(&target.url_at(&coordinator.address)).citus().connect().await.unwrap();
+    let coordinator = Relay::to(target.address());
+    let url = target.url_at(coordinator.proxy.address());
+    let storage = PostgresStorage::builder(&url).citus().connect().await.unwrap();
     use_new_grain(&storage).await;
     let requests = String::from_utf8_lossy(&coordinator.requests.lock().unwrap()).into_owned();
     let forwarded = requests.split('\0').filter(|request| request.contains("propagate_set_commands"));
@@ -154,17 +142,17 @@ async fn unfit_worker_is_reported_and_bypassed() {
     let Some(other) = Server::start("direct_other").await else { return };
     other.create("direct_unfit", "").await;
     let admin = target.session().await;
-    let coordinator = Relay::to(target.address()).await;
+    let coordinator = Relay::to(target.address());
     let is_bypassed = async |worker: &Relay, why: &str| {
-        let storage = connect(&target.url_at(&coordinator.address)).await;
+        let storage = connect(&target.url_at(coordinator.proxy.address())).await;
         let warning = warnings(&storage).await;
-        assert!(warning.contains(&worker.address) && warning.contains(why), "{warning}");
+        assert!(warning.contains(worker.proxy.address()) && warning.contains(why), "{warning}");
         let grain = use_new_grain(&storage).await;
         assert!(coordinator.has_seen(&grain) && !worker.has_seen(&grain));
     };
 
-    let stranger = Relay::to(&format!("127.0.0.1:{}", other.port)).await;
-    target.set_stand_in_address(&stranger.address).await;
+    let stranger = Relay::to(&format!("127.0.0.1:{}", other.port));
+    target.set_stand_in_address(stranger.proxy.address()).await;
     is_bypassed(&stranger, "another server").await;
     drop(other);
     is_bypassed(&stranger, "firewall").await;
@@ -180,7 +168,7 @@ async fn work_continues_when_only_the_worker_is_unreachable() {
     let worker = Relay::as_worker(&target).await;
     let storage = connect(&target.url).await;
     assert!(worker.has_seen(&use_new_grain(&storage).await));
-    let address = worker.address.clone();
+    let address = worker.proxy.address().to_owned();
     drop(worker);
     eventually("the relay has closed", async || TcpStream::connect(&address).await.is_err()).await;
     // A commit on a connection that has just closed would have an unknown outcome.
@@ -198,8 +186,8 @@ async fn what_a_worker_rejects_goes_to_the_coordinator() {
         CREATE TRIGGER reject BEFORE INSERT ON gristmill_state FOR EACH ROW EXECUTE FUNCTION reject()";
     let Some(target) = stand_in("direct_rejected").await else { return };
     let worker = Relay::as_worker(&target).await;
-    let coordinator = Relay::to(target.address()).await;
-    let storage = connect(&target.url_at(&coordinator.address)).await;
+    let coordinator = Relay::to(target.address());
+    let storage = connect(&target.url_at(coordinator.proxy.address())).await;
     storage.execute_batch(REJECT).await.unwrap();
     let grain = use_new_grain(&storage).await;
     assert!(worker.has_seen(&grain) && coordinator.has_seen(&grain));

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_support::proxy::{Incoming, Proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -31,18 +31,13 @@ impl Quota {
 }
 
 impl Link {
-    pub(super) async fn to(port: u16, database: &str) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("postgres://test@{}/{database}?sslmode=disable", listener.local_addr().unwrap());
+    pub(super) fn to(port: u16, database: &str) -> Self {
         let quota = Quota { halves: usize::MAX, response_bytes: usize::MAX, delay: Duration::ZERO };
         let quota = Arc::new(watch::Sender::new(quota));
         let shared = Arc::clone(&quota);
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(forward(client, port, Arc::clone(&shared)));
-            }
-        });
-        Self { url, quota }
+        let proxy = Proxy::start(&format!("127.0.0.1:{port}"), move |incoming| forward(incoming, Arc::clone(&shared)));
+        // The sockets stay open after the link is dropped.
+        Self { url: format!("postgres://test@{}/{database}?sslmode=disable", proxy.detach()), quota }
     }
 
     pub(super) async fn until_silent(&self) {
@@ -50,11 +45,9 @@ impl Link {
     }
 }
 
-async fn forward(mut client: TcpStream, port: u16, quota: Arc<watch::Sender<Quota>>) -> io::Result<()> {
+async fn forward(incoming: Incoming, quota: Arc<watch::Sender<Quota>>) -> io::Result<()> {
     stall_if_used_up(&quota).await;
-    let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
-    server.set_nodelay(true)?;
-    client.set_nodelay(true)?;
+    let (mut client, mut server) = incoming.connect().await?;
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     let ended = tokio::try_join!(requests(from_client, to_server, &quota), responses(from_server, to_client, &quota));

@@ -4,8 +4,9 @@
 //! in each direction, and it needs half as many timers. One thread serves all sockets, so that the cost of a message
 //! falls under load. A second one sleeps until the next request is due, since Tokio's timer has steps of 1 ms.
 
+use std::future::pending;
 use std::io::{ErrorKind, Write as _};
-use std::net::{self, Ipv4Addr, Shutdown};
+use std::net::{self, Shutdown, SocketAddr};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{self, AsyncReadExt as _};
 use tokio::net::TcpStream;
 
-use crate::http;
+use super::{Incoming, Proxy};
 
 /// Bytes on their way to the server. Their queue is bounded by what the clients send before they await a reply.
 struct Segment {
@@ -24,22 +25,22 @@ struct Segment {
     bytes: Vec<u8>,
 }
 
-/// Forwards connections to a port on loopback.
-pub(crate) fn serve(port: u16, delay: Duration) {
+/// Starts a proxy on threads of its own, which run until the process exits, and returns its address.
+pub fn with_latency(server: &str, round_trip: Duration) -> SocketAddr {
     let (queue, queued) = mpsc::channel();
     thread::spawn(move || release(&queued));
-    tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap().block_on(async {
-        let listener = http::listen();
-        loop {
-            let (client, _) = listener.accept().await.unwrap();
-            tokio::spawn(forward(client, port, delay, queue.clone()));
-        }
-    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+    let proxy = {
+        let _context = runtime.enter();
+        Proxy::start(server, move |incoming| hold(incoming, round_trip, queue.clone()))
+    };
+    thread::spawn(move || runtime.block_on(pending::<()>()));
+    proxy.detach().parse().unwrap()
 }
 
-async fn forward(mut client: TcpStream, port: u16, delay: Duration, queue: Sender<Segment>) -> io::Result<()> {
-    let server = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?.into_std()?;
-    server.set_nodelay(true)?;
+async fn hold(incoming: Incoming, delay: Duration, queue: Sender<Segment>) -> io::Result<()> {
+    let (mut client, server) = incoming.connect().await?;
+    let server = server.into_std()?;
     let mut replies = TcpStream::from_std(server.try_clone()?)?;
     let server = Arc::new(server);
     let (mut requests, mut to_client) = client.split();
