@@ -2,12 +2,12 @@
 #![allow(clippy::unwrap_used)]
 #![allow(clippy::disallowed_methods, reason = "these tests run in no simulation")]
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 use std::{env, io};
 
 use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterContext, GrainContext, GrainError, Shutdown};
-use gristmill_support::process::KilledOnDrop;
+use gristmill_support::process::{KilledOnDrop, this_test};
 use gristmill_support::wait::{TIMEOUT, eventually, eventually_ok};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -147,9 +147,7 @@ async fn grain_of_a_killed_process_is_reactivated() {
     }
 
     let member = Member::start(None).await;
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.arg("grain_of_a_killed_process_is_reactivated").env(SEED_VARIABLE, member.address());
-    let mut child = KilledOnDrop(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap());
+    let mut child = KilledOnDrop::spawn(this_test().env(SEED_VARIABLE, member.address()).stdout(Stdio::null()));
     member.await_members(2).await;
     let grain = VisitedClient::new(&member.context, member.remote_name());
     assert_eq!(grain.process().await, Ok(child.0.id()));

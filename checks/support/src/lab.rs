@@ -4,6 +4,8 @@ use std::io::Write as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::process;
+
 /// The prefix of all namespace names. The id of the creating process follows it.
 const PREFIX: &str = "gristmill-";
 
@@ -49,6 +51,14 @@ impl Lab {
     pub fn on(&self, host: usize, program: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.host(host), program]);
+        command
+    }
+
+    /// A command that runs [the calling test](process::this_test) again on a host.
+    pub fn this_test_on(&self, host: usize) -> Command {
+        let test = process::this_test();
+        let mut command = self.on(host, test.get_program().to_str().unwrap());
+        command.args(test.get_args());
         command
     }
 

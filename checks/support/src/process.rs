@@ -1,4 +1,4 @@
-//! Nodes as child processes, and clusters of them.
+//! Tests and nodes as child processes, and clusters of nodes.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -12,10 +12,33 @@ use crate::wait::Wait;
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT: Wait = Wait::up_to(WAIT_TIMEOUT).every(Duration::from_millis(25));
 
+/// A command that runs the calling test again. Call it on the test's own thread, which has the name of the test.
+pub fn this_test() -> Command {
+    test_named(std::thread::current().name().unwrap())
+}
+
+/// A command that runs one test of this binary, even a drill. The harness captures its output unless the caller adds
+/// `--nocapture`.
+pub fn test_named(path: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args([path, "--exact", "--include-ignored"]);
+    command
+}
+
 /// A child process that does not outlive its test.
 pub struct KilledOnDrop(pub Child);
 
 impl KilledOnDrop {
+    /// The child's stdin is a pipe, so it can notice that this process has ended or waits for it.
+    pub fn spawn(command: &mut Command) -> Self {
+        Self(command.stdin(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// Takes the child's stdout, which must be piped.
+    pub fn lines(&mut self) -> impl Iterator<Item = String> + use<> {
+        BufReader::new(self.0.stdout.take().unwrap()).lines().map(Result::unwrap)
+    }
+
     pub fn kill(&mut self) {
         // The process may already have exited.
         drop(self.0.kill());

@@ -4,13 +4,14 @@
 #![cfg(unix)]
 
 use std::env;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _, read_to_string, stdin};
+use std::io::{Read as _, Write as _, read_to_string, stdin};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use gristmill::{ClusterActor, ClusterConfig};
 use gristmill_admin::{Admin, Role};
+use gristmill_support::process::{KilledOnDrop, this_test};
 
 use crate::node::{AccountClient, DEADLINE, PASSWORD, member};
 use crate::server::{TestServer, run};
@@ -26,14 +27,15 @@ async fn idle_connections_do_not_take_a_member_out() {
         Err(_) if run(Command::new("sh").args(["-c", "ulimit -n 4096"])).code != 0 => {
             println!("skipped: a process may not open 4,096 files");
         }
-        Err(_) => drop(run(&mut this_test("clients", 4096)).assert_text(0, "1 passed")),
+        Err(_) => drop(run(&mut with_limit("clients", 4096)).assert_text(0, "1 passed")),
     }
 }
 
-fn this_test(role: &str, open_files: u32) -> Command {
+fn with_limit(role: &str, open_files: u32) -> Command {
+    let test = this_test();
     let mut command = Command::new("sh");
-    command.arg("-c").arg(format!(r#"ulimit -n {open_files} && exec "$0" "$@""#)).arg(env::current_exe().unwrap());
-    command.args(["--exact", "limits::idle_connections_do_not_take_a_member_out", "--nocapture"]).env(ROLE, role);
+    command.arg("-c").arg(format!(r#"ulimit -n {open_files} && exec "$0" "$@""#)).arg(test.get_program());
+    command.args(test.get_args()).arg("--nocapture").env(ROLE, role);
     command
 }
 
@@ -50,8 +52,8 @@ async fn run_member() {
 }
 
 async fn run_clients() {
-    let mut process = this_test("member", 1024).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(process.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut process = KilledOnDrop::spawn(with_limit("member", 1024).stdout(Stdio::piped()));
+    let mut lines = process.lines();
     let line = lines.find(|line| line.starts_with("addresses ")).unwrap();
     let [_, admin, health, cluster] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
 
@@ -71,7 +73,7 @@ async fn run_clients() {
     let config = ClusterConfig::builder("shop").secret(SECRET).seeds([cluster]).request_timeout(DEADLINE);
     let (_client, context) = ClusterActor::start_client(config.build().unwrap()).await.unwrap();
     assert_eq!(AccountClient::new(&context, "alice").deposit(5).await, Ok(5));
-    assert!(process.wait().unwrap().success());
+    assert!(process.0.wait().unwrap().success());
 }
 
 /// Returns once the handler of a command waits for its body, which has two bytes.

@@ -4,7 +4,7 @@
 mod propagation;
 
 use std::env;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use gristmill::{
 };
 use gristmill_opentelemetry::OpenTelemetry;
 use gristmill_support::folder::Folder;
+use gristmill_support::process::{KilledOnDrop, this_test};
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
 use tokio::time::{Instant, sleep};
@@ -128,10 +129,8 @@ async fn each_turn_is_a_child_of_its_call() {
     let folder = Folder::new("traces");
     let file = folder.0.join("state").display().to_string();
     let (cluster, context) = start(Desk::kind(|| Desk), "", &file).await;
-    let mut other = Command::new(env::current_exe().unwrap());
-    other.arg("each_turn_is_a_child_of_its_call");
-    other.envs([("TRACED_SEED", context.address().as_str()), ("TRACED_FILE", &file)]);
-    let mut other = other.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    let variables = [("TRACED_SEED", context.address().as_str()), ("TRACED_FILE", &file)];
+    let mut other = KilledOnDrop::spawn(this_test().envs(variables).stdout(Stdio::null()));
     let back = BackClient::new(&context, "b");
     let deadline = Instant::now() + Duration::from_secs(60);
     while let Err(error) = back.spans().await {
@@ -166,5 +165,5 @@ async fn each_turn_is_a_child_of_its_call() {
     }
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
     // This closes its stdin.
-    other.wait().unwrap();
+    other.0.wait().unwrap();
 }

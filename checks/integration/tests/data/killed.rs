@@ -13,7 +13,7 @@ use gristmill::{
     PostgresStorage, RequestError, Rows, Sql, SqliteStorage, State, Timing, Turn,
 };
 use gristmill_support::postgres::free_port;
-use gristmill_support::process::KilledOnDrop;
+use gristmill_support::process::{KilledOnDrop, test_named};
 use gristmill_support::wait::{TIMEOUT, eventually};
 
 use crate::Database;
@@ -95,10 +95,9 @@ async fn member() {
 }
 
 fn start_member(database: &Database, listen: &str, seeds: &[String]) -> KilledOnDrop {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["killed::member", "--exact", "--nocapture"]).stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut command = test_named("killed::member");
     command.env("TICKETS", &database.address).env("LISTEN", listen).env("SEEDS", seeds.join(","));
-    KilledOnDrop(command.spawn().unwrap())
+    KilledOnDrop::spawn(command.arg("--nocapture").stdout(Stdio::null()))
 }
 
 /// Waits until all members run and count each other for the majority. An earlier fault could stop the other two.

@@ -1,7 +1,7 @@
 //! A subscriber's handler exits its process, which also hosts the topic.
 
 use std::io::{Read as _, stdin};
-use std::process::{Command, exit};
+use std::process::exit;
 use std::time::{Duration, SystemTime};
 
 use gristmill::durable::{DurableCall, DurableCallStatus};
@@ -9,7 +9,7 @@ use gristmill::pubsub::Topic;
 use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Kind, PostgresStorage, Timing, Turn};
 use gristmill_core::work::poison::SUSPECT_AGE;
 use gristmill_support::postgres::free_port;
-use gristmill_support::process::Node;
+use gristmill_support::process::{Node, test_named};
 use gristmill_support::wait::{eventually, eventually_ok};
 use serde::{Deserialize, Serialize};
 
@@ -54,9 +54,9 @@ async fn message_that_exits_its_process_becomes_a_dead_letter() {
     let listen = format!("127.0.0.1:{}", free_port());
     let mut crashes = 0;
     loop {
-        let mut command = Command::new(std::env::current_exe().unwrap());
+        let mut command = test_named("poison::member");
         command.env("IMPORTS", &database.address).env("LISTEN", &listen);
-        let member = Node::launch(command, &["poison::member", "--exact", "--nocapture"]);
+        let member = Node::launch(command, &["--nocapture"]);
         eventually("the member has exited", async || member.ended().is_some()).await;
         if member.ended() != Some(CRASHED) {
             assert_eq!(member.ended(), Some(0));

@@ -9,7 +9,7 @@ use std::{env, fs};
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::{ConnectRequest, Frame, Lane};
 use gristmill_support::postgres::Server;
-use gristmill_support::process::{Node, WAIT_TIMEOUT};
+use gristmill_support::process::{Node, WAIT_TIMEOUT, test_named};
 use gristmill_support::wait::eventually_blocking;
 use prost::Message as _;
 
@@ -28,9 +28,8 @@ mod replica {
 }
 
 fn replica(url: &str) -> Command {
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["templates::the_witness_template_is_safe_and_runs_locally", "--exact", "--nocapture"]);
-    command.env(IS_REPLICA, "1").env("DATABASE_URL", url);
+    let mut command = test_named("templates::the_witness_template_is_safe_and_runs_locally");
+    command.arg("--nocapture").env(IS_REPLICA, "1").env("DATABASE_URL", url);
     command
 }
 

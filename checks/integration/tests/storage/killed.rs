@@ -1,8 +1,7 @@
 //! Crash recovery: every acknowledged write survives when its process is killed.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +10,7 @@ use gristmill::{
     StorageError,
 };
 use gristmill_support::folder::Folder;
+use gristmill_support::process::{KilledOnDrop, test_named};
 use tokio::task::JoinSet;
 
 use crate::record;
@@ -90,27 +90,23 @@ async fn child_writes_until_killed() {
 }
 
 /// Starts a child that increments [`GRAINS`] grains, beginning with `first`.
-fn start_child(path: &Path, first: u64) -> Child {
-    Command::new(std::env::current_exe().unwrap())
-        .args(["killed::child_writes_until_killed", "--exact", "--nocapture"])
-        .env("STATE_FILE", path)
-        .env("FIRST_GRAIN", first.to_string())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap()
+fn start_child(path: &Path, first: u64) -> KilledOnDrop {
+    let mut command = test_named("killed::child_writes_until_killed");
+    command.env("STATE_FILE", path).env("FIRST_GRAIN", first.to_string());
+    KilledOnDrop::spawn(command.arg("--nocapture").stdout(Stdio::piped()))
 }
 
-fn kill_soon(child: &mut Child) {
+fn kill_soon(child: &mut KilledOnDrop) {
     let began = Instant::now();
     let pause = Duration::from_micros(rand::random_range(0..5_000));
     while began.elapsed() < pause {}
-    child.kill().unwrap();
+    child.kill();
 }
 
 /// Parses the grain and version from a line of the child's output.
-fn saved(line: std::io::Result<String>) -> Option<(usize, u64)> {
+fn saved(line: String) -> Option<(usize, u64)> {
     // The first line begins with output of the test harness.
-    let (_, numbers) = line.as_ref().unwrap().split_once("saved ")?;
+    let (_, numbers) = line.split_once("saved ")?;
     let (number, version) = numbers.split_once(' ').unwrap();
     Some((number.parse().unwrap(), version.parse().unwrap()))
 }
@@ -119,7 +115,7 @@ async fn kill_after(storage: &dyn GrainStorage, path: &Path, writes: usize) {
     let mut child = start_child(path, 0);
     let mut last = [0; GRAINS as usize];
     let mut seen = 0;
-    for (number, version) in BufReader::new(child.stdout.take().unwrap()).lines().filter_map(saved) {
+    for (number, version) in child.lines().filter_map(saved) {
         last[number] = version;
         seen += 1;
         if seen == writes {
@@ -127,7 +123,6 @@ async fn kill_after(storage: &dyn GrainStorage, path: &Path, writes: usize) {
             kill_soon(&mut child);
         }
     }
-    child.wait().unwrap();
     assert!(seen >= writes, "the child exited by itself");
     for (number, saved) in (0..).zip(last).filter(|(_, saved)| *saved > 0) {
         let stored = counted(storage, &grain(number)).await.unwrap_or_default();
@@ -158,7 +153,7 @@ async fn killed_process_does_not_affect_other_writers() {
         let path = folder.0.join(file);
         let storage = open(&path).unwrap();
         let mut survivor = start_child(&path, GRAINS);
-        let lines = BufReader::new(survivor.stdout.take().unwrap()).lines().filter_map(saved);
+        let lines = survivor.lines().filter_map(saved);
         let last = std::thread::spawn(move || {
             lines.fold([0; GRAINS as usize], |mut last, (number, version)| {
                 last[number] = version;
@@ -168,9 +163,8 @@ async fn killed_process_does_not_affect_other_writers() {
         for writes in 20..30 {
             kill_after(&*storage, &path, writes).await;
         }
-        assert_eq!(survivor.try_wait().unwrap(), None, "the child exited by itself");
+        assert_eq!(survivor.0.try_wait().unwrap(), None, "the child exited by itself");
         kill_soon(&mut survivor);
-        survivor.wait().unwrap();
         for (number, saved) in (GRAINS..).zip(last.join().unwrap()) {
             let stored = counted(&*storage, &grain(number)).await.unwrap_or_default();
             assert!(saved > 0 && (stored == saved || stored == saved + 1), "{number}: {saved} was saved, not {stored}");
@@ -188,18 +182,17 @@ async fn kill_during_creation_leaves_no_partial_file() {
         let path = place.join(FILES[number % 2]);
         let mut child = start_child(&path, 0);
         while std::fs::read_dir(&place).unwrap().next().is_none() {
-            assert_eq!(child.try_wait().unwrap(), None, "the child exited by itself");
+            assert_eq!(child.0.try_wait().unwrap(), None, "the child exited by itself");
         }
         kill_soon(&mut child);
-        child.wait().unwrap();
         open(&path).unwrap();
     }
 }
 
 /// Waits until the child has saved each grain, and returns the versions.
-fn saved_by(child: &mut Child) -> [u64; GRAINS as usize] {
+fn saved_by(child: &mut KilledOnDrop) -> [u64; GRAINS as usize] {
     let mut last = [0; GRAINS as usize];
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut lines = child.lines();
     while last.contains(&0) {
         if let Some((number, version)) = saved(lines.next().unwrap()) {
             last[number] = version;
@@ -226,8 +219,6 @@ async fn backup_is_consistent_while_members_write() {
                 assert!(counted(&*copy, &grain(number)).await.unwrap() >= saved);
             }
         }
-        child.kill().unwrap();
-        child.wait().unwrap();
     }
 }
 
@@ -246,8 +237,7 @@ async fn corrupt_file_restored_in_place_is_refused() {
     let path = folder.0.join(FILES[0]);
     let mut child = start_child(&path, 0);
     saved_by(&mut child);
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.kill();
     damage(&path);
     let error = RedbStorage::open(&path).unwrap_err().to_string();
     assert!(error.contains("RedbStorage::backup"), "{error}");

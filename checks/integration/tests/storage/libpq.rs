@@ -12,6 +12,7 @@ use gristmill::{GrainStorage as _, PostgresStorage, Sql};
 use gristmill_support::folder::Folder;
 use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
+use gristmill_support::process::test_named;
 use gristmill_support::wait::eventually;
 use tokio::net::TcpSocket;
 
@@ -173,8 +174,7 @@ impl Clients {
     }
 
     fn check(&self, case: &Case) -> Result<(), String> {
-        let mut program = Command::new(std::env::current_exe().unwrap());
-        let (_, log) = self.run(case, program.args(["libpq::child_connects_for_one_case", "--exact", "--nocapture"]));
+        let (_, log) = self.run(case, test_named("libpq::child_connects_for_one_case").arg("--nocapture"));
         let after = |prefix| log.lines().find_map(|line| line.strip_prefix(prefix));
         let reaches = after("reached: ") == Some(case.expected.as_str());
         let refuses = after("refused: ").is_some_and(|error| error.contains(&case.expected));

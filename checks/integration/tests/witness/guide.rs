@@ -1,6 +1,6 @@
 //! The member program of the guide, with the environment of the documented Deployment.
 
-use std::{env, thread};
+use std::env;
 
 use gristmill_support::process::Node;
 use gristmill_support::wait::eventually_blocking;
@@ -37,7 +37,7 @@ fn the_program_of_the_guide_needs_no_seeds() {
         let manifest = &YamlLoader::load_from_str(MANIFEST).unwrap()[0];
         let variables = manifest["spec"]["template"]["spec"]["containers"][0]["env"].as_vec().unwrap();
         let start = |host| {
-            let mut command = lab.on(host, env::current_exe().unwrap().to_str().unwrap());
+            let mut command = lab.this_test_on(host);
             // A variable without a value comes from the Secret.
             let secret = "a secret of sixteen bytes or more";
             command.envs(
@@ -46,7 +46,7 @@ fn the_program_of_the_guide_needs_no_seeds() {
             command.env_remove("DATABASE_PASSWORD_FILE"); // this server needs no password
             command.env("MEMORY_LIMIT", (512 << 20).to_string());
             command.env("DATABASE_URL", url(&[database])).env(IS_REPLICA, "1");
-            Node::launch(command, &[thread::current().name().unwrap(), "--exact", "--nocapture"])
+            Node::launch(command, &["--nocapture"])
         };
         let logs =
             |node: &Node, text: &str| eventually_blocking(text, || node.lines().iter().any(|line| line.contains(text)));

@@ -2,11 +2,12 @@
 
 use std::future::pending;
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use gristmill::durable::Job;
 use gristmill::{Kind, Turn};
+use gristmill_support::process::{KilledOnDrop, this_test};
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once};
 use gristmill_testkit::{World, simulate};
 use serde::{Deserialize, Serialize};
@@ -76,12 +77,10 @@ fn hang_is_explained_before_the_run_fails() {
             }
         });
     }
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["hang_is_explained", "--include-ignored"]).env("GRISTMILL_TEST_CHILD", "1");
+    let mut command = this_test();
     // The harness prints a failure to stdout.
-    let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let notice: String = BufReader::new(child.stderr.take().unwrap()).lines().take(4).map(Result::unwrap).collect();
-    child.kill().unwrap();
-    child.wait().unwrap();
+    command.env("GRISTMILL_TEST_CHILD", "1").stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = KilledOnDrop::spawn(&mut command);
+    let notice: String = BufReader::new(child.0.stderr.take().unwrap()).lines().take(4).map(Result::unwrap).collect();
     assert_in_order(&notice, &["GRISTMILL_REPLAY=0 may hang", "after `start`", "export/a", "job run"]);
 }

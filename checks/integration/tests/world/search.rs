@@ -1,12 +1,12 @@
 //! The choice of runs, shrinking, replay, and the reports of tests that are wrong themselves.
 
 use std::collections::BTreeSet;
-use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use gristmill::Kind;
+use gristmill_support::process::this_test;
 use gristmill_testkit::internal::{Action, Event, Fault, Internals as _, Plan, run_once, search};
 use gristmill_testkit::{FaultKind, World, simulate};
 
@@ -51,9 +51,7 @@ fn variable_replays_a_failure_in_another_process() {
         return simulate(deposits_without_a_key);
     }
     let child = |variable, value| {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.arg("variable_replays_a_failure").env("GRISTMILL_TEST_CHILD", "1").env(variable, value);
-        let output = command.output().unwrap();
+        let output = this_test().env("GRISTMILL_TEST_CHILD", "1").env(variable, value).output().unwrap();
         assert!(!output.status.success());
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::{env, thread};
 
 use super::database::{self, Database};
 use super::history::History;
@@ -103,7 +102,8 @@ impl<'a> Deployment<'a> {
     }
 
     fn launch(&self, host: usize, listen: Option<String>) -> Arc<Replica> {
-        let mut command = self.lab.on(host, env::current_exe().unwrap().to_str().unwrap());
+        // A benchmark ignores the arguments of a test.
+        let mut command = self.lab.this_test_on(host);
         command.env(WORKERS, self.workers.to_string());
         if self.is_stressed && listen.is_some() {
             command.env(STRESS, "1");
@@ -112,9 +112,7 @@ impl<'a> Deployment<'a> {
         if let Discovery::Seeds(last) = self.discovery {
             command.env(SEEDS, (1..=last).map(|seed| self.lab.address(seed)).collect::<Vec<_>>().join(","));
         }
-        // The thread of a test has the name of that test. A benchmark ignores the arguments.
-        let test = thread::current();
-        let node = Node::launch(command, &[test.name().unwrap(), "--exact", "--include-ignored", "--nocapture"]);
+        let node = Node::launch(command, &["--nocapture"]);
         let replica = Arc::new(Replica { host, node });
         self.replicas.borrow_mut().push(Arc::clone(&replica));
         replica
