@@ -87,6 +87,9 @@ impl<'a> Work<'a> {
     pub(crate) const TIMERS: &'static str = "(timers)";
     pub(crate) const UPKEEP: &'static str = "(upkeep)";
 
+    /// The kind of an activity that all kinds share.
+    pub(crate) const NO_KIND: &'static str = "";
+
     pub(crate) const fn call(kind: &'a str, method: &'a str, deadline: Option<Deadline>) -> Self {
         Self { kind, method, class: Class::Call, deadline, is_read: false, has_own_queue: false }
     }

@@ -22,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 use self::unknown::{UnknownReminders, is_unknown};
 use crate::call::Reply;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::node::{AdmissionPermit, Node, Work};
@@ -132,7 +131,7 @@ impl Actor for ReminderActor {
                 if state.cluster.node().is_stopping() {
                     return Ok(());
                 }
-                let waiting = state.cluster.instance().admission.backlog_of(SWEEPER_KIND);
+                let waiting = state.cluster.instance().admission.backlog_of(Work::NO_KIND);
                 if state.calls.len() + LEASE_BATCH <= MAX_CALLS && waiting < MAX_WAITING {
                     let lease = lease_due(myself.clone(), state.storage.clone());
                     state.calls.spawn(supervised("reminder poll", lease, myself, ReminderMessage::Panicked));
@@ -227,7 +226,7 @@ async fn deliver(
     }
 
     let node = Arc::clone(cluster.node());
-    let admitted = node.admission.acquire(Work::background(SWEEPER_KIND, Work::REMINDERS), 0);
+    let admitted = node.admission.acquire(Work::background(Work::NO_KIND, Work::REMINDERS), 0);
     // Without a permit, the reminder is left to its next lease.
     let Some(mut permit) = lease.await_permit(LEASE_DURATION / 2, admitted).await else { return };
     permit.suspend();

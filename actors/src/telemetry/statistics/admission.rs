@@ -35,7 +35,7 @@ pub struct AdmissionReport {
 /// The work of one kind and method.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AdmissionQueue {
-    /// The kind.
+    /// The kind. It is empty for work that belongs to none.
     #[prost(string, tag = "1")]
     pub kind: String,
     /// The method, or an activity of the library in parentheses.

@@ -14,7 +14,7 @@ use crate::document::storage::StorageState;
 const MAX_METHODS: usize = 3;
 
 const CALLS_FAIL: &str = "Some calls fail as overloaded, and have not run.";
-const WORK_WAITS: &str = "Work waits for it, and none is lost.";
+const WORK_WAITS: &str = "Work waits for it.";
 const REMEDY: &str = "Reduce that work, or add capacity to whichever is busy: the database, or the CPU of the members.";
 
 /// The work of one kind and method, on all overloaded members.
@@ -82,7 +82,8 @@ fn busiest(queues: &[&AdmissionQueue]) -> String {
 
     let describe = |((kind, method, is_background), Load { in_flight, waiting })| {
         let class = if is_background { " in the background" } else { "" };
-        format!("{kind} {method}{class}: {in_flight} in flight, {waiting} waiting")
+        let name = format!("{kind} {method}");
+        format!("{}{class}: {in_flight} in flight, {waiting} waiting", name.trim_start())
     };
     Vec::from_iter(loads.into_iter().take(MAX_METHODS).map(describe)).join("; ")
 }

@@ -224,6 +224,12 @@ impl Cases {
         self.check(&[], |it| it.shed_payments(None));
         let shed = "have not run. Most of the work is from account pay: 60 in flight, 25 waiting.";
         self.check(&[("overloaded", shed)], |it| it.shed_payments(Some(NOW)));
+        self.check(&[("overloaded", "Most of the work is from (upkeep) in the background: 1 in flight")], |it| {
+            let admission = it.diagnostics().admission.get_or_insert_default();
+            admission.overloaded_since = Some(NOW);
+            let method = "(upkeep)".into();
+            admission.queues.push(AdmissionQueue { method, is_background: true, in_flight: 1, ..Default::default() });
+        });
         self.check(&[("cpu_overloaded", "have not run. Most of its work is from account pay: ")], |it| {
             it.diagnostics().short_of_cpu_since = Some(NOW);
             it.diagnostics().methods =

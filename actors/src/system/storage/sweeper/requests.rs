@@ -11,7 +11,6 @@ use gristmill_storage::{Commit, Order, StorageError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::call::reserved::SWEEPER_KIND;
 use crate::node::Work;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
@@ -80,7 +79,7 @@ impl<'a> RequestExecutor<'a> {
                 Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
                 Request::Commit(Write { state, rows, .. }) => {
                     let _permit = self.large_operations.acquire().await;
-                    let work = Work::background(SWEEPER_KIND, Work::UPKEEP);
+                    let work = Work::background(Work::NO_KIND, Work::UPKEEP);
                     let admitted = self.cluster.instance().admission.acquire(work, 0).await;
                     let committed = self.storage.commit(&Commit::new(state, rows)).await;
                     if let Some(permit) = admitted {
