@@ -8,7 +8,7 @@
 //! PostgreSQL mostly sleep, so several processes can run side by side, except at ten times the capacity:
 //!
 //! ```console
-//! $ ONLY=curve CHART=$PWD/docs/saturation.svg cargo bench -p gristmill-benches --bench saturation
+//! $ ONLY=curve POOL_WAIT_MS=100 CHART=$PWD/docs/saturation.svg cargo bench -p gristmill-benches --bench saturation
 //! $ ONLY="postgres 10x,recovery" cargo test --workspace --bench saturation
 //! ```
 //!
