@@ -92,6 +92,7 @@ impl Failure {
 
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let failure = match error {
+            RequestError::Overloaded => Self::new(status, "UNAVAILABLE", "the service is overloaded: try again later"),
             _ if class.visibility != Visibility::Public => Self::redacted(status),
             RequestError::Rejected(rejection) => Self::new(status, rejection.code.as_str(), &rejection.message),
             RequestError::InvalidIdentity(problem) => Self::invalid(format!("invalid name: {problem}")),

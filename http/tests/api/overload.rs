@@ -50,7 +50,8 @@ async fn a_shed_call_has_retry_after() {
         let response = after_flood(flooded, request).await;
         assert_eq!(response.status(), 503);
         assert_eq!(response.headers()["retry-after"], "1");
-        assert!(text(response).await.contains(r#""may_have_committed":false"#));
+        let body = text(response).await;
+        assert!(body.contains(r#""may_have_committed":false"#) && body.contains("is overloaded"), "{body}");
     }
 }
 
