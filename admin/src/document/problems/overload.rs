@@ -15,6 +15,7 @@ const MAX_METHODS: usize = 3;
 
 const CALLS_FAIL: &str = "Some calls fail as overloaded, and have not run.";
 const WORK_WAITS: &str = "Work waits for it.";
+const WORK_HAS_WAITED: &str = "No work waits for it now, but some did in the last 15 s.";
 const REMEDY: &str = "Reduce that work, or add capacity to whichever is busy: the database, or the CPU of the members.";
 
 /// The work of one kind and method, on all overloaded members.
@@ -60,8 +61,13 @@ pub(super) fn of_storage(facts: &Facts<'_>) -> Option<Problem> {
     let queues = Vec::from_iter(overloaded.iter().flat_map(|report| &report.queues));
 
     let shedding = || queues.iter().filter(|queue| queue.is_shedding);
-    let (level, effect) =
-        if shedding().count() > 0 { (Level::Error, CALLS_FAIL) } else { (Level::Warning, WORK_WAITS) };
+    let (level, effect) = if shedding().count() > 0 {
+        (Level::Error, CALLS_FAIL)
+    } else if overloaded.iter().any(|report| report.waiting > 0) {
+        (Level::Warning, WORK_WAITS)
+    } else {
+        (Level::Warning, WORK_HAS_WAITED)
+    };
     let problem = Problem::new(level, "overloaded", About::Storage, "is overloaded")
         .since(since)
         .effect(format!("{effect} Most of the work is from {}. {REMEDY}", busiest(&queues)))

@@ -224,7 +224,8 @@ impl Cases {
         self.check(&[], |it| it.shed_payments(None));
         let shed = "have not run. Most of the work is from account pay: 60 in flight, 25 waiting.";
         self.check(&[("overloaded", shed)], |it| it.shed_payments(Some(NOW)));
-        self.check(&[("overloaded", "Most of the work is from (upkeep) in the background: 1 in flight")], |it| {
+        let recent = "some did in the last 15 s. Most of the work is from (upkeep) in the background: 1 in flight";
+        self.check(&[("overloaded", recent)], |it| {
             let admission = it.diagnostics().admission.get_or_insert_default();
             admission.overloaded_since = Some(NOW);
             let method = "(upkeep)".into();
