@@ -226,7 +226,7 @@ async fn deliver(
     }
 
     let node = Arc::clone(cluster.node());
-    let admitted = node.admission.acquire(Work::background(Work::NO_KIND, Work::REMINDERS), 0);
+    let admitted = admit(&node, &storage, &grain, &reminder);
     // Without a permit, the reminder is left to its next lease.
     let Some(mut permit) = lease.await_permit(LEASE_DURATION / 2, admitted).await else { return };
     permit.suspend();
@@ -258,6 +258,18 @@ async fn deliver(
         Ok(Err(error)) => warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder will fire twice"),
         Err(late) => warn_throttled!(node, %grain, method = reminder.method, %late, "a reminder will fire twice"),
     }
+}
+
+/// Returns `None` if the reminder may have been removed during the wait. Its call would create a deleted grain again.
+async fn admit(node: &Node, storage: &Store, grain: &ClusterIdentity, reminder: &Reminder) -> Option<AdmissionPermit> {
+    let work = Work::background(Work::NO_KIND, Work::REMINDERS);
+    if let Some(permit) = node.admission.try_acquire(work) {
+        return Some(permit);
+    }
+    let mut permit = node.admission.acquire(work, 0).await?;
+    permit.suspend();
+    let stored = storage.reminders(grain).await.ok()?;
+    stored.iter().any(|stored| stored.method == reminder.method).then_some(permit)
 }
 
 async fn call_grain(

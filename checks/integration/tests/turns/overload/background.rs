@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gristmill::durable::DurableCallStatus;
 use gristmill::{CallError, Kind};
 use gristmill_support::wait::{Wait, eventually};
@@ -10,7 +11,7 @@ use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::database::{CAPACITY, LIMITED};
-use super::grains::{NEWS, SaverClient, Worker};
+use super::grains::{NEWS, SaverClient, Worker, has_run};
 use super::load::{Form, Load};
 use super::{Fixture, MILLISECOND, MINUTE, SECOND, prepare};
 
@@ -68,6 +69,17 @@ async fn schedule_calls(fixture: &Fixture, workers: u32) -> Instant {
     .await;
     assert!(Instant::now() < due);
     fixture.database.begin_measurement();
+    due
+}
+
+/// Returns when they are due.
+async fn set_reminders(fixture: &Fixture, savers: u32) -> Instant {
+    let due = Instant::now() + 20 * SECOND;
+    prepare(savers, async |number| {
+        let saver = SaverClient::new(fixture.context(), number.to_string());
+        saver.remind((due - Instant::now()).as_millis() as u64).await.map_err(CallError::Failed)
+    })
+    .await;
     due
 }
 
@@ -147,16 +159,30 @@ async fn calls_succeed_beside_1200_reminders() {
 
     let fixture = Fixture::start(LIMITED).await;
     let load = Load::new(&fixture, Form::Keyed, 200).await;
-    let due = Instant::now() + 20 * SECOND;
-    prepare(REMINDERS, async |number| {
-        let saver = SaverClient::new(fixture.context(), number.to_string());
-        saver.remind((due - Instant::now()).as_secs()).await.map_err(CallError::Failed)
-    })
-    .await;
-    sleep_until(due - SECOND).await;
+    sleep_until(set_reminders(&fixture, REMINDERS).await - SECOND).await;
     // That outlasts their lease, after which an unfinished one would fire again.
     load.open_loop(0.3 * CAPACITY, sleep(35 * SECOND)).await.assert_success(99);
     assert_eq!(fixture.context().metrics().unwrap().reminders, u64::from(REMINDERS));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_reminder_does_not_revive_a_deleted_grain() {
+    const REMINDERS: u32 = 400;
+
+    let fixture = Fixture::start(LIMITED).await;
+    sleep_until(set_reminders(&fixture, REMINDERS).await).await;
+    Wait::up_to(2 * SECOND).every(10 * MILLISECOND).until("one has fired", async || (0..REMINDERS).any(has_run)).await;
+    let delete = async |number: u32| {
+        SaverClient::new(fixture.context(), number.to_string()).grain().delete().await.unwrap();
+        (!has_run(number)).then_some(number)
+    };
+    let deleted = Vec::from_iter(join_all((0..REMINDERS).step_by(50).map(delete)).await.into_iter().flatten());
+    assert!(!deleted.is_empty(), "no reminder has waited");
+
+    sleep(10 * SECOND).await;
+    let fired = Vec::from_iter((0..REMINDERS).filter(|number| has_run(*number)));
+    assert_eq!(deleted.iter().find(|number| fired.contains(number)), None);
+    assert_eq!(fired.len() + deleted.len(), REMINDERS as usize);
 }
 
 /// All of them begin before the first one commits.

@@ -137,8 +137,8 @@ impl Worker {
 pub(super) trait Saver {
     async fn add(&mut self, id: u32) -> Result<(), GrainError>;
     async fn count(&self) -> Result<u32, GrainError>;
-    async fn remind(&mut self, seconds: u64, context: &GrainContext) -> Result<(), GrainError>;
-    async fn ring(&mut self) -> Result<(), GrainError>;
+    async fn remind(&mut self, millis: u64, context: &GrainContext) -> Result<(), GrainError>;
+    async fn ring(&mut self, context: &GrainContext) -> Result<(), GrainError>;
 }
 
 #[derive(Default)]
@@ -160,12 +160,13 @@ impl Saver for SavedCount {
     }
 
     #[expect(deprecated, reason = "released programs have reminders")]
-    async fn remind(&mut self, seconds: u64, context: &GrainContext) -> Result<(), GrainError> {
-        context.remind(Self::RING, Duration::from_secs(seconds)).await?;
+    async fn remind(&mut self, millis: u64, context: &GrainContext) -> Result<(), GrainError> {
+        context.remind(Self::RING, Duration::from_millis(millis)).await?;
         Ok(())
     }
 
-    async fn ring(&mut self) -> Result<(), GrainError> {
+    async fn ring(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+        record_execution(context.identity().identity.parse().unwrap());
         Ok(())
     }
 }
