@@ -63,6 +63,9 @@ pub(super) async fn attempt(
     run: Arc<Run>,
     queue: UnboundedReceiver<QueuedRequest>,
 ) {
+    let permits = &activation.context.cluster.instance().permits;
+    let kind = &activation.context.identity.kind;
+    let _replay = run.settings.max_concurrent_jobs.and_then(|_| permits.begin_replay(kind, &run.id));
     let running = call_context(&activation.context, &call, run.me);
     let function = pin!(async {
         observer::job_began(&activation.context.identity, &call.method);

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -22,22 +22,32 @@ use crate::runtime::sync::lock;
 /// The number of positions that a kind keeps. Each takes about 250 bytes.
 const MAX_POSTPONED: usize = 50_000;
 
-/// For how long a job whose wake-up fails stays at the front of the queue, and the backoff between the attempts.
+/// For how long a recalled job stays at the front of the queue at most, and the backoff after a failed wake-up.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RECALL_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A recalled job has to load its steps. It gets this multiple of the time that its wake-up has taken, plus a minimum.
+/// A recalled job has to begin its replay within this multiple of the time that its wake-up has taken, plus a minimum.
 const RETURN_FACTOR: u32 = 4;
 const MIN_RETURN_TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(super) struct PostponedJobs {
-    positions: BTreeMap<JobId, PermitId>,
+    positions: BTreeMap<JobId, Position>,
     /// Those that have not been recalled yet.
     jobs: BTreeMap<PermitId, PostponedJob>,
     /// `Some` while a [`Recall`] exists.
     queue_changed: Option<Arc<Notify>>,
 }
+
+#[derive(Debug)]
+struct Position {
+    id: PermitId,
+    replay: Weak<Replay>,
+}
+
+/// While it exists, an attempt of a postponed job is on its way to the step that needs the permit.
+#[derive(Debug)]
+pub(crate) struct Replay;
 
 #[derive(Debug)]
 struct PostponedJob {
@@ -59,13 +69,27 @@ impl PostponedJobs {
     }
 
     fn remove(&mut self, job: &JobId) -> Option<PermitId> {
-        let id = self.positions.remove(job)?;
+        let id = self.positions.remove(job)?.id;
         self.jobs.remove(&id);
         Some(id)
+    }
+
+    fn is_replaying(&self, job: &JobId) -> bool {
+        self.positions.get(job).is_some_and(|position| position.replay.strong_count() > 0)
     }
 }
 
 impl Permits {
+    /// Makes the recall of a job wait for the attempt that holds the result. `None` if the job is not postponed.
+    pub(crate) fn begin_replay(&self, kind: &str, job: &JobId) -> Option<Arc<Replay>> {
+        let shared = self.pool_of(Limited::Jobs(kind.into()));
+        let mut pool = lock(&shared);
+        let position = pool.postponed.positions.get_mut(job)?;
+        let replay = Arc::new(Replay);
+        position.replay = Arc::downgrade(&replay);
+        Some(replay)
+    }
+
     /// A job that was postponed gets its position back.
     pub(crate) fn request_for_job(&self, kind: &str, job: &JobId, limit: NonZeroUsize) -> Permit {
         Permit::enqueue(self.pool_of(Limited::Jobs(kind.into())), |pool| {
@@ -95,7 +119,7 @@ impl Permit {
         pool.waiting.remove(&self.id);
         // The id shares the buffer of a row.
         let job = JobId::copy_from_slice(job);
-        pool.postponed.positions.insert(job.clone(), self.id);
+        pool.postponed.positions.insert(job.clone(), Position { id: self.id, replay: Weak::new() });
         pool.postponed.jobs.insert(self.id, PostponedJob { id: job, grain: grain.clone() });
 
         if pool.postponed.queue_changed.is_some() {
@@ -141,12 +165,16 @@ impl Recall {
                 sleep(RECALL_BACKOFF).await;
             }
             sleep(MIN_RETURN_TIMEOUT + RETURN_FACTOR * began.elapsed()).await;
+            while lock(&self.pool).postponed.is_replaying(&job.id) {
+                sleep(MIN_RETURN_TIMEOUT).await;
+            }
         })
         .await;
 
         // A job that has not returned by now has ended, has moved to another member, or cannot be activated.
         let pool = &mut *lock(&self.pool);
-        if pool.postponed.positions.get(&job.id) == Some(&id) && !pool.postponed.jobs.contains_key(&id) {
+        let has_position = pool.postponed.positions.get(&job.id).is_some_and(|position| position.id == id);
+        if has_position && !pool.postponed.jobs.contains_key(&id) {
             pool.postponed.remove(&job.id);
             pool.limiter.release(id);
         }

@@ -36,6 +36,8 @@ struct Service(Arc<Mutex<ServiceState>>);
 #[derive(Default)]
 struct ServiceState {
     latency: Duration,
+    /// Each attempt of a job needs this time before its first step.
+    login: Duration,
     /// When the uploads of each grain began.
     uploads: BTreeMap<String, Vec<Instant>>,
 }
@@ -47,6 +49,13 @@ impl Service {
 
     fn uploads(&self) -> u32 {
         self.state().uploads.values().flatten().count() as u32
+    }
+
+    async fn log_in(&self) {
+        let login = self.state().login;
+        if !login.is_zero() {
+            sleep(login).await;
+        }
     }
 
     async fn upload(&self, name: String) {
@@ -75,6 +84,7 @@ impl Export {
     }
 
     async fn run(job: &Job<Self>, service: &Service, time_limit: Duration) {
+        service.log_in().await;
         let upload = job.step("upload", async |_| {
             service.upload(job.identity().identity.clone()).await;
             Ok(())
@@ -212,6 +222,17 @@ async fn jobs_are_recalled_when_their_service_recovers() {
     let backlog = Backlog::start(1, NO_TIME_LIMIT).await;
     backlog.service.state().latency = MILLISECOND;
     Wait::up_to(STEP + 2 * SECOND).value(async || backlog.service.uploads(), |uploads| *uploads == JOBS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_with_a_slow_replay_keeps_its_position() {
+    let backlog = Backlog::start(1, NO_TIME_LIMIT).await;
+    backlog.service.state().login = 200 * MILLISECOND;
+    backlog.fixture.database.begin_measurement();
+    sleep(18 * STEP).await;
+    let usage = backlog.fixture.database.usage();
+    println!("18 jobs: {usage:?}");
+    assert!(usage.transactions < 10 * JOBS, "the jobs are recalled and postponed in a loop");
 }
 
 #[tokio::test(start_paused = true)]
