@@ -3,12 +3,14 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::mem::replace;
 use std::task::Poll;
 use std::time::Duration;
 
 use gristmill_core::placement::Unresolved;
 use gristmill_core::request::Failure;
 use gristmill_core::transaction::MAX_TURNS;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::Cell;
@@ -21,6 +23,9 @@ use crate::runtime::sync::lock;
 
 /// The number of messages behind a waiting call that are searched for a part of an atomic call.
 const MAX_EXAMINED: usize = 64;
+
+/// The age from which an activation renews its request for a new caller. It exceeds the interval of probes.
+const MIN_RENEWAL_AGE: Duration = Duration::from_millis(500);
 
 /// Why a mailbox must not wait for admission.
 enum Urgency {
@@ -59,10 +64,12 @@ impl Cell {
             return Ok(None);
         }
         self.watch_caller_deadline();
+        let new_caller = Notify::new();
         let admitted = tokio::select! {
             biased;
-            _ = self.dequeue_until_urgent() => Ok(None),
-            admitted = self.admit_any_call() => admitted,
+            _ = self.dequeue_until_urgent(|| new_caller.notify_waiters()) => Ok(None),
+            // Boxed, because each activation allocates this future.
+            admitted = Box::pin(self.admit_any_call(&new_caller)) => admitted,
             () = sleep(self.settings.activation_timeout.unwrap_or(Duration::MAX)) => Err(self.refusal()),
         };
         self.lock().awaits_admission = false;
@@ -70,13 +77,23 @@ impl Cell {
     }
 
     /// Requests the activation for one call after the other, because a later one may have more time.
-    async fn admit_any_call(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
+    async fn admit_any_call(&self, new_caller: &Notify) -> Result<Option<AdmissionPermit>, Unresolved> {
         loop {
             let first = self.first_call();
             let call = first.as_ref().and_then(|call| self.overloaded_work_of(call));
             let deadline = first.as_ref().and_then(|call| call.origin.deadline);
             let work = call.unwrap_or_else(|| Work::activation(&self.context.identity.kind, deadline).read());
-            if let Some(permit) = self.context.cluster.instance().admission.acquire(work, 0).await {
+            let is_wanted_again = async {
+                sleep(MIN_RENEWAL_AGE).await;
+                new_caller.notified().await;
+            };
+            let permit = tokio::select! {
+                biased;
+                permit = self.context.cluster.instance().admission.acquire(work, 0) => permit,
+                // The newest goes first, and a request without a deadline outlasts the caller that has caused it.
+                () = is_wanted_again, if deadline.is_none() => continue,
+            };
+            if let Some(permit) = permit {
                 return Ok(call.is_some().then_some(permit));
             }
 
@@ -133,7 +150,7 @@ impl Cell {
         let waited = tokio::select! {
             biased;
             permit = admission.acquire(work, behind) => Ok(permit),
-            urgency = self.dequeue_until_urgent() => Err(urgency),
+            urgency = self.dequeue_until_urgent(|| ()) => Err(urgency),
             () = driver.outage_blocks_memory() => Err(Urgency::Outage),
         };
         if !self.end_waiting() {
@@ -201,7 +218,7 @@ impl Cell {
 
     /// Completes when the mailbox must not wait any longer. Until then it dequeues messages, so that as many can wait
     /// for admission as for a commit. The cell's task is woken for each message, and for a drain.
-    fn dequeue_until_urgent(&self) -> impl Future<Output = Urgency> {
+    fn dequeue_until_urgent(&self, on_wake: impl Fn()) -> impl Future<Output = Urgency> {
         let mut examined = 0;
         poll_fn(move |_| {
             let mut work = lock(&self.work);
@@ -209,7 +226,9 @@ impl Cell {
             if inner.drain.is_some() {
                 return Poll::Ready(Urgency::Drain);
             }
-            inner.awaits_admission = true;
+            if !replace(&mut inner.awaits_admission, true) {
+                on_wake();
+            }
             let Some(work) = work.as_mut() else {
                 // The grain is activating.
                 let has_part = inner.mailbox.iter().take(MAX_EXAMINED).any(Envelope::is_later_part);

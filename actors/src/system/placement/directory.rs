@@ -89,7 +89,7 @@ struct LocalRequest {
 /// An action to perform after the lock is released.
 enum DeferredAction {
     Begin(Arc<dyn ActivationHandle>),
-    /// Like `Begin`, for a grain with a parcel, which no message may come to start.
+    /// Like `Begin`, for a grain to which no message may come: it has a parcel, or its callers wait here.
     Resume(Arc<dyn ActivationHandle>),
     Drain(ActivationId, DeactivationReason),
     /// With the reason of its drain.
@@ -162,7 +162,7 @@ impl Directory {
                 return Vec::new();
             }
             inner.peers.insert(request, peer);
-            inner.step(node, Input::Requested(request, identity))
+            inner.request(node, request, identity, Input::Requested)
         });
     }
 
@@ -336,9 +336,9 @@ impl Activator for Directory {
             inner.locals.insert(request, LocalRequest { identity: Arc::clone(&identity), reply });
             // A hosted actor reports a failed start only to the requests that wait here.
             if !early || inner.kinds.get(identity.kind.as_str()).is_none_or(Kind::is_hosted) {
-                return inner.step(node, Input::Requested(request, identity));
+                return inner.request(node, request, identity, Input::Requested);
             }
-            let mut actions = inner.step(node, Input::RequestedEarly(request, identity));
+            let mut actions = inner.request(node, request, identity, Input::RequestedEarly);
             actions.retain(|action| !matches!(action, DeferredAction::Begin(_)));
             actions
         });
@@ -418,6 +418,25 @@ impl Activator for Directory {
 }
 
 impl DirectoryState {
+    /// An activation that waits for admission has to learn of a new caller that waits for it here.
+    fn request(
+        &mut self,
+        node: &Arc<Node>,
+        request: RequestId,
+        identity: Arc<ClusterIdentity>,
+        input: fn(RequestId, Arc<ClusterIdentity>) -> Input,
+    ) -> Vec<DeferredAction> {
+        let mut actions = self.step(node, input(request, Arc::clone(&identity)));
+        if actions.is_empty()
+            && (self.peers.contains_key(&request) || self.locals.contains_key(&request))
+            && let Some(activation) = self.activations.of_identity(&identity)
+            && self.activations.drain_reason(activation).is_none()
+        {
+            actions.extend(node.activation_handle(activation).map(DeferredAction::Resume));
+        }
+        actions
+    }
+
     fn step(&mut self, node: &Arc<Node>, input: impl Into<InternalInput>) -> Vec<DeferredAction> {
         let mut out = std::mem::take(&mut self.out);
         self.activations.handle_internal(node.clock.now(), input.into(), &mut out);

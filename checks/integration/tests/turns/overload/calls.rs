@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gristmill::report::Wanted;
 use gristmill::{ClusterConfigBuilder, ClusterEvent};
 use gristmill_testkit::{TestCluster, TestNode};
 use tokio::time::{Instant, sleep};
 
-use super::database::{CAPACITY, LIMITED};
-use super::grains::has_run;
+use super::database::{CAPACITY, LIMITED, Model};
+use super::grains::{CounterClient, has_run};
 use super::load::{Form, Load, median_latency};
 use super::{Configure, Fixture, MILLISECOND, SECOND};
 
@@ -19,6 +20,9 @@ const GRAINS: u32 = 1_200;
 const RAMP: Duration = Duration::from_secs(5);
 
 const MEASUREMENT: Duration = Duration::from_secs(8);
+
+/// It loads about 170 grains in a second.
+const SLOW_LOADS: Model = Model::Fifo { per_row: Duration::from_millis(60) };
 
 /// The rate of a fixed number of callers, on a cluster of its own. The time includes the durable calls that they send.
 async fn peak(form: Form) -> f64 {
@@ -75,6 +79,27 @@ async fn assert_recovery(form: Form, factor: f64) {
     };
     let (_, outcomes) = tokio::join!(load.open_loop(factor * peak, sleep(3 * SECOND)), afterwards);
     outcomes.only(|it| it.sent >= recovered).assert_success(99);
+}
+
+/// The activations of a burst keep waiting after their callers have gone.
+#[tokio::test(start_paused = true)]
+async fn retry_does_not_wait_behind_abandoned_activations() {
+    const READS: u32 = 4_000;
+
+    let mut fixture = Fixture::start(SLOW_LOADS).await;
+    let client = fixture.cluster.add_client().await;
+    sleep(5 * SECOND).await;
+    let read = async |node, number: u32| {
+        CounterClient::new(fixture.cluster.member(node).context(), number.to_string()).count().await
+    };
+    let answers = join_all((0..READS).map(|number| read(0, number))).await;
+    let mut failed = (0..READS).zip(answers).filter(|(_, answer)| answer.is_err()).map(|(number, _)| number);
+    for node in [0, client] {
+        let began = Instant::now();
+        let answer = read(node, failed.next().unwrap()).await;
+        println!("node {node} gets {answer:?} after {:?}", began.elapsed());
+        assert!(answer.is_ok() && began.elapsed() < 2 * SECOND);
+    }
 }
 
 #[tokio::test(start_paused = true)]
