@@ -18,7 +18,6 @@ use crate::node::context::ClusterContext;
 use crate::node::index;
 use crate::node::index::AnyIndex;
 use crate::persistence::Driver;
-use crate::persistence::index_status::outdate_unknown;
 use crate::runtime::boxed::BoxFuture;
 
 /// The persistent state of a trait grain: a prost message that is saved on each change, and loaded by the next
@@ -192,7 +191,7 @@ impl StateBinding {
                 return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
             }
 
-            outdate_unknown(self.cluster.instance(), self.driver.storage()).await?;
+            self.driver.check_indexes().await?;
             match self.driver.load().await? {
                 Some(Record { schema: stored, .. }) if stored > known => {
                     Err(StorageError::NewerSchema { stored, known })

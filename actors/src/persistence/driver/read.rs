@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use gristmill_core::transaction::{Load, RowRead, RowScan, Rows, keys};
@@ -9,8 +10,16 @@ use gristmill_storage::{Order, Record, Sql, SqlRow, StorageError};
 use tokio::task::coop::consume_budget;
 
 use super::{Driver, DriverState, Input};
+use crate::persistence::index_status::outdate_unknown;
 
 impl Driver {
+    /// Precedes the load of a state. It counts as a load, or all activations of a new member would begin at once.
+    pub(crate) async fn check_indexes(&self) -> Result<(), StorageError> {
+        let node = self.cluster.instance();
+        let _permit = (!node.has_checked_indexes.load(Ordering::Acquire)).then(|| self.count_load());
+        outdate_unknown(node, &self.storage).await
+    }
+
     /// Loads the record after all finished turns have committed.
     pub(crate) async fn load(self: &Arc<Self>) -> Result<Option<Record>, StorageError> {
         self.settled().await;

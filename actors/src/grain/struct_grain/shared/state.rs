@@ -22,7 +22,6 @@ use crate::call::request_error::BLOB_ADVICE;
 use crate::call::storage_error::changed_nothing;
 use crate::grain::durable::turn::Scope;
 use crate::node::index::{self, AnyIndex};
-use crate::persistence::index_status::outdate_unknown;
 use crate::persistence::{Driver, Watched};
 use crate::runtime::sync::lock;
 use crate::telemetry::unhandled::ErrorSource;
@@ -107,7 +106,7 @@ impl Current {
             RowScan { keys, limit }
         });
         let (record, job_rows) = if definition.format.is_some() {
-            outdate_unknown(scope.context.cluster.instance(), driver.storage()).await.map_err(changed_nothing)?;
+            driver.check_indexes().await.map_err(changed_nothing)?;
             driver.first_load(job_scan.clone()).await.map_err(changed_nothing)?
         } else {
             (None, None)

@@ -103,6 +103,14 @@ async fn retry_does_not_wait_behind_abandoned_activations() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_member_admits_its_first_activations() {
+    let fixture = Fixture::start(SLOW_LOADS).await;
+    let answers = join_all((0..2_000).map(async |number| fixture.counter(number).count().await)).await;
+    let successes = answers.iter().flatten().count();
+    assert!(successes > 400, "{successes} reads have succeeded");
+}
+
+#[tokio::test(start_paused = true)]
 async fn keyed_changes_keep_goodput_at_2x() {
     assert_goodput(Form::Keyed, 2.0).await;
 }
