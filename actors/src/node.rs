@@ -40,6 +40,8 @@ pub(crate) use self::message::{
     Published, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
 pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Work};
+pub(crate) use self::tables::background_targets::BackgroundTarget;
+use self::tables::background_targets::BackgroundTargets;
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 use self::tables::cpu::CpuLoad;
 use self::tables::failed_starts::FailedStarts;
@@ -147,6 +149,7 @@ pub(crate) struct Node {
     pub(crate) cpu: CpuLoad,
     pub(crate) permits: Permits,
     pub(crate) wakes: Wakes,
+    pub(crate) background_targets: BackgroundTargets,
     last_departure: AtomicU64,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
@@ -322,6 +325,7 @@ impl Node {
             jobs: JobSupervisors::default(),
             permits: Permits::default(),
             wakes: Wakes::default(),
+            background_targets: BackgroundTargets::default(),
             last_departure: AtomicU64::new(wall_clock()),
             #[cfg(feature = "serde")]
             reads: Default::default(),

@@ -25,6 +25,8 @@ pub(crate) const LOCATED: &str = "+located";
 pub(crate) const UNRESOLVED: &str = "+unresolved";
 /// Asks whether a grain that was called by identity is active yet. It activates nothing.
 pub(crate) const IS_ACTIVE: &str = "+active";
+/// The `request_id` of a lookup for background work. Any other lookup has none.
+pub(crate) const BACKGROUND_LOOKUP: &str = "+background";
 /// Gives a turn to a typed timer. It never leaves the node.
 pub(crate) const TICK: &str = "+tick";
 /// The name of the reply that opens a stream.

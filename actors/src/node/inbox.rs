@@ -12,6 +12,8 @@ use ractor::ActorRef;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
+use super::tables::background_targets::BackgroundTarget;
+
 /// The maximum number of peer messages queued for one system actor. Further requests fail with `Overloaded`, and
 /// one-way messages are dropped. Gossip and probes tolerate the loss.
 pub(crate) const MAX_PEER_MESSAGES: usize = 16_384;
@@ -58,8 +60,8 @@ impl<M: ractor::Message> Inbox<M> {
             return false;
         }
         let permit = InboxPermit(Arc::clone(&self.queued));
-        let peer_request =
-            PeerRequest { from: peer.member, is_client: peer.address.is_none(), request, _permit: permit };
+        let is_client = peer.address.is_none();
+        let peer_request = PeerRequest { from: peer.member, is_client, request, _target: None, _permit: permit };
         self.send(message(peer_request));
         true
     }
@@ -80,10 +82,16 @@ pub(crate) struct PeerRequest {
     pub(crate) from: MemberId,
     pub(crate) is_client: bool,
     request: IncomingRequest,
+    _target: Option<BackgroundTarget>,
     _permit: InboxPermit,
 }
 
 impl PeerRequest {
+    /// Keeps the grain of a lookup among the targets of background work, until the lookup is answered.
+    pub(crate) fn with_target(self, target: Option<BackgroundTarget>) -> Self {
+        Self { _target: target, ..self }
+    }
+
     pub(crate) fn is<M: Name>(&self) -> bool {
         self.request.message == full_name::<M>()
     }

@@ -1,6 +1,7 @@
 //! The tables that requests read and write directly, without sending a message to an actor.
 
 pub(super) mod admission;
+pub(super) mod background_targets;
 pub(super) mod backlog;
 pub(super) mod cpu;
 pub(super) mod failed_starts;

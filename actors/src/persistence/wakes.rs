@@ -84,6 +84,7 @@ async fn serve(cluster: ClusterContext, lane: WakeLane) {
 fn send(cluster: &ClusterContext, target: WakeTarget, due: Due) -> JoinHandle<()> {
     let sender = cluster.clone();
     cluster.instance().runtime.spawn(async move {
+        let _background = sender.node().background_targets.insert(&target.grain);
         wake(sender.clone(), target.grain.clone(), &due).await;
         sender.instance().wakes.finish(&target);
     })

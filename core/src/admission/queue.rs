@@ -188,13 +188,9 @@ impl<T> Queue<T> {
         self.waiters.len() + self.stale.len()
     }
 
-    /// The number of grains that it keeps in memory, other than for a call that waits or for a commit.
+    /// The number of grains that it keeps in memory for background work.
     pub(super) fn backlog(&self) -> usize {
-        match self.class {
-            Class::Call => 0,
-            Class::Activation => self.waiting() + self.in_flight as usize,
-            Class::Background => self.waiting(),
-        }
+        if self.class == Class::Background { self.waiting() } else { 0 }
     }
 
     pub(super) fn is_overloaded(&self, now: Micros) -> bool {

@@ -27,8 +27,8 @@ pub struct Work<'a> {
 pub enum Class {
     /// A direct call, a one-way message or a tick.
     Call,
-    /// An activation. The newest goes first, because the member may not know whether the caller of an older one still
-    /// waits.
+    /// An activation for a caller. The newest goes first, because the member may not know whether the caller of an
+    /// older one still waits.
     Activation,
     /// Work that no caller outside the library waits for.
     Background,

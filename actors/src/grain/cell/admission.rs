@@ -17,7 +17,7 @@ use super::Cell;
 use crate::call::reserved::ATOMIC;
 use crate::call::storage_error::outage;
 use crate::call::{Envelope, KeyedCall, ReplyTo, SHED};
-use crate::node::{AdmissionPermit, Work};
+use crate::node::{AdmissionPermit, BackgroundTarget, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
@@ -55,21 +55,37 @@ impl Cell {
         true
     }
 
+    /// `Some` if background work causes the activation. It keeps the load in that class, even if the sender gives up.
+    pub(super) fn background_target(&self) -> Option<BackgroundTarget> {
+        let targets = &self.context.cluster.instance().background_targets;
+        targets.contains(&self.context.identity).then(|| targets.insert(&self.context.identity))
+    }
+
     /// Waits until the grain may load its state. The load has a permit of its own.
     ///
     /// If the first call may be shed, the load would be wasted. So this returns the permit of that call instead.
-    pub(super) async fn admit_activation(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
+    pub(super) async fn admit_activation(&self, is_background: bool) -> Result<Option<AdmissionPermit>, Unresolved> {
+        let admission = &self.context.cluster.instance().admission;
         // A grain that has moved could lose its memory.
-        if !self.context.cluster.instance().admission.limits_any() || self.context.is_arriving() {
+        if !admission.limits_any() || self.context.is_arriving() {
             return Ok(None);
         }
         self.watch_caller_deadline();
         let new_caller = Notify::new();
+        let load = Work::background(&self.context.identity.kind, Work::ACTIVATION).read();
+        // Boxed, because each activation allocates this future.
+        let for_background = Box::pin(admission.acquire(load, 0));
+        let for_callers = Box::pin(async {
+            if is_background && self.first_call().is_none() {
+                new_caller.notified().await;
+            }
+            self.admit_any_call(&new_caller).await
+        });
         let admitted = tokio::select! {
             biased;
             _ = self.dequeue_until_urgent(|| new_caller.notify_waiters()) => Ok(None),
-            // Boxed, because each activation allocates this future.
-            admitted = Box::pin(self.admit_any_call(&new_caller)) => admitted,
+            _ = for_background, if is_background => Ok(None),
+            admitted = for_callers => admitted,
             () = sleep(self.settings.activation_timeout.unwrap_or(Duration::MAX)) => Err(self.refusal()),
         };
         self.lock().awaits_admission = false;

@@ -107,8 +107,11 @@ impl Cell {
         if let Some(flush) = self.context.arrived_flush() {
             Box::pin(self.store_arrived_flush(flush)).await?;
         }
-        let permit = self.admit_activation().await.inspect_err(|refusal| self.refuse_callers(refusal))?;
+        let background = self.background_target();
+        let admitted = self.admit_activation(background.is_some()).await;
+        let permit = admitted.inspect_err(|refusal| self.refuse_callers(refusal))?;
         let made = self.make_grain().await;
+        drop(background);
         let is_in_doubt =
             matches!(made, Err(Interruption::TimedOut(_)) | Ok(Err(GrainError { code: ErrorCode::Unknown, .. })));
         let refusal = match made {

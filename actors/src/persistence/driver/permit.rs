@@ -110,7 +110,7 @@ impl Driver {
 
     /// The permit for a load of the record. If loads are slow, further activations of the kind wait.
     pub(super) fn count_load(&self) -> AdmissionPermit {
-        self.admission().force_acquire(Work::activation(&self.grain.kind, None).read())
+        self.admission().force_acquire(self.work_of_activation().read())
     }
 
     /// The permit for a save within the running turn.
@@ -168,12 +168,20 @@ impl Driver {
 
     /// Counts an operation of the code that runs on this thread.
     fn count_running(&self, adapt: fn(Work<'_>) -> Work<'_>) -> AdmissionPermit {
-        let kind = &self.grain.kind;
         if Running::is_grain() && !Running::has_activated() {
-            return self.admission().force_acquire(adapt(Work::activation(kind, None)));
+            return self.admission().force_acquire(adapt(self.work_of_activation()));
         }
         let method = Running::method().map(|running| running.method).unwrap_or_default();
-        self.admission().force_acquire(adapt(Work::call(kind, &method, Running::caller_deadline())))
+        self.admission().force_acquire(adapt(Work::call(&self.grain.kind, &method, Running::caller_deadline())))
+    }
+
+    /// An activation is background work if its cause is.
+    fn work_of_activation(&self) -> Work<'_> {
+        if self.cluster.instance().background_targets.contains(&self.grain) {
+            Work::background(&self.grain.kind, Work::ACTIVATION)
+        } else {
+            Work::activation(&self.grain.kind, None)
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, Topolo
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
+use crate::call::reserved::BACKGROUND_LOOKUP;
 use crate::node::{Activator, Node, PeerRequest, PlacementMessage, refuse_unknown};
 use crate::runtime::tasks::spawn_blocking;
 use crate::runtime::timer::Timer;
@@ -135,9 +136,12 @@ impl PlacementState {
 
 fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
     if request.is::<ActivationRequest>() {
-        match request.decode::<ActivationRequest>().map(|request| request.cluster_identity) {
-            Ok(Some(identity)) if identity.validate().is_ok() => {
-                directory.locate_for(node, Arc::new(identity), request);
+        match request.decode() {
+            Ok(ActivationRequest { cluster_identity: Some(identity), request_id, .. })
+                if identity.validate().is_ok() =>
+            {
+                let target = (request_id == BACKGROUND_LOOKUP).then(|| node.background_targets.insert(&identity));
+                directory.locate_for(node, Arc::new(identity), request.with_target(target));
             }
             Ok(_) | Err(_) => refuse_unknown(node, request),
         }

@@ -17,7 +17,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
 use super::protocol::{Deactivation, Deactivations};
-use crate::call::reserved::TOPIC_KIND;
+use crate::call::reserved::{BACKGROUND_LOOKUP, TOPIC_KIND};
 use crate::node::{DeliveryMessage, Node, PeerRequest, Pid, PidCacheMessage, PlacementMessage, refuse_unknown};
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
@@ -218,8 +218,8 @@ pub(super) async fn request_activation(
 
 async fn ask_owner(node: &Node, owner: &Member, identity: &ClusterIdentity) -> Result<Location, Unresolved> {
     let topology_hash = node.view.load().topology().hash().get();
-    let request =
-        ActivationRequest { cluster_identity: Some(identity.clone()), request_id: String::new(), topology_hash };
+    let request_id = if node.background_targets.contains(identity) { BACKGROUND_LOOKUP } else { "" }.into();
+    let request = ActivationRequest { cluster_identity: Some(identity.clone()), request_id, topology_hash };
     let deadline = deadline_in(node.config.request_timeout);
     let asked = node.peers.ask(owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
     let response: ActivationResponse = asked.map_err(|error| Unresolved::Unreachable(error.to_string()))?;

@@ -8,9 +8,10 @@ use gristmill::durable::DurableCallStatus;
 use gristmill::{CallError, Kind};
 use gristmill_support::wait::{Wait, eventually};
 use gristmill_testkit::TestCluster;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::database::{CAPACITY, LIMITED};
+use super::database::{CAPACITY, LIMITED, SLOW_LOADS};
 use super::grains::{NEWS, SaverClient, Worker, has_run};
 use super::load::{Form, Load};
 use super::{Fixture, MILLISECOND, MINUTE, SECOND, prepare};
@@ -60,6 +61,11 @@ async fn schedule_jobs(fixture: &Fixture, workers: u32, step: Duration) -> Insta
 /// Leaves the workers inactive, and returns when their calls are due.
 async fn schedule_calls(fixture: &Fixture, workers: u32) -> Instant {
     let due = due_time(workers);
+    schedule_calls_at(fixture, workers, due).await;
+    due
+}
+
+async fn schedule_calls_at(fixture: &Fixture, workers: u32, due: Instant) {
     prepare(workers, async |number| {
         let worker = fixture.worker(number);
         worker.schedule_call(due - Instant::now()).await?;
@@ -69,7 +75,6 @@ async fn schedule_calls(fixture: &Fixture, workers: u32) -> Instant {
     .await;
     assert!(Instant::now() < due);
     fixture.database.begin_measurement();
-    due
 }
 
 /// Returns when they are due.
@@ -258,6 +263,32 @@ async fn flood_does_not_starve_scheduled_calls() {
 #[ignore = "drill"]
 async fn flood_does_not_starve_jobs() {
     assert_not_starved(50, async |fixture, workers| schedule_jobs(fixture, workers, 10 * MILLISECOND).await).await;
+}
+
+/// Two thirds of the grains are on other members than their sweepers.
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn flood_of_first_reads_does_not_starve_its_own_kind() {
+    const WORKERS: u32 = 30;
+    /// Three times the capacity, for 16 s.
+    const RATE: u32 = 500;
+    const READS: u32 = 16 * RATE;
+
+    let builder = TestCluster::builder().kind(Kind::of::<Worker>()).members(3);
+    let fixture = Fixture::start_with(SLOW_LOADS, builder, |config| config).await;
+    let due = Instant::now() + 15 * SECOND;
+    schedule_calls_at(&fixture, WORKERS, due).await;
+    let mut reads = JoinSet::new();
+    for number in 0..READS {
+        sleep_until(due - 3 * SECOND + number * SECOND / RATE).await;
+        let worker = fixture.worker(WORKERS + number);
+        reads.spawn(async move { worker.is_done().await });
+    }
+    let done = fixture.database.done();
+    let answered = reads.join_all().await.into_iter().flatten().count();
+    println!("{done} of {WORKERS} scheduled calls are done, beside {answered} of {READS} reads");
+    assert_eq!(done, WORKERS);
+    assert!(answered >= READS as usize / 6);
 }
 
 #[tokio::test(start_paused = true)]

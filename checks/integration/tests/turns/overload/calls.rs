@@ -8,7 +8,7 @@ use gristmill::{ClusterConfigBuilder, ClusterEvent};
 use gristmill_testkit::{TestCluster, TestNode};
 use tokio::time::{Instant, sleep};
 
-use super::database::{CAPACITY, LIMITED, Model};
+use super::database::{CAPACITY, LIMITED, SLOW_LOADS};
 use super::grains::{CounterClient, has_run};
 use super::load::{Form, Load, median_latency};
 use super::{Configure, Fixture, MILLISECOND, SECOND};
@@ -20,9 +20,6 @@ const GRAINS: u32 = 1_200;
 const RAMP: Duration = Duration::from_secs(5);
 
 const MEASUREMENT: Duration = Duration::from_secs(8);
-
-/// It loads about 170 grains in a second.
-const SLOW_LOADS: Model = Model::Fifo { per_row: Duration::from_millis(60) };
 
 /// The rate of a fixed number of callers, on a cluster of its own. The time includes the durable calls that they send.
 async fn peak(form: Form) -> f64 {

@@ -17,6 +17,9 @@ pub(super) const CAPACITY: f64 = 100.0;
 
 pub(super) const LIMITED: Model = Model::Fifo { per_row: Duration::from_millis(5) };
 
+/// It loads about 170 grains in a second.
+pub(super) const SLOW_LOADS: Model = Model::Fifo { per_row: Duration::from_millis(60) };
+
 const READS_PER_ROW: u32 = 20;
 
 #[derive(Debug, Clone, Copy)]
