@@ -256,7 +256,7 @@ impl<T> Admission<T> {
         Some((waiter.notify, grant))
     }
 
-    /// The number of grains of a kind whose background work waits for a permit, or whose activation for it does.
+    /// The number of grains of a kind whose background work waits for a permit, or that are being activated for it.
     #[must_use]
     pub fn backlog_of(&self, kind: &str) -> usize {
         self.queues.values().filter(|queue| queue.kind == kind).map(Queue::backlog).sum()

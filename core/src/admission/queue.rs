@@ -190,7 +190,11 @@ impl<T> Queue<T> {
 
     /// The number of grains that it keeps in memory for background work.
     pub(super) fn backlog(&self) -> usize {
-        if self.class == Class::Background { self.waiting() } else { 0 }
+        match self.class {
+            Class::Call | Class::Activation => 0,
+            Class::BackgroundActivation => self.waiting() + self.in_flight as usize,
+            Class::Background => self.waiting(),
+        }
     }
 
     pub(super) fn is_overloaded(&self, now: Micros) -> bool {
@@ -293,8 +297,8 @@ impl<T> Queue<T> {
     pub(super) fn hold_time(&self, now: Micros) -> Micros {
         match self.class {
             Class::Background => BACKGROUND_HOLD,
-            Class::Call | Class::Activation if now < self.congested_until => TARGET_MICROS / 2,
-            Class::Call | Class::Activation => 0,
+            _ if now < self.congested_until => TARGET_MICROS / 2,
+            _ => 0,
         }
     }
 

@@ -286,7 +286,8 @@ impl Ledger {
         let now = at(self.now);
         let urgent = Work { deadline: Some(Deadline::new(now, at(self.now + 500))), ..call("add", self.now) };
         let load = Work { class: Class::Activation, is_read: true, ..urgent };
-        let work = [call("add", self.now), urgent, load, work("mail", Class::Background)][choice % 4];
+        let wake = work("(activation)", Class::BackgroundActivation);
+        let work = [call("add", self.now), urgent, load, work("mail", Class::Background), wake][choice % 5];
         match action {
             0 => self.held.push_back(self.controller.force(now, &work)),
             1 => {

@@ -74,7 +74,7 @@ impl Window {
     #[inline]
     pub(super) fn scale(&self, class: Class) -> f32 {
         match class {
-            Class::Call | Class::Activation => 1.0,
+            Class::Call | Class::Activation | Class::BackgroundActivation => 1.0,
             Class::Background => ((2.0 * self.baseline).max(MIN_BACKGROUND_TARGET) / TARGET_MICROS as f32).min(1.0),
         }
     }
@@ -84,7 +84,7 @@ impl Window {
     pub(super) const fn held_by(&mut self, class: Class) -> &mut u32 {
         match class {
             Class::Call => &mut self.calls,
-            Class::Activation => &mut self.activations,
+            Class::Activation | Class::BackgroundActivation => &mut self.activations,
             Class::Background => &mut self.background,
         }
     }

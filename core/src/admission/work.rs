@@ -32,6 +32,9 @@ pub enum Class {
     Activation,
     /// Work that no caller outside the library waits for.
     Background,
+    /// An activation for such work. It takes turns with the other activations, and leaves the share of background work
+    /// to its commits.
+    BackgroundActivation,
 }
 
 /// The interval during which a caller waits.

@@ -72,7 +72,7 @@ impl Cell {
         }
         self.watch_caller_deadline();
         let new_caller = Notify::new();
-        let load = Work::background(&self.context.identity.kind, Work::ACTIVATION).read();
+        let load = Work::background_activation(&self.context.identity.kind).read();
         // Boxed, because each activation allocates this future.
         let for_background = Box::pin(admission.acquire(load, 0));
         let for_callers = Box::pin(async {

@@ -98,6 +98,10 @@ impl<'a> Work<'a> {
         Self { class: Class::Activation, ..Self::call(kind, Self::ACTIVATION, deadline) }
     }
 
+    pub(crate) const fn background_activation(kind: &'a str) -> Self {
+        Self { class: Class::BackgroundActivation, ..Self::activation(kind, None) }
+    }
+
     pub(crate) const fn background(kind: &'a str, method: &'a str) -> Self {
         Self { class: Class::Background, ..Self::call(kind, method, None) }
     }

@@ -1,4 +1,4 @@
-//! The grains that background work is on its way to. Their activations are background work too.
+//! The grains that background work is on its way to. Their activations have a queue of their own.
 //!
 //! A grain may have to activate before a message can be delivered to it, so its mailbox does not show the cause.
 

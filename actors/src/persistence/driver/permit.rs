@@ -175,10 +175,9 @@ impl Driver {
         self.admission().force_acquire(adapt(Work::call(&self.grain.kind, &method, Running::caller_deadline())))
     }
 
-    /// An activation is background work if its cause is.
     fn work_of_activation(&self) -> Work<'_> {
         if self.cluster.instance().background_targets.contains(&self.grain) {
-            Work::background(&self.grain.kind, Work::ACTIVATION)
+            Work::background_activation(&self.grain.kind)
         } else {
             Work::activation(&self.grain.kind, None)
         }

@@ -74,7 +74,7 @@ impl AdmissionQueue {
         Self {
             kind,
             method: super::truncated(&method),
-            is_background: class == Class::Background,
+            is_background: matches!(class, Class::Background | Class::BackgroundActivation),
             in_flight: in_flight as u64,
             waiting: waiting as u64,
             is_shedding,
