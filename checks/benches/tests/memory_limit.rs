@@ -87,6 +87,8 @@ impl Member {
         let mut command = group.as_ref().map_or_else(|| Command::new(self.program), |it| it.command(self.program));
         command.arg(server.create(&name, "").await).arg(self.budget.to_string()).arg(active.to_string());
         command.arg(self.callers.to_string()).args(&scans);
+        // Pages of the program that are not cached yet would count against the cgroup, which then thrashes.
+        drop(fs::read(self.program).unwrap());
         let output = command.output().unwrap();
         assert!(output.status.success(), "{scans:?}: {output:?}");
 
