@@ -32,6 +32,10 @@ pub(super) const NEW_WORK: u64 = 1 << 63;
 /// a stall, or a time in which the backend was not the limit.
 const MAX_ROUND: Micros = 3_000_000;
 
+/// A queue is not overloaded until a call has waited for this fraction of the timeout. One slow round says little about
+/// a long timeout.
+const MIN_WAIT_DIVISOR: Micros = 10;
+
 /// A queue stays overloaded for this long after a round in which it was.
 const OVERLOAD_LIFETIME: Micros = 2_500_000;
 
@@ -373,7 +377,9 @@ impl<T> Queue<T> {
         let total = time_for(growth + calls().map(|waiter| 1 + waiter.behind).sum::<usize>());
         let deadlines = calls().filter_map(|waiter| waiter.deadline).enumerate();
         let missed = deadlines.filter(|(ahead, it)| now + time_for(*ahead) > it.end || total > it.timeout());
-        missed.map(|(_, deadline)| deadline.timeout()).min()
+        let longest_wait = calls().filter_map(|waiter| waiter.deadline).map(|it| now.saturating_sub(it.begin)).max()?;
+        let timeout = missed.map(|(_, deadline)| deadline.timeout()).min()?;
+        (longest_wait >= timeout / MIN_WAIT_DIVISOR).then_some(timeout)
     }
 
     /// Old activations do not count, because a new one passes them.

@@ -140,6 +140,20 @@ fn burst_that_fits_its_deadline_is_not_shed() {
 }
 
 #[test]
+fn slow_start_does_not_shed_a_burst_with_a_long_timeout() {
+    let patient = |now| Work { deadline: Some(Deadline::new(at(now), at(now + 60_000))), ..call("add", now) };
+    let mut member = Member::default();
+    member.offer(patient(0), 2_000);
+    // At the pace of these 4 s, the burst would take 100 s.
+    member.run(80, |member| {
+        member.offer(patient(member.now), 1);
+        member.now += 40;
+    });
+    member.run(2_000, |_| {});
+    assert_eq!([member.completed("add"), member.shed], [2_080, 0]);
+}
+
+#[test]
 fn outage_is_no_overload() {
     let mut member = Member::default();
     for _ in 0..100 {
