@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request};
-use gristmill_core::transaction::atomic::{self, Mode};
+use gristmill_core::transaction::atomic::{self, KeyRole, Mode, Place};
 use gristmill_core::transaction::{RefusalLog, derived_key, scoped_key};
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
@@ -72,7 +72,11 @@ impl Plan {
 
     /// The part that is visited first, whose grain stores any answer to the key. `None` if the call stores nothing.
     pub(crate) fn answering_part(&self) -> Option<&Part> {
-        self.parts.first().filter(|_| self.parts.iter().any(|part| !part.is_read))
+        self.parts.first().filter(|_| self.mode() == Mode::Commit)
+    }
+
+    fn mode(&self) -> Mode {
+        Mode::of(self.parts.iter().map(|part| part.is_read))
     }
 
     /// Makes attempts until the deadline. Returns the JSON array of the results, in the order of the visits.
@@ -122,7 +126,7 @@ impl Plan {
     /// Builds the message, in which all parts are still later ones.
     fn message(&self, options: &Options) -> Result<AtomicCall, RequestError> {
         options.metadata.check(METHOD)?;
-        let mode = if self.answering_part().is_some() { Mode::Commit } else { Mode::Read };
+        let mode = self.mode();
         let mut call = AtomicCall { mode: mode.into(), job_depth: Running::job_depth(), ..AtomicCall::default() };
         if let Some(key) = options.key.as_ref().filter(|_| mode == Mode::Commit) {
             call.key = scoped_key(&self.scope(options), key);
@@ -130,9 +134,9 @@ impl Plan {
         }
 
         for (position, (part, index)) in self.parts.iter().zip(&self.order).enumerate() {
-            // The deletion of a job's grain looks for the plain key of its step in the first grain.
-            let owns_key = *index == 0 || position == 0 && options.step_failures.is_some();
-            let stores_key = call.has_key() && (owns_key || position == 0 || !part.is_read);
+            let role = KeyRole::of(Place { position, argument: *index }, part.is_read, options.step_failures.is_some());
+            let owns_key = role == KeyRole::Owner;
+            let stores_key = call.has_key() && role != KeyRole::None;
             let grain = part.grain.identity().clone();
             call.later_parts.push(LaterPart { grain, call: part.to_wire(&options.metadata)?, stores_key, owns_key });
         }

@@ -40,6 +40,7 @@
 
 #[cfg(test)]
 mod tests;
+mod visit;
 
 use alloc::vec::Vec;
 
@@ -47,7 +48,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::outcome::Rejection;
+pub use self::visit::{Answer, KeyRole, Mode, Part, PassBack, Place, Returned};
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded, hash_128};
 use super::stored::keys::Table;
@@ -69,40 +70,6 @@ pub struct WaitLimit {
     /// What the deadline allows.
     max: u64,
     waited: u64,
-}
-
-/// What an attempt does at each grain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
-#[repr(i32)]
-pub enum Mode {
-    /// At least one part is a change, so all are committed.
-    Commit = 0,
-    /// All parts are reads.
-    Read = 1,
-    /// The idempotency key has an answer, so no method runs.
-    Duplicate = 2,
-}
-
-/// Marks a [`Transaction`](super::Transaction) as a part of an atomic call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Part {
-    /// That of the attempt.
-    pub mode: Mode,
-    /// A refusal of the call is stored under the idempotency key of this turn.
-    pub stores_refusal: bool,
-}
-
-/// The answer to [`Effect::Forward`](super::Effect::Forward), from the next grain or from the backend.
-#[derive(Debug, Clone)]
-pub enum Answer<E> {
-    /// All parts have succeeded, and their writes are stored.
-    Succeeded,
-    /// A later part has refused, or the commit has violated a constraint. Nothing was stored.
-    Refused(Rejection),
-    /// Nothing was stored, for any other reason. For example, a later grain has found that the call is a duplicate.
-    Failed,
-    /// The writes may be stored, now or later. This is also the answer when the [`wait_limit`] has passed.
-    Unknown(E),
 }
 
 /// Why these grains cannot form an atomic call.

@@ -5,7 +5,7 @@ mod next;
 use std::mem::take;
 use std::sync::{Arc, Weak};
 
-use gristmill_core::transaction::atomic::{Answer, Mode, Part};
+use gristmill_core::transaction::atomic::{Answer, Mode, Part, PassBack, Returned};
 use gristmill_core::transaction::recovery::Durability;
 use gristmill_core::transaction::{AtomicKeys, Outcome};
 use gristmill_messages::Payload;
@@ -103,7 +103,7 @@ impl Participant<'_> {
         let turn = inner.turn.get_or_insert_default();
         turn.id = keys.map(|keys| u128::from_be_bytes(keys.turn_id));
         turn.transaction.set_job_depth(call.job_depth);
-        turn.transaction.set_part(Part { mode: call.mode(), stores_refusal: call.position() == 0 });
+        turn.transaction.set_part(Part::new(call.mode(), call.position()));
         turn.visit = Some(Box::new(visit));
     }
 
@@ -184,7 +184,7 @@ impl Participant<'_> {
         permit.finish(matches!(answer, Ok(Ok(_))));
         let answer = match answer {
             Ok(answer) => answer,
-            Err(in_doubt) if mode == Mode::Commit => {
+            Err(in_doubt) if mode.needs_fence() => {
                 guard.0 = None;
                 self.resolve(in_doubt, message, publications, take_caller).await;
                 return;
@@ -195,17 +195,13 @@ impl Participant<'_> {
             }
         };
 
-        let input = definite_answer(&answer);
-        let answer = match (answer, stored_answer) {
-            (Ok(results), _) if mode == Mode::Read => Ok(results),
-            (Ok(results), stored) => self.confirm_activation().await.and(stored.unwrap_or(Ok(results))),
-            (Err(error), Some(Ok(_))) if !error.is_denial() => {
-                let remedy = "the call is stored, so retry with the same key for its results";
-                let problem = format!("{remedy}; this duplicate has failed: {}", error.message);
-                Err(GrainError::new(ErrorCode::Unknown, problem))
-            }
-            (Err(error), _) => Err(error),
+        let returned = classify(&answer);
+        let answer = match returned.pass_back(mode, matches!(stored_answer, Some(Ok(_)))) {
+            PassBack::Unchanged => answer,
+            PassBack::WithLease => self.confirm_activation().await.and(stored_answer.unwrap_or(answer)),
+            PassBack::Unconfirmed => answer.map_err(|error| unconfirmed(&error)),
         };
+        let input = returned.into_answer();
         guard.0 = None;
         let Caller { reply, deadline, .. } = take_caller();
         let actions = publications.filter(|_| matches!(input, Answer::Succeeded) && answer.is_ok());
@@ -318,15 +314,21 @@ async fn verdict_of(verdict: oneshot::Receiver<Answered>) -> Result<Reply, Grain
     }
 }
 
-fn definite_answer(answer: &Result<Reply, GrainError>) -> Answer<StorageError> {
+fn classify(answer: &Result<Reply, GrainError>) -> Returned {
     match answer {
-        Ok(reply) if reply.message == STORED_REPLY => Answer::Failed,
-        Ok(_) => Answer::Succeeded,
+        Ok(reply) if reply.message == STORED_REPLY => Returned::StoredResults,
+        Ok(_) => Returned::Results,
+        Err(error) if error.is_denial() => Returned::Denial,
         Err(error) => match outcome_of_error(error) {
-            Outcome::Rejected(rejection) if is_refusal(error) => Answer::Refused(rejection),
-            _ => Answer::Failed,
+            Outcome::Rejected(rejection) if is_refusal(error) => Returned::Refusal(rejection),
+            _ => Returned::Failure,
         },
     }
+}
+
+fn unconfirmed(error: &GrainError) -> GrainError {
+    let remedy = "the call is stored, so retry with the same key for its results";
+    GrainError::new(ErrorCode::Unknown, format!("{remedy}; this duplicate has failed: {}", error.message))
 }
 
 fn nothing_saved(cause: &str) -> GrainError {

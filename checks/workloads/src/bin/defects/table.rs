@@ -417,7 +417,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "UnfencedPart",
         rule: "atomic_call_has_one_outcome",
         file: "actors/src/persistence/driver/participant.rs",
-        text: "Err(in_doubt) if mode == Mode::Commit",
+        text: "Err(in_doubt) if mode.needs_fence()",
         replacement: "$0 && !$ON",
     },
     // The grains of an atomic call do not store its key.
