@@ -19,6 +19,7 @@ use syn::Item;
 /// The state is a struct or an enum without generic parameters. It implements `Default`, `Clone`, `Serialize` and
 /// `Deserialize`, and is stored as JSON. A grain that has never been changed has the default state. The block stays as
 /// it is written, so a unit test can call the methods directly. Put helper functions into another `impl` block.
+/// An attribute macro that adds or changes items of the block belongs above `#[grain]`, which otherwise misses that.
 ///
 /// Declare each `Collection` and `Index` as a constant in the block. Host the grain with `Kind::of::<Account>()`.
 ///
@@ -134,7 +135,8 @@ pub fn grain(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///
 #[doc = include_str!("value/example.md")]
 ///
-/// Put it before the type's other attributes.
+/// Put it where serde's derives would be: below attribute macros such as `#[skip_serializing_none]`, and above
+/// `#[serde(…)]`. serde ignores what a macro below it changes, which causes a warning.
 ///
 /// # Fields
 /// Each field has one of these types:
@@ -168,6 +170,20 @@ pub fn value(arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_derive(Plain)]
 pub fn plain(item: TokenStream) -> TokenStream {
     syn::parse(item).and_then(value::prove).unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+/// The part of `#[value]` that warns if [`AfterMacros`] sees other input for serde.
+#[doc(hidden)]
+#[proc_macro_derive(BeforeMacros)]
+pub fn before_macros(item: TokenStream) -> TokenStream {
+    value::order::before_macros(&syn::parse_macro_input!(item)).into()
+}
+
+/// The part of `#[value]` that sees the type after all attribute macros.
+#[doc(hidden)]
+#[proc_macro_derive(AfterMacros)]
+pub fn after_macros(item: TokenStream) -> TokenStream {
+    value::order::after_macros(&syn::parse_macro_input!(item)).into()
 }
 
 /// Returns its item unchanged. `gristmill` uses it where ractor does not export the attribute of this name.

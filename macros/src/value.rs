@@ -3,6 +3,7 @@
 //! The attribute emits serde's derives itself, so neither implementation is written by hand.
 
 mod attributes;
+pub(crate) mod order;
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens as _, quote, quote_spanned};
@@ -14,11 +15,16 @@ use self::attributes::{Names, Options};
 
 /// Keeps the item after an error, so that its uses cause no further ones.
 pub(crate) fn expand(arguments: &TokenStream, item: &TokenStream) -> TokenStream {
-    if let Err(error) = check_use(arguments, item) {
-        let error = error.into_compile_error();
-        return quote!(#error #item);
-    }
+    let mut item = match parse(arguments, item) {
+        Ok(item) => item,
+        Err(error) => {
+            let error = error.into_compile_error();
+            return quote!(#error #item);
+        }
+    };
+    order::add_derives(&mut item);
     let support = quote!(::gristmill::generated::structure);
+    // The derives stay first: after the other attributes, they would change the JSON that released programs store.
     quote! {
         #[derive(#support::serde::Serialize, #support::serde::Deserialize, #support::Plain)]
         #[serde(crate = "::gristmill::generated::structure::serde")]
@@ -26,17 +32,17 @@ pub(crate) fn expand(arguments: &TokenStream, item: &TokenStream) -> TokenStream
     }
 }
 
-fn check_use(arguments: &TokenStream, item: &TokenStream) -> Result<()> {
-    let Ok(DeriveInput { attrs, data: Data::Struct(_) | Data::Enum(_), .. }) = syn::parse2(item.clone()) else {
+fn parse(arguments: &TokenStream, item: &TokenStream) -> Result<DeriveInput> {
+    let Ok(item @ DeriveInput { data: Data::Struct(_) | Data::Enum(_), .. }) = syn::parse2(item.clone()) else {
         return Err(Error::new(proc_macro2::Span::call_site(), "put #[gristmill::value] on a struct or an enum"));
     };
     if !arguments.is_empty() {
         return Err(Error::new_spanned(arguments, "#[gristmill::value] takes no options"));
     }
     let is_of_serde = |path: &Path| path.segments.last().is_some_and(|it| is_serde_trait(&it.ident));
-    match attrs.iter().flat_map(derives).find(is_of_serde) {
+    match item.attrs.iter().flat_map(derives).find(is_of_serde) {
         Some(derive) => Err(Error::new_spanned(derive, "#[gristmill::value] derives this trait: remove it here")),
-        None => Ok(()),
+        None => Ok(item),
     }
 }
 

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use gristmill_core::placement::DeactivationReason;
-pub use gristmill_macros::Plain;
+pub use gristmill_macros::{AfterMacros, BeforeMacros, Plain};
 use gristmill_messages::Payload;
 pub use serde;
 use serde::Serialize;

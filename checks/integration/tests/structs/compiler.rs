@@ -45,6 +45,11 @@ fn values_that_could_change_are_not_plain() {
 }
 
 #[test]
+fn macros_that_serde_would_ignore_cause_warnings() {
+    check("rustc", "attribute_macros");
+}
+
+#[test]
 fn unusual_grains_compile_without_warnings() {
     let has_clippy = command("clippy-driver").arg("--version").output().is_ok_and(|output| output.status.success());
     if !has_clippy {
@@ -85,7 +90,7 @@ fn compile(compiler: &str, file: &str) -> Vec<Diagnostic> {
     let output = command(compiler)
         .args([file, "--edition=2024", "--crate-type=lib", "--emit=metadata", "--error-format=json"])
         .args(["--out-dir", env!("CARGO_TARGET_TMPDIR")])
-        .args(arguments(&["futures_util", "gristmill", "serde", "thiserror", "uuid"]))
+        .args(arguments(&["futures_util", "gristmill", "serde", "serde_with", "thiserror", "uuid"]))
         // The paths of the source lines that rustc quotes are relative to the root of the workspace.
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .output()

@@ -5,6 +5,7 @@ mod account;
 mod aliases;
 mod ambiguous_texts;
 mod atomic;
+mod attribute_macros;
 mod calls;
 mod changes;
 mod compiler;

@@ -295,3 +295,53 @@ mod names {
         let _ = (Users::new(&State(context.clone()), id), Users::new(&State(Arc::new(context)), *id));
     };
 }
+
+/// Attributes next to `#[gristmill::value]` that serde does not miss.
+pub mod attributes {
+    /// Built-in attributes, those of tools, and the helper of a derive.
+    #[gristmill::value]
+    #[derive(Debug, thiserror::Error)]
+    #[error("inert")]
+    #[must_use]
+    #[rustfmt::skip]
+    #[cfg_attr(any(), serde_with::skip_serializing_none)]
+    pub struct Inert<T> {
+        #[cfg_attr(all(), serde(default))]
+        note: Option<T>,
+        #[cfg(any())]
+        absent: u8,
+    }
+
+    /// Its own deprecation is not reported.
+    #[gristmill::value]
+    #[derive(Debug)]
+    #[deprecated = "use `Inert`"]
+    pub struct Deprecated(u8);
+
+    /// The macro changes nothing that serde reads.
+    #[gristmill::value]
+    #[serde_with::apply(u8 => #[doc = "A number."])]
+    #[derive(Debug)]
+    #[serde(rename_all = "camelCase")]
+    pub struct Unrelated {
+        pub page_count: u8,
+    }
+
+    /// The macro runs first.
+    #[serde_with::skip_serializing_none]
+    #[gristmill::value]
+    #[derive(Debug)]
+    #[must_use]
+    pub struct Above {
+        note: Option<u8>,
+    }
+
+    /// The warning is allowed.
+    #[allow(deprecated)]
+    #[gristmill::value]
+    #[serde_with::skip_serializing_none]
+    #[derive(Debug)]
+    pub struct Allowed {
+        note: Option<u8>,
+    }
+}

@@ -133,3 +133,8 @@ struct WithOption;
 #[gristmill::value]
 //^ on a struct or an enum
 fn function() {}
+
+#[serde_with::serde_as]
+//^ does not support `with` | derive `Serialize` and `Deserialize` instead
+#[gristmill::value]
+struct ConvertedByMacro(#[serde_as(as = "serde_with::DurationSeconds")] std::time::Duration);
