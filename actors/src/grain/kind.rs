@@ -308,6 +308,8 @@ impl Kind {
     /// A held job keeps its steps and is listed as failing, but its fallback is not sent. It is retried at least once a
     /// minute, until a version reaches the steps or declares them with `Job::removed_steps`, or an operator discards
     /// it. The setting takes effect in the version that lacks the step, so deploy it before the version that adds one.
+    ///
+    /// A job is always held if a recorded result has another type than its step, or belongs to other atomic parts.
     #[doc(alias = "nondeterminism")]
     #[must_use]
     pub fn hold_diverged_jobs(mut self, holds: bool) -> Self {

@@ -24,6 +24,7 @@
 //!
 //! Source: the journal of Restate and the steps of DBOS. Steps are matched by name instead of by position.
 
+mod atomic_step;
 mod calls;
 mod deletion;
 mod divergence;
@@ -40,6 +41,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use self::atomic_step::{AtomicStep, StepPart, UnrecordedCall};
 pub use self::calls::OpenCall;
 #[doc(hidden)]
 pub use self::deletion::CallingJob;
@@ -47,7 +49,7 @@ pub use self::divergence::ExpectedSteps;
 pub use self::failures::Failures;
 pub use self::journal::{DroppedResult, Journal, MAX_JOURNAL_BYTES, Replay};
 pub use self::message::{
-    Divergence, Heartbeat, JobId, Message, Position, Refusals, Reply, Request, Runner, Step, StepKind,
+    Divergence, Heartbeat, JobId, Message, Position, RecordedParts, Refusals, Reply, Request, Runner, Step, StepKind,
 };
 pub use self::order::StepOrder;
 pub use self::pending::PendingJob;

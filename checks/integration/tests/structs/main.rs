@@ -7,6 +7,7 @@ mod ambiguous_texts;
 mod atomic;
 mod attribute_macros;
 mod calls;
+mod changed_steps;
 mod changes;
 mod compiler;
 mod conversions;

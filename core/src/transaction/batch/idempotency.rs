@@ -58,7 +58,7 @@ impl IdempotencyKey {
     pub fn new(grain: &ClusterIdentity, method: &str, key: &str, message: &[u8]) -> Option<Self> {
         (key.len() + method.len() <= MAX_KEY_BYTES).then(|| Self {
             row: Table::Answers.key(grain, &[method.as_bytes(), &[0], key.as_bytes()]),
-            hash: StableHasher::mix(StableHasher::new().field(message).finish()),
+            hash: Self::hash_of(message),
             original: None,
             refusals: Vec::new(),
         })
@@ -81,6 +81,11 @@ impl IdempotencyKey {
     #[must_use]
     pub fn answer_row(&self) -> Range<Bytes> {
         keys::only(self.row.clone())
+    }
+
+    /// The [`StoredAnswer::hash`] of a message.
+    pub(crate) fn hash_of(message: &[u8]) -> u64 {
+        StableHasher::mix(StableHasher::new().field(message).finish())
     }
 
     /// The answer to store. None if the call may be attempted again.

@@ -1,7 +1,8 @@
 //! Compares the steps that an attempt reaches with those that earlier attempts have recorded.
 //!
 //! A version may move a step to any later point, so a record that is not reached proves nothing until the job ends. A
-//! record of another kind is a divergence at once.
+//! record of another kind is a divergence at once. So is one that its step cannot return, which always holds the job:
+//! it can neither continue, nor send a fallback for a step that has taken effect.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -20,8 +21,10 @@ const MAX_NAME_CHARS: usize = 60;
 #[derive(Debug, Default)]
 pub struct ExpectedSteps {
     unreached: BTreeMap<String, Uses>,
-    /// Describes the first step that was reached as another kind.
+    /// Describes the first step that does not match its record.
     mismatch: Option<String>,
+    /// A step cannot return its record.
+    has_unusable_record: bool,
 }
 
 /// How often a name is used.
@@ -41,6 +44,18 @@ impl ExpectedSteps {
     /// Stops expecting the records with this name.
     pub fn remove(&mut self, name: &str) {
         self.unreached.remove(name);
+    }
+
+    /// Notes that a step cannot return its record, which has another type or other parts.
+    pub fn reject_record(&mut self, name: &str) {
+        self.has_unusable_record = true;
+        self.mismatch.get_or_insert(format!("the record of `{name:.MAX_NAME_CHARS$}` does not fit that step"));
+    }
+
+    /// Whether a divergence holds the job, given the setting of its kind.
+    #[must_use]
+    pub const fn holds_job(&self, holds_diverged_jobs: bool) -> bool {
+        holds_diverged_jobs || self.has_unusable_record
     }
 
     /// Whether the attempt has diverged, whatever it does next.
@@ -103,7 +118,7 @@ impl Divergence {
             return end;
         }
         let held = format!(
-            "DIVERGED: {}. The job is held: deploy a version that has the step or declares it with \
+            "DIVERGED: {}. The job is held: deploy a version that has the step as recorded, declare a removed one with \
              `Job::removed_steps`, or discard the job",
             self.description
         );

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -16,7 +17,7 @@ use prost::{DecodeError, Message as _};
 
 use super::calls::OpenCall;
 use super::divergence::ExpectedSteps;
-use super::message::{JobId, Step, StepKind};
+use super::message::{JobId, RecordedParts, Step, StepKind};
 use super::order::{Closed, Place, StepOrder};
 use super::refused::RefusedSteps;
 use crate::transaction::stored::commit::Rows;
@@ -68,6 +69,7 @@ struct Record {
     place: Place,
     kind: StepKind,
     value: Bytes,
+    parts: Option<Box<RecordedParts>>,
 }
 
 /// A [`Step`] without its value.
@@ -113,7 +115,8 @@ impl Journal {
             // Any record of version 0.1.2 may have won a race, whose losers a replay has to reach too.
             let is_concurrent = step.is_concurrent || step.kind() == StepKind::Unknown;
             let place = Place { index, is_concurrent };
-            journal.recorded.insert(StepKey::of(&step), Record { place, kind: step.kind(), value: step.value });
+            let key = StepKey::of(&step);
+            journal.recorded.insert(key, Record { place, kind: step.kind(), value: step.value, parts: step.parts });
         }
         Ok(journal)
     }
@@ -182,6 +185,11 @@ impl Journal {
     #[must_use]
     pub fn awaits_timeout(&self) -> bool {
         self.order.open_steps().any(|(name, number)| self.recorded.contains_key(&StepKey::timeout(name, number)))
+    }
+
+    /// Takes the parts of a recorded atomic step. Call it before [`take`](Self::take).
+    pub fn take_parts(&mut self, step: &Step) -> Option<Box<RecordedParts>> {
+        self.recorded.get_mut(&StepKey::of(step))?.parts.take()
     }
 
     /// Takes the value of a step, if an earlier attempt has recorded it.

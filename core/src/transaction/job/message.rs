@@ -1,5 +1,6 @@
 //! The messages between the runner of a job and its grain. Fields are only ever added.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -55,6 +56,26 @@ pub struct Step {
     /// It is an update that has returned an error and changed nothing.
     #[prost(bool, tag = "7")]
     pub is_refused_update: bool,
+    /// The parts of an atomic call, if they are known. Version 0.1.4 ignores and drops them.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub parts: Option<Box<RecordedParts>>,
+}
+
+/// Identifies the parts whose results an [atomic step](super::AtomicStep) has recorded.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RecordedParts {
+    /// The hash of their grains and methods, in the order of the visits.
+    #[prost(fixed64, tag = "1")]
+    pub(super) visits: u64,
+    /// The hash of their kinds and methods, in the order of the arguments.
+    #[prost(fixed64, tag = "2")]
+    pub(super) methods: u64,
+    /// The index of each visit's argument.
+    #[prost(uint32, repeated, tag = "3")]
+    pub(super) order: Vec<u32>,
+    /// The hash in the call's stored answer. It replaces the other fields if a version with other parts has found that.
+    #[prost(fixed64, tag = "4")]
+    pub(super) call: u64,
 }
 
 /// The method of a job that records a [`Step`].
@@ -63,7 +84,7 @@ pub struct Step {
 pub enum StepKind {
     /// Recorded before storage format 8.
     Unknown = 0,
-    /// `step` or `call`.
+    /// `step`, `call` or `atomically`.
     Work = 1,
     /// `update`.
     Update = 2,

@@ -229,6 +229,12 @@ impl Attempt<'_> {
             Err(error) => json::describe(&error),
         };
         let problem = format!("the recorded result is not a `{}`: {error}", type_name::<T>());
+        self.hold(name, &problem).await
+    }
+
+    /// Never returns. The job is held until a version can return the record of this step.
+    pub(super) async fn hold<T>(&self, name: &str, problem: &str) -> T {
+        self.run.lock().journal.expected.reject_record(name);
         self.fail(None, name, GrainError::internal(problem)).await
     }
 

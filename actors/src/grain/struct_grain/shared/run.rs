@@ -277,13 +277,15 @@ impl Run {
 
     /// How the job would diverge if it ended now.
     pub(crate) fn divergence(&self) -> Option<Divergence> {
-        let description = self.lock().journal.expected.divergence()?;
-        Some(Divergence { description, is_held: self.settings.holds_diverged_jobs })
+        let expected = &self.lock().journal.expected;
+        let description = expected.divergence()?;
+        Some(Divergence { description, is_held: expected.holds_job(self.settings.holds_diverged_jobs) })
     }
 
     /// Whether the job will be held, whatever this attempt does next.
     pub(crate) fn is_held(&self) -> bool {
-        self.settings.holds_diverged_jobs && self.lock().journal.expected.has_mismatch()
+        let expected = &self.lock().journal.expected;
+        expected.has_mismatch() && expected.holds_job(self.settings.holds_diverged_jobs)
     }
 
     /// Lets no further step begin. The attempt ends, with its first failure if it has one, once no step is running.
