@@ -9,6 +9,7 @@ mod host;
 mod method;
 mod options;
 mod output;
+mod parts;
 mod rejected;
 mod steps;
 #[cfg(test)]

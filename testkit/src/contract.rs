@@ -120,6 +120,8 @@ impl ContractCheck {
 
     /// Adds the step `name` of a job, with its result `T`. The check cannot verify that the step returns a `T`.
     ///
+    /// For an atomic call, `T` is the type of its results, or a `Result` of them and its refusal.
+    ///
     /// # Panics
     /// If the grain has no such job.
     #[track_caller]
@@ -164,6 +166,8 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     }
 
     let mut records = read(path)?;
+    let is_recording = setting == "record" || accepts == Some(true);
+    let version = if is_recording { version } else { comparable_with(records.first(), version, path) };
     let same = records.first().filter(|last| last.version.reproducible() == version.reproducible());
     if same.is_some_and(|last| last.version.details == version.details) {
         return Ok(());
@@ -186,6 +190,16 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     let accepted = findings.iter().map(|finding| format!("{}: {}", finding.path, finding.problem)).collect();
     records.insert(0, Record { number, accepted, version });
     write(path, &records).map_err(|error| format!("cannot write {shown}: {error}"))
+}
+
+/// A file of 0.1.4 lacks the atomic steps, but passes while everything else is unchanged.
+fn comparable_with(last: Option<&Record>, version: Version, path: &Path) -> Version {
+    let released = version.without_atomic_steps();
+    if last.is_none_or(|last| last.version.reproducible() != released.reproducible()) {
+        return version;
+    }
+    println!("{} does not cover `job.atomically`. To add it, run: {}", path.display(), command("record"));
+    released
 }
 
 fn broken_message(grain: &str, path: &Path, findings: &[Finding]) -> String {

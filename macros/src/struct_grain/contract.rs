@@ -7,6 +7,7 @@ use syn::{Error, Meta, Visibility};
 use super::block::{Block, Constant};
 use super::method::{Argument, Method, Shape};
 use super::options::Options;
+use super::steps::Step;
 use super::types::arguments_of;
 
 pub(super) fn expand(block: &Block) -> TokenStream {
@@ -72,6 +73,10 @@ fn method(method: &Method) -> TokenStream {
     // `Never` is not a serde type.
     let refusal = arguments_of(refusal, "Never").is_none().then(|| quote!(__visitor.refusal::<#refusal>(#name);));
     let self_only = method.is_self_only.then(|| quote!(__visitor.self_only(#name);));
+    let steps = steps.iter().map(|Step { name: step, parts }| match parts {
+        Some(parts) => quote!(__visitor.atomic_step(#name, #step, &[#(#parts),*]);),
+        None => quote!(__visitor.step(#name, #step);),
+    });
     let endpoint = endpoint(method);
     quote! {
         #(#conditions)*
@@ -80,7 +85,7 @@ fn method(method: &Method) -> TokenStream {
             #(#arguments)*
             #refusal
             #self_only
-            #(__visitor.step(#name, #steps);)*
+            #(#steps)*
             #endpoint
         }
     }

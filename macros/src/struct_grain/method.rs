@@ -11,7 +11,7 @@ use syn::{
 use super::hook::Hook;
 use super::options::CallOptions;
 use super::output::{Output, Returns};
-use super::steps::step_names;
+use super::steps::{Step, steps_of};
 use super::types::{arguments_of, bare, contains, is_plain, owned, split, text, without_self};
 
 const HELPERS: &str = "put helper functions into another `impl` block";
@@ -51,8 +51,8 @@ pub(super) struct Method {
     pub(super) returns: Returns,
     /// The form of a stream's items.
     pub(super) item: Returns,
-    /// The literal names of a job's steps.
-    pub(super) steps: Vec<String>,
+    /// The steps of a job that have literal names.
+    pub(super) steps: Vec<Step>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -126,7 +126,7 @@ impl Method {
             refusal: output.refusal,
             returns: output.returns,
             item: output.item.unwrap_or(Returns::Value),
-            steps: if shape == Shape::Job { step_names(item) } else { Vec::new() },
+            steps: if shape == Shape::Job { steps_of(item) } else { Vec::new() },
         };
         method.check_arguments()?;
         Ok(method)

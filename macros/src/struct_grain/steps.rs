@@ -1,54 +1,101 @@
-//! Finds the names of a job's steps in its body, for the contract check.
+//! Finds the steps of a job in its body, for the contract check.
 
-use proc_macro2::{Delimiter, Ident, TokenStream, TokenTree};
+#[cfg(test)]
+mod tests;
+
+use proc_macro2::{Delimiter, Group, Ident, TokenStream, TokenTree};
 use quote::ToTokens as _;
-use syn::{FnArg, ImplItemFn, LitStr, Pat};
+use syn::parse::Parser as _;
+use syn::punctuated::Punctuated;
+use syn::{Block, Expr, FnArg, ImplItemFn, LitStr, Pat, Stmt, Token};
 
+use super::parts::{Variables, unknown};
 use super::types::contains;
 
-const STEPS: [&str; 5] = ["step", "update", "call", "until", "sleep"];
+/// The methods of `Job` that record a step. A test of the source code compares this list with them.
+const STEPS: [&str; 6] = ["step", "update", "call", "atomically", "until", "sleep"];
 
-/// The literal names in calls such as `job.step("pay", …)`. It searches tokens, so that it also sees into `join!`.
-pub(super) fn step_names(item: &ImplItemFn) -> Vec<String> {
-    let mut names = Vec::new();
+/// A call such as `job.step("pay", …)`, whose name is a literal.
+pub(super) struct Step {
+    pub(super) name: String,
+    /// The methods of its parts, if it is an atomic call.
+    pub(super) parts: Option<Vec<String>>,
+}
+
+/// It searches tokens, so that it also sees into `join!`.
+pub(super) fn steps_of(item: &ImplItemFn) -> Vec<Step> {
+    let mut steps = Vec::new();
     for input in &item.sig.inputs {
         if let FnArg::Typed(input) = input
             && let Pat::Ident(job) = &*input.pat
             && contains(&input.ty, "Job")
         {
-            search(item.block.to_token_stream(), &job.ident, &mut names);
+            Search { job: &job.ident, steps: &mut steps }.statements(&item.block.stmts, Variables::default());
         }
     }
-    names
+    steps
 }
 
-fn search(tokens: TokenStream, job: &Ident, names: &mut Vec<String>) {
-    let tokens = Vec::from_iter(tokens);
-    let mut remaining = tokens.as_slice();
-    while let [first, rest @ ..] = remaining {
-        match (first, rest) {
-            (TokenTree::Group(group), _) => search(group.stream(), job, names),
-            (TokenTree::Ident(receiver), [TokenTree::Punct(dot), TokenTree::Ident(method), call @ ..])
-                if receiver == job && dot.as_char() == '.' && STEPS.iter().any(|step| method == step) =>
-            {
-                names.extend(first_argument(call));
+struct Search<'a> {
+    job: &'a Ident,
+    steps: &'a mut Vec<Step>,
+}
+
+impl Search<'_> {
+    fn statements(&mut self, statements: &[Stmt], mut variables: Variables) {
+        for statement in statements {
+            self.tokens(statement.to_token_stream(), &variables);
+            variables.apply(statement);
+        }
+    }
+
+    fn group(&mut self, group: &Group, variables: &Variables) {
+        if group.delimiter() == Delimiter::Brace
+            && let Ok(statements) = Block::parse_within.parse2(group.stream())
+        {
+            self.statements(&statements, variables.clone());
+        } else {
+            self.tokens(group.stream(), variables);
+        }
+    }
+
+    fn tokens(&mut self, tokens: TokenStream, variables: &Variables) {
+        let tokens = Vec::from_iter(tokens);
+        let mut remaining = tokens.as_slice();
+        while let [first, rest @ ..] = remaining {
+            match (first, rest) {
+                (TokenTree::Group(group), _) => self.group(group, variables),
+                (TokenTree::Ident(receiver), [TokenTree::Punct(dot), TokenTree::Ident(method), call @ ..])
+                    if receiver == self.job && dot.as_char() == '.' && STEPS.iter().any(|step| method == step) =>
+                {
+                    self.steps.extend(step(method, call, variables));
+                }
+                _ => {}
             }
-            _ => {}
+            remaining = rest;
         }
-        remaining = rest;
     }
 }
 
-/// The first argument of a call, if it is a string literal. Type arguments may precede it.
-fn first_argument(call: &[TokenTree]) -> Option<String> {
+fn step(method: &Ident, call: &[TokenTree], variables: &Variables) -> Option<Step> {
+    let arguments = arguments(call)?;
+    let name: LitStr = syn::parse2(arguments.clone().into_iter().next()?.into()).ok()?;
+    let parts = (method == "atomically").then(|| {
+        let arguments = Punctuated::<Expr, Token![,]>::parse_terminated.parse2(arguments).unwrap_or_default();
+        arguments.last().map_or_else(unknown, |parts| variables.methods(parts))
+    });
+    Some(Step { name: name.value(), parts })
+}
+
+/// The arguments of a call. Type arguments may precede them.
+fn arguments(call: &[TokenTree]) -> Option<TokenStream> {
     let mut depth = 0;
     for token in call {
         match token {
             TokenTree::Punct(bracket) if bracket.as_char() == '<' => depth += 1,
             TokenTree::Punct(bracket) if bracket.as_char() == '>' => depth -= 1,
             TokenTree::Group(arguments) if depth == 0 && arguments.delimiter() == Delimiter::Parenthesis => {
-                let name: LitStr = syn::parse2(arguments.stream().into_iter().next()?.into()).ok()?;
-                return Some(name.value());
+                return Some(arguments.stream());
             }
             _ => {}
         }

@@ -2,12 +2,13 @@
 
 use super::place::{MAX_PLACES, places};
 use super::shape::{Shape, Side};
-use super::version::{DefaultValue, Version, step_path};
+use super::version::{DefaultValue, Details, Version, step_path};
 
-const ALWAYS: [&str; 7] = [
+const ALWAYS: [&str; 8] = [
     "a changed meaning of the same JSON, such as a unit, or `serde(skip)` on a top-level field that had a default",
     "topics, metadata keys and collections that are neither in the `#[grain]` block nor added to a `ContractCheck`",
     "steps with computed names or in other functions, unless added to a `ContractCheck`; the request of a `job.call`",
+    "the grains and the arguments of the parts of a `job.atomically`",
     "names given at run time: of grains, `named` calls, reminders, topic keys, idempotency keys and HTTP routes",
     "index functions, and hand-written implementations of `Key`",
     "conversions that no generated value triggers, and the text within a string, such as the digits of a timestamp",
@@ -36,13 +37,25 @@ pub(super) fn not_covered(version: &Version) -> Vec<String> {
                 DefaultValue::Uncommon => gaps.push(format!("{path}: its default, which is never written")),
             }
         }
-        for (job, steps) in &details.steps {
-            for (name, _) in steps.iter().filter(|(_, step)| step.result.is_none()) {
-                gaps.push(format!("{}: its result; add it with `ContractCheck::step`", step_path(job, name)));
-            }
+        for job in version.methods.keys() {
+            gaps.extend(gaps_of_job(details, job));
         }
     }
     gaps.extend(version.without_schema.iter().map(|name| format!("`{name}`: derive `JsonSchema` for its value")));
     gaps.extend(ALWAYS.map(Into::into));
+    gaps
+}
+
+fn gaps_of_job(details: &Details, job: &str) -> Vec<String> {
+    let mut gaps = Vec::new();
+    for (name, step) in details.steps_of(job) {
+        let path = step_path(job, name);
+        if step.result.is_none() {
+            gaps.push(format!("{path}: its result; add it with `ContractCheck::step`"));
+        }
+        if step.parts.is_some_and(|parts| parts.iter().any(|method| method == "?")) {
+            gaps.push(format!("{path}: the parts that are recorded as `?`; write their calls in the job's body"));
+        }
+    }
     gaps
 }

@@ -55,6 +55,7 @@ impl Describer {
             complete: BTreeSet::new(),
         };
         describer.add_detail(|details| details.constraints.insert(NAME.to_owned(), BTreeMap::new()));
+        describer.add_detail(|details| details.atomic_steps = Some(BTreeMap::new()));
         describer
     }
 
@@ -182,6 +183,16 @@ impl Visitor for Describer {
 
     fn step(&mut self, job: &str, name: &str) {
         self.add_step(job, name, Step::default());
+    }
+
+    fn atomic_step(&mut self, job: &str, name: &str, parts: &[&str]) {
+        self.add_detail(|details| {
+            let steps = details.atomic_steps.get_or_insert_default().entry(job.to_owned()).or_default();
+            // A job may use a name several times.
+            let methods = steps.entry(name.to_owned()).or_default();
+            methods.extend(parts.iter().copied().map(String::from));
+            methods.sort();
+        });
     }
 
     fn topic<M: Described>(&mut self, name: &str, is_durable: bool) {

@@ -26,6 +26,7 @@ pub(super) fn check(grain: &str, new: &Version, recorded: &[(u32, &Version)]) ->
         let mut check = Check { new, old, number: Some(*number), findings: &mut findings };
         check.stored();
         check.stored_calls();
+        check.atomic_parts();
         check.declared_types(Direction::Backward);
         if index == 0 {
             check.rolling_upgrade();

@@ -1,5 +1,6 @@
 //! Pairs of real types and of grains, with the findings for the change from one to the other.
 
+mod atomic_steps;
 mod data;
 mod declarations;
 mod grains;

@@ -47,6 +47,10 @@ pub(super) struct Details {
     /// By job and name.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) steps: BTreeMap<String, BTreeMap<String, Step>>,
+    /// The sorted methods of the parts of each atomic step, by job and name. `None` if 0.1.4 or an earlier version has
+    /// recorded the details. Such a step is in `steps` only if the test states its result.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) atomic_steps: Option<BTreeMap<String, BTreeMap<String, Vec<String>>>>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) self_only: BTreeSet<String>,
     /// Of the name, and of the arguments of the methods that a gateway may serve.
@@ -67,6 +71,13 @@ pub(super) struct Step {
     /// `None` unless the test states it.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) result: Option<Shape>,
+}
+
+/// What the [`Details`] say about a step.
+#[derive(Clone, Copy, Default)]
+pub(super) struct KnownStep<'a> {
+    pub(super) result: Option<&'a Shape>,
+    pub(super) parts: Option<&'a [String]>,
 }
 
 /// What the types do with generated values, by path. Values are JSON texts, because a merge patch has no `null`.
@@ -174,9 +185,27 @@ impl Version {
         let details = self.details.clone().map(|details| Details { behaviour: Behaviour::default(), ..details });
         Self { details, without_schema: BTreeSet::new(), ..self.clone() }
     }
+
+    /// What 0.1.4 has recorded for the same code.
+    pub(super) fn without_atomic_steps(&self) -> Self {
+        let details = self.details.clone().map(|details| Details { atomic_steps: None, ..details });
+        Self { details, ..self.clone() }
+    }
 }
 
 impl Details {
+    /// All steps of a job, including the atomic ones.
+    pub(super) fn steps_of(&self, job: &str) -> BTreeMap<&str, KnownStep<'_>> {
+        let mut steps = BTreeMap::<_, KnownStep<'_>>::new();
+        for (name, step) in self.steps.get(job).into_iter().flatten() {
+            steps.entry(name.as_str()).or_default().result = step.result.as_ref();
+        }
+        for (name, parts) in self.atomic_steps.iter().filter_map(|jobs| jobs.get(job)).flatten() {
+            steps.entry(name.as_str()).or_default().parts = Some(parts);
+        }
+        steps
+    }
+
     pub(super) fn roots(&self) -> Vec<Root<'_>> {
         let stored = |path, shape| Root { path, shape, is_stored: true };
         let mut roots = Vec::from_iter(self.topics.iter().map(|(name, it)| stored(topic_path(name), &it.message)));

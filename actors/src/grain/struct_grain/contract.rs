@@ -49,6 +49,8 @@ pub trait Visitor {
     fn self_only(&mut self, _method: &str) {}
     /// A step of a job, if its name is a literal in the job's body.
     fn step(&mut self, _job: &str, _name: &str) {}
+    /// Such a step that is an atomic call, with the method of each part. `?` stands for parts that are built elsewhere.
+    fn atomic_step(&mut self, _job: &str, _name: &str, _parts: &[&str]) {}
     /// A topic with the type of its messages.
     fn topic<M: Described>(&mut self, _name: &str, _is_durable: bool) {}
     /// A metadata key with the type of its value.

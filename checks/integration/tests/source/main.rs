@@ -4,6 +4,7 @@
 mod layers;
 mod schema;
 mod select;
+mod steps;
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Check, Tolerate};
 use crate::contract::finding::Direction;
-use crate::contract::version::{Step, metadata_path, step_path, topic_path};
+use crate::contract::version::{KnownStep, metadata_path, step_path, topic_path};
 
 impl Check<'_> {
     /// Compares the types of those that both versions have.
@@ -35,33 +35,62 @@ impl Check<'_> {
             let problem = format!("the key seems to be renamed to `{other}`, which old and stored calls do not have");
             self.report(&metadata_path(name), problem, "Keep its name. If they are unrelated, accept this change");
         }
-        for (job, before) in &old.steps {
-            if let Some(now) = new.steps.get(job) {
-                self.renamed_steps(job, before, now);
+        for job in self.old.methods.keys() {
+            self.renamed_steps(job, &old.steps_of(job), &new.steps_of(job));
+        }
+    }
+
+    pub(super) fn atomic_parts(&mut self) {
+        let Some((old, new)) = self.details() else { return };
+        for job in self.old.methods.keys() {
+            let steps = new.steps_of(job);
+            for (name, before) in old.steps_of(job) {
+                // In a file of 0.1.4, a step that the test has added may be atomic.
+                let is_known = old.atomic_steps.is_some() || before.result.is_none();
+                if let Some(now) = steps.get(name).filter(|now| is_known && now.parts != before.parts) {
+                    let problem = format!(
+                        "the step was {}, but is now {}, so jobs that have recorded it would be held",
+                        describe_parts(before),
+                        describe_parts(*now)
+                    );
+                    let remedy = "Keep this job until none is stored, and make the change in a new job. Accept it if \
+                                  stored jobs still get the same parts";
+                    self.report(&step_path(job, name), problem, remedy);
+                }
             }
         }
     }
 
-    /// A step whose result has another type needs a new name, so that is not reported.
-    fn renamed_steps(&mut self, job: &str, old: &BTreeMap<String, Step>, new: &BTreeMap<String, Step>) {
+    /// A step whose result has another type needs a new name, so that is reported only for an atomic call.
+    fn renamed_steps(&mut self, job: &str, old: &BTreeMap<&str, KnownStep<'_>>, new: &BTreeMap<&str, KnownStep<'_>>) {
         for (name, before) in old.iter().filter(|(name, _)| !new.contains_key(*name)) {
             let path = step_path(job, name);
+            let is_atomic = before.parts.is_some();
             let mut added = new.iter().filter(|(name, _)| !old.contains_key(*name));
-            if let Some((other, _)) = added.find(|(_, now)| !self.has_other_result(&path, before, now)) {
+            if let Some((other, _)) = added.find(|(_, now)| is_atomic || !self.has_other_result(&path, before, now)) {
                 let problem = format!("the step seems to be renamed to `{other}`, so stored jobs would run it again");
-                let remedy = "Accept this change if its result has another type, or if they may run it, and declare \
-                              the old name with `job.removed_steps`. Otherwise keep its name";
+                let remedy = if is_atomic {
+                    "Keep its name, because its call would take effect twice. If the steps are unrelated, accept \
+                     this change, and declare the old name with `job.removed_steps`"
+                } else {
+                    "Accept this change if its result has another type, or if they may run it, and declare the old \
+                     name with `job.removed_steps`. Otherwise keep its name"
+                };
                 self.report(&path, problem, remedy);
             }
         }
     }
 
     /// `false` unless both types are declared.
-    fn has_other_result(&self, path: &str, old: &Step, new: &Step) -> bool {
-        let Some((old, new)) = old.result.as_ref().zip(new.result.as_ref()) else { return false };
+    fn has_other_result(&self, path: &str, old: &KnownStep<'_>, new: &KnownStep<'_>) -> bool {
+        let Some((old, new)) = old.result.zip(new.result) else { return false };
         let differs = |direction| !self.mismatches(path, old, new, direction).is_empty();
         differs(Direction::Backward) || differs(Direction::Forward)
     }
+}
+
+fn describe_parts(step: KnownStep<'_>) -> String {
+    step.parts.map_or_else(|| "no atomic call".into(), |parts| format!("an atomic call of ({})", parts.join(", ")))
 }
 
 /// Pairs the removed names with the added ones.

@@ -15,10 +15,10 @@ types! {
 }
 
 /// The path of a contract file in a folder that does not exist yet.
-struct Scratch(PathBuf);
+pub(super) struct Scratch(pub(super) PathBuf);
 
 impl Scratch {
-    fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str) -> Self {
         Self(std::env::temp_dir().join(format!("gristmill-contract-{}-{name}/g.json", std::process::id())))
     }
 
@@ -26,7 +26,7 @@ impl Scratch {
         verify("G", describe::<Stored<T>>(), &self.0, setting)
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         fs::read_to_string(&self.0).unwrap()
     }
 }
