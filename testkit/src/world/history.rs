@@ -84,7 +84,8 @@ impl Event {
             Self::Activity(activity) => Some(activity.to_string()),
             Self::Commit(commit, outcome) => {
                 let CommitSummary { grain, text } = commit.summary.as_ref()?;
-                Some(format!("{grain}: {outcome}: {text}"))
+                let suffix = if commit.is_part { " (atomic call)" } else { "" };
+                Some(format!("{grain}: {outcome}: {text}{suffix}"))
             }
             Self::Cluster(ClusterEvent::Fenced { reason, .. }) => Some(format!("stops its grains: {reason}")),
             Self::Cluster(ClusterEvent::ActivationsDiscarded { .. }) => Some("discards its activations".into()),

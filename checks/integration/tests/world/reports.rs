@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gristmill::{Kind, Turn};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Failure, search};
+use gristmill_testkit::internal::{Failure, Internals as _, search};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -49,6 +49,18 @@ fn report_of(plan: &str, play: impl AsyncFn(&World, [GameClient; 2]) + Sync) -> 
     let run = search(World::builder(), &test).run(&plan.parse().unwrap());
     assert_eq!(run.violation, None);
     Failure { run, divergence: None }
+}
+
+#[test]
+fn commits_of_an_atomic_call_are_marked() {
+    let failure = report_of("0", async |world, [a, _]| {
+        a.set(json!(1)).await.unwrap();
+        let call = world.spawn_on(0, async |member| {
+            member.atomically(["a", "b"].map(|name| GameClient::new(&member, name).set(json!(2)))).await
+        });
+        call.await.unwrap().unwrap();
+    });
+    assert_eq!(failure.to_string().matches("(atomic call)").count(), 2, "{failure}");
 }
 
 #[test]
