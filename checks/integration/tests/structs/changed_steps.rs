@@ -49,6 +49,8 @@ enum Version {
     Reordered,
     /// The last argument requires that this purse has so much.
     Condition(&'static str, u64),
+    /// The first argument is a condition, which is also visited first.
+    LeadingCondition,
     /// The results have the same types.
     OtherMethod,
     Call {
@@ -105,6 +107,7 @@ async fn pay(job: &Job<Bill>, version: Version) -> Result<u64, TooLittle> {
         }
         Version::Reordered => job.atomically("pay", (add, spend)).await?.1,
         Version::Condition(name, cents) => job.atomically("pay", (spend, add, purse(name).has(cents))).await?.0,
+        Version::LeadingCondition => job.atomically("pay", (purse("a").has(0), spend, add)).await?.1,
         Version::OtherMethod => job.atomically("pay", (spend, purse("a").spend(0))).await?.0,
         Version::Call { cents } => job.call("pay", purse("m").spend(cents)).await?,
         Version::CallWithOtherResult => job.call("pay", purse("m").close()).await.map_or(0, |()| 0),
@@ -257,4 +260,15 @@ async fn unrecorded_call_with_other_arguments_keeps_its_result() {
     let transfer = |to, cents| Version::Transfer { to, cents };
     Scene::unrecorded(transfer("a", 3), transfer("a", 4)).await.assert_completes().await;
     Scene::unrecorded(CALL, Version::Call { cents: 4 }).await.assert_completes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unrecorded_call_is_found_behind_a_leading_condition() {
+    assert_unrecorded_call_is_held(TRANSFER, Version::LeadingCondition).await;
+    assert_unrecorded_call_is_held(Version::LeadingCondition, TRANSFER).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unrecorded_call_is_found_in_each_of_its_changes() {
+    Scene::unrecorded(TRANSFER, Version::Transfer { to: "n", cents: 4 }).await.assert_completes().await;
 }
