@@ -140,6 +140,9 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     /// No grain occurs twice, and no key except with `RowChange::Append`. Appended rows are numbered in the order of
     /// the commits. Their SQL statements run in that order too, if all preconditions hold. The errors are those of
     /// `commit`, and concern all commits. The default implementation fails with [`StorageError::NoAtomicCalls`].
+    ///
+    /// A commit may only require that its grain has no record. Like any precondition, that has to hold until the
+    /// transaction ends. In a database that cannot lock a missing row, insert and delete it.
     fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
         let _ = commits;
         Box::pin(ready(Err(StorageError::NoAtomicCalls)))

@@ -41,7 +41,7 @@ const COMMIT_SMALL: &str = concat!(
     unless_behind!("$13")
 );
 
-/// For a database that has only the function of version 0.1.1.
+/// For a database that has only the function of version 0.1.1, and for a batch that changes a record twice.
 const COMMIT_1: &str = concat!(
     "SELECT NULL::bigint[], set_config('client_min_messages', 'warning', TRUE), gristmill_commit_1(
         $1, $2, $3, $4, $5, $6,
@@ -107,7 +107,8 @@ impl Commits {
         }
 
         check_overlap(commits)?;
-        let mut values = states(commits.iter().flat_map(CommitGroup::states), commits.len());
+        let locks: Vec<_> = commits.iter().flat_map(locks_of_missing_records).collect();
+        let mut values = states(commits.iter().flat_map(CommitGroup::states).chain(&locks), commits.len());
         let columns = RowColumns::of(commits);
         let prefixes = &columns.prefixes;
         let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
@@ -116,7 +117,7 @@ impl Commits {
         values.push((Box::new(probes), Type::BOOL_ARRAY));
         values.push(expected);
 
-        let text = if self.objects.has_functions() { COMMIT } else { COMMIT_1 };
+        let text = if self.objects.has_functions() && locks.is_empty() { COMMIT } else { COMMIT_1 };
         Ok(Statement::write(text, values, size).prepared())
     }
 
@@ -215,6 +216,16 @@ impl RowColumns {
             (Box::new(array) as _, Type::BYTEA_ARRAY)
         }));
     }
+}
+
+/// PostgreSQL does not lock a missing row, which would allow write skew between atomic calls. Inserting and deleting
+/// the record makes a concurrent insertion wait for the transaction.
+fn locks_of_missing_records(commit: &CommitGroup) -> impl Iterator<Item = StateChange> {
+    let states = commit.states().filter(|_| commit.only_state().is_none());
+    states.filter(|state| state.old.is_none() && state.new == NewState::Nothing).flat_map(|state| {
+        let placeholder = NewState::Record(Record { version: 0, schema: 0, data: Bytes::new() });
+        [StateChange { new: placeholder, ..state.clone() }, StateChange { old: Some(0), ..state.clone() }]
+    })
 }
 
 /// Distributes the result of the function among the commits.
