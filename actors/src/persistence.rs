@@ -23,6 +23,6 @@ pub(crate) use self::driver::deletion::JobHooks;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::flusher::{FlushHost, Flusher};
 #[cfg(feature = "serde")]
-pub(crate) use self::driver::participant::KeyCheck;
+pub(crate) use self::driver::participant::{KeyCheck, PartCaller};
 pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, Needs, OpenTurn, TurnEnd, TurnPermit};
 pub(crate) use self::parked_flush::store_parked_flush;

@@ -6,16 +6,19 @@
 
 pub(crate) mod write;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use gristmill_core::transaction::atomic::Mode;
+use gristmill_core::transaction::AtomicKeys;
+use gristmill_core::transaction::atomic::{Mode, Part, Stage};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
 use self::write::PartWrite;
-use super::Reply;
 use super::error::{ErrorCode, GrainError};
 use super::metadata::{Values, WithMetadata};
 use super::storage_error::CONSTRAINT;
+use super::{ATOMIC, Envelope, Reply};
 
 /// The name of a reply that was stored under the idempotency key. It tells earlier grains to undo their parts.
 pub(crate) const STORED_REPLY: &str = "+stored";
@@ -52,6 +55,56 @@ pub(crate) struct AtomicCall {
     pub(crate) results: Vec<Bytes>,
     #[prost(bool, tag = "14")]
     pub(crate) owns_key: bool,
+    /// Identifies this message in a [`Probe`]. It is 0 if none follows.
+    #[prost(fixed32, tag = "15")]
+    pub(crate) hop: u32,
+    /// The index of each visit's argument.
+    #[prost(uint32, repeated, tag = "16")]
+    pub(crate) order: Vec<u32>,
+    /// See [`Part::checks_absence`].
+    #[prost(bool, tag = "17")]
+    pub(crate) checks_absence: bool,
+    /// The receiver only has to be active.
+    #[prost(bool, tag = "18")]
+    pub(crate) only_activates: bool,
+    /// The receiver only has to store this under the key.
+    #[prost(message, optional, boxed, tag = "19")]
+    pub(crate) refusal: Option<Box<CopiedRefusal>>,
+}
+
+/// The fields of an [`AtomicCall`] that are needed before its turn.
+#[derive(Message)]
+pub(crate) struct AtomicHeader {
+    #[prost(fixed32, tag = "15")]
+    pub(crate) hop: u32,
+    #[prost(bool, tag = "18")]
+    pub(crate) only_activates: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CopiedRefusal {
+    #[prost(string, tag = "1")]
+    code: String,
+    #[prost(string, tag = "2")]
+    message: String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    details: BTreeMap<String, String>,
+}
+
+/// Asks the next grain for the [`Stage`] of an attempt.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Probe {
+    #[prost(fixed32, tag = "1")]
+    pub(crate) hop: u32,
+    /// The grain is to abort the attempt. Only its answer to the attempt shows whether it has.
+    #[prost(bool, tag = "2")]
+    pub(crate) withdraws: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct ProbeReply {
+    #[prost(enumeration = "Stage", tag = "1")]
+    pub(crate) stage: i32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -89,20 +142,87 @@ impl AtomicCall {
         !self.digest.is_empty()
     }
 
+    pub(crate) fn part(&self) -> Part {
+        Part { checks_absence: self.checks_absence, ..Part::new(self.mode(), self.position()) }
+    }
+
+    /// The keys of the later parts, if this attempt has found no answer so far.
+    pub(crate) fn later_keys(&self) -> Vec<AtomicKeys> {
+        let parts = self.later_parts.iter().filter(|_| self.has_key() && self.mode() == Mode::Commit);
+        let keys = |it: &LaterPart| AtomicKeys::new(&it.grain, &it.call.method, &self.key, &self.digest, it.owns_key);
+        parts.filter_map(keys).collect()
+    }
+
+    /// A message for one part alone, which runs no method. Interceptors check it like that part, and version 0.1.4
+    /// takes it for a duplicate.
+    pub(crate) fn for_one_grain(&self, part: &LaterPart) -> (Self, Receiver) {
+        let mut call = Self {
+            key: self.key.clone(),
+            job_depth: self.job_depth,
+            digest: self.digest.clone(),
+            mode: Mode::Duplicate.into(),
+            ..Self::default()
+        };
+        let receiver = call.address_to(part.clone());
+        call.message.clear();
+        (call, receiver)
+    }
+
     /// Makes it the message for the next part. Returns `None` after the last one.
     pub(crate) fn advance(&mut self) -> Option<Receiver> {
         if self.later_parts.is_empty() {
             return None;
         }
-        let LaterPart { grain, call, stores_key, owns_key } = self.later_parts.remove(0);
+        let next = self.later_parts.remove(0);
+        Some(self.address_to(next))
+    }
+
+    fn address_to(&mut self, LaterPart { grain, call, stores_key, owns_key }: LaterPart) -> Receiver {
         let call = call.unwrapped();
         self.method = call.method;
         self.message = call.message;
         self.stores_key = stores_key;
         self.owns_key = owns_key;
         let metadata = if call.metadata.needs_wrapping() { call.metadata } else { Values::default() };
-        Some(Receiver { grain, metadata })
+        Receiver { grain, metadata }
     }
+}
+
+impl Visit {
+    /// Makes the attempt a duplicate, whose key has this answer.
+    pub(crate) fn found(&mut self, answer: Result<Reply, GrainError>) {
+        self.stored_answer = Some(answer.map(|reply| Reply { message: STORED_REPLY.into(), ..reply }));
+        self.call.set_mode(Mode::Duplicate);
+    }
+}
+
+impl AtomicHeader {
+    /// `None` for any other message.
+    pub(crate) fn of(message: &Envelope) -> Option<Self> {
+        if message.message == ATOMIC { message.data.decode().ok() } else { None }
+    }
+}
+
+impl From<GrainError> for CopiedRefusal {
+    fn from(GrainError { code, message, details }: GrainError) -> Self {
+        Self { code: code.as_str().into(), message, details }
+    }
+}
+
+impl From<CopiedRefusal> for GrainError {
+    fn from(CopiedRefusal { code, message, details }: CopiedRefusal) -> Self {
+        Self { code: code.into(), message, details }
+    }
+}
+
+/// The error of an attempt that will never be stored.
+pub(crate) fn nothing_saved(cause: &str) -> GrainError {
+    GrainError::new(ErrorCode::Aborted, format!("nothing was saved, because {cause}"))
+}
+
+/// The same if the previous grain or the caller has stopped waiting.
+pub(crate) fn withdrawn() -> GrainError {
+    nothing_saved("the attempt was withdrawn")
 }
 
 /// Marks the final error of the method at this position.
@@ -132,11 +252,12 @@ pub(crate) fn too_large(bytes: usize, limit: usize) -> GrainError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::{ATOMIC, KeyedCall};
+    use crate::call::KeyedCall;
+    use crate::call::reserved::PROBE;
 
     #[test]
     fn names_never_change() {
-        assert_eq!([ATOMIC, STORED_REPLY, REFUSED_PART], ["+atomic", "+stored", "gristmill:part"]);
+        assert_eq!([ATOMIC, PROBE, STORED_REPLY, REFUSED_PART], ["+atomic", "+probe", "+stored", "gristmill:part"]);
     }
 
     #[test]

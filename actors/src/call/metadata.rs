@@ -143,7 +143,7 @@ pub(crate) struct WithMetadata {
     #[prost(btree_map = "string, string", tag = "1")]
     entries: BTreeMap<String, String>,
     #[prost(string, tag = "2")]
-    method: String,
+    pub(crate) method: String,
     #[prost(bytes = "bytes", tag = "3")]
     message: Bytes,
     #[prost(bool, tag = "4")]

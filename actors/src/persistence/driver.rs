@@ -161,6 +161,9 @@ struct CommitWaiter {
     kind: WaiterKind,
     actions: Option<Box<Actions>>,
     permit: TurnPermit,
+    /// See [`Caller::hop`].
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have parts"))]
+    hop: u32,
 }
 
 enum WaiterKind {
@@ -507,7 +510,13 @@ impl Driver {
                 Effect::Pause => next.pauses = true,
                 Effect::Enqueue => self.enqueue_hint(Envelope::ticket()),
                 Effect::Reply(
-                    CommitWaiter { kind: WaiterKind::Call(reply, answer), actions: Some(actions), deadline, permit },
+                    CommitWaiter {
+                        kind: WaiterKind::Call(reply, answer),
+                        actions: Some(actions),
+                        deadline,
+                        permit,
+                        ..
+                    },
                     Verdict::Confirmed,
                 ) => {
                     permit.finish(true);
@@ -623,7 +632,7 @@ impl DriverState {
 
 impl CommitWaiter {
     fn new(deadline: Option<Instant>, kind: WaiterKind) -> Self {
-        Self { deadline, kind, actions: None, permit: TurnPermit::default() }
+        Self { deadline, kind, actions: None, permit: TurnPermit::default(), hop: 0 }
     }
 
     fn take_reply(&mut self) -> ReplyTo {

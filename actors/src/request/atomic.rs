@@ -1,28 +1,29 @@
-//! The caller's side of an [atomic call](gristmill_core::transaction::atomic), and its hops from grain to grain.
+//! The caller's side of an [atomic call](gristmill_core::transaction::atomic).
+
+mod attempts;
+pub(crate) mod hop;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request};
 use gristmill_core::transaction::atomic::{self, KeyRole, Mode, Place};
-use gristmill_core::transaction::{RefusalLog, derived_key, scoped_key};
+use gristmill_core::transaction::{RefusalLog, scoped_key};
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use self::attempts::Attempts;
 use super::GrainRef;
-use super::message::{Encoded, Expect};
+use super::message::Expect;
 use super::retry::shed;
-use crate::call::atomic::{AtomicCall, LaterPart, Receiver, is_refusal};
+use crate::call::atomic::{AtomicCall, LaterPart, is_refusal};
 use crate::call::metadata::{Values, WithMetadata};
 use crate::call::request_error::RequestError;
-use crate::call::{ATOMIC, CallMode, ErrorCode, GrainError, Reply, Running, json};
+use crate::call::{CallMode, ErrorCode, GrainError, Reply, Running, json};
 use crate::node::InternalCaller;
 use crate::node::context::ClusterContext;
-use crate::runtime::environment::random;
-use crate::runtime::timer::deadline_after;
 
 /// The method in errors, spans and metrics.
 const METHOD: &str = "atomically";
@@ -54,9 +55,6 @@ pub(crate) struct Options {
     pub(crate) step_failures: Option<u32>,
 }
 
-/// Sends the message of one attempt to one grain. It is resent only if it has not arrived.
-pub(crate) struct Hop(GrainRef);
-
 impl Plan {
     pub(crate) fn new(cluster: &ClusterContext, parts: Vec<Part>) -> Result<Self, RequestError> {
         for part in &parts {
@@ -70,9 +68,9 @@ impl Plan {
         Ok(Self { cluster: cluster.clone(), parts, order })
     }
 
-    /// The part that is visited first, whose grain stores any answer to the key. `None` if the call stores nothing.
-    pub(crate) fn answering_part(&self) -> Option<&Part> {
-        self.parts.first().filter(|_| self.mode() == Mode::Commit)
+    /// Whether the grains after the first seem to be active.
+    fn are_located(&self) -> bool {
+        self.parts.iter().skip(1).all(|part| hop::is_located(&part.grain))
     }
 
     fn mode(&self) -> Mode {
@@ -106,19 +104,21 @@ impl Plan {
             return shed().await;
         }
         let mut call = self.message(options)?;
-        let Some(first) = call.advance() else { return Err(invalid("it has no parts".into())) };
-        let mut hop = Hop::new(&self.cluster, first, trace);
-        let is_idempotent = call.has_key() || self.parts.iter().all(|part| part.is_read || part.grain.idempotent);
-        let number = call.has_key().then(|| Running::with_keyed_calls(RefusalLog::begin)).flatten();
-
         // A step that has failed may need the longer wait limits at once.
         call.attempt = options.step_failures.unwrap_or(0).saturating_mul(2);
-        let answer = hop.retry(&mut call, self.timeout(options), is_idempotent).await;
-        if let (Some(number), Some(key), Err(RequestError::Rejected(error))) = (number, &options.key, &answer)
+        let is_idempotent = call.has_key() || self.parts.iter().all(|part| part.is_read || part.grain.idempotent);
+        let number = call.has_key().then(|| Running::with_keyed_calls(RefusalLog::begin)).flatten();
+        let attempts = Attempts::new(&self.cluster, call, trace, self.timeout(options));
+        let mut attempts = attempts.ok_or_else(|| invalid("it has no parts".into()))?;
+
+        let answer = attempts.run(is_idempotent, self.are_located()).await;
+        if let (Some(key), Err(RequestError::Rejected(error))) = (&options.key, &answer)
             && is_refusal(error)
         {
-            let stored_key = if call.owns_key { call.key } else { derived_key(&call.key, &call.digest) };
-            hop.0.note_refusal(number, &call.method, key, &stored_key, error);
+            Box::pin(attempts.copy_refusal(error)).await;
+            if let Some(number) = number {
+                attempts.note_refusal(number, key, error);
+            }
         }
         answer
     }
@@ -128,6 +128,8 @@ impl Plan {
         options.metadata.check(METHOD)?;
         let mode = self.mode();
         let mut call = AtomicCall { mode: mode.into(), job_depth: Running::job_depth(), ..AtomicCall::default() };
+        call.order = self.order.iter().map(|index| *index as u32).collect();
+        call.checks_absence = mode == Mode::Commit && self.parts.iter().any(|part| part.is_read);
         if let Some(key) = options.key.as_ref().filter(|_| mode == Mode::Commit) {
             call.key = scoped_key(&self.scope(options), key);
             call.digest = self.digest();
@@ -195,87 +197,6 @@ impl Part {
     }
 }
 
-impl Hop {
-    pub(crate) fn new(cluster: &ClusterContext, Receiver { grain, metadata }: Receiver, trace: SmolStr) -> Self {
-        Self(GrainRef { metadata, trace, ..GrainRef::for_one_call(cluster.clone(), grain) })
-    }
-
-    /// The frame limit also applies within a node, so that the outcome does not depend on placement.
-    pub(crate) async fn send(&mut self, call: &AtomicCall, deadline: Instant) -> Result<Reply, RequestError> {
-        let message = Payload::encode(call);
-        let limit = self.0.cluster.node().peers.local().config().frame_limit;
-        if message.len() > limit {
-            return Err(RequestError::TooLarge { bytes: message.len(), limit });
-        }
-        self.0.timeout = Some(deadline.saturating_duration_since(Instant::now()));
-        self.0.call(&Encoded(SmolStr::new_static(ATOMIC), message)).await
-    }
-
-    /// Sends attempts to the first grain until one has a final answer, or no time is left.
-    async fn retry(
-        &mut self,
-        call: &mut AtomicCall,
-        timeout: Duration,
-        is_idempotent: bool,
-    ) -> Result<Reply, RequestError> {
-        let cluster = self.0.cluster.clone();
-        let clock = cluster.node().clock;
-        let deadline = deadline_after(Instant::now(), timeout);
-        let mut request = Request::new(clock.at(deadline), cluster.node().config.timing.retry, is_idempotent);
-        loop {
-            call.attempt = call.attempt.saturating_add(1);
-            let error = match self.send(call, deadline).await {
-                Ok(reply) => return Ok(reply),
-                Err(RequestError::DeadlineExceeded { .. }) => RequestError::DeadlineExceeded { after: timeout },
-                Err(error) => error,
-            };
-            let earlier = request.maybe_ran();
-            let attempts = request.attempts();
-            // An outage would exhaust the retry budget. Admission control limits the attempts instead.
-            let effect = failure_of(&error).map(|failure| request.handle(clock.now(), failure, random(), || true));
-            let Some(Effect::Retry { after, .. }) = effect else {
-                return Err(final_error(call, error, earlier, attempts));
-            };
-            sleep(after).await;
-            // A timer can fire late. An attempt without any time would replace a known outcome by an unknown one.
-            if Instant::now() >= deadline {
-                return Err(final_error(call, error, earlier, attempts));
-            }
-            cluster.node().telemetry.metrics.atomic_retries.add_one();
-        }
-    }
-}
-
 fn invalid(problem: String) -> RequestError {
     RequestError::InvalidArguments { method: METHOD.into(), problem }
-}
-
-/// Returns `None` if another attempt would not help.
-fn failure_of(error: &RequestError) -> Option<Failure> {
-    match error {
-        RequestError::Rejected(error) if error.code == ErrorCode::Aborted => {
-            Some(Failure::NotDelivered(NotDeliveredReason::TryAgain, String::new()))
-        }
-        RequestError::Rejected(error) if error.may_have_committed() => {
-            Some(Failure::UnknownOutcome(error.message.clone()))
-        }
-        RequestError::UnknownOutcome { detail } => Some(Failure::UnknownOutcome(detail.clone())),
-        _ => None,
-    }
-}
-
-/// An attempt that has stored nothing says nothing about an `earlier` one, unless it has the answer to the key.
-fn final_error(call: &AtomicCall, error: RequestError, earlier: Option<Failure>, attempts: u32) -> RequestError {
-    let is_refused = matches!(&error, RequestError::Rejected(error) if is_refusal(error));
-    let is_answer = is_refused && (call.has_key() || call.mode() == Mode::Read);
-    match (earlier, error) {
-        (Some(Failure::UnknownOutcome(detail)), error) if !is_answer && !error.may_have_committed() => {
-            RequestError::UnknownOutcome { detail: format!("{detail}; the last attempt has failed: {error}") }
-        }
-        (_, RequestError::Rejected(error)) if error.code == ErrorCode::Aborted => {
-            let message = format!("{}; the deadline allows no more than these {attempts} attempts", error.message);
-            RequestError::Rejected(GrainError { message, ..error })
-        }
-        (_, error) => error,
-    }
 }

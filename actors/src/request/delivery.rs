@@ -22,7 +22,7 @@ use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
 use crate::call::awaited;
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
-use crate::call::reserved::JOB;
+use crate::call::reserved::{JOB, PROBE};
 use crate::call::{ATOMIC, Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Running};
 use crate::node::{Dispatched, Entered, InternalCaller, Node};
 use crate::runtime::timer::deadline_after;
@@ -92,7 +92,7 @@ impl GrainRef {
 
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
         // `Plan::call` has registered an atomic call as in flight, so a shutdown lets its later attempts pass.
-        let state = if in_flight.is_none() && message.name() != ATOMIC {
+        let state = if in_flight.is_none() && ![ATOMIC, PROBE].contains(&message.name()) {
             CallProgress::failed(RequestError::NotRunning)
         } else if node.cpu.sheds(|| attempts.is_external_call().then_some(timeout)) {
             CallProgress::boxed(shed())

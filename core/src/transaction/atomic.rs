@@ -15,32 +15,38 @@
 //! as it may miss any late commit.
 //!
 //! # Rules
-//! 1. Grains are visited in one [`order`], so atomic calls cannot deadlock each other.
+//! 1. Grains are visited in one [`order`], so atomic calls cannot deadlock each other. The caller first activates them
+//!    together, so that none is held while another loads.
 //! 2. A part [begins](super::Machine::may_begin_part) when its grain's earlier commits and flushes are stored. No other
 //!    turn begins until it ends.
-//! 3. Once a write has left, reads wait for its outcome.
-//! 4. If any part is a change, every part replaces its version, even a read. A grain without a record gets an empty
-//!    one, because PostgreSQL does not lock a missing row, which would allow write skew.
-//! 5. The last grain stores all writes in one transaction.
+//! 3. Once the write of a change has left, reads wait for its outcome.
+//! 4. If any part is a change, every part replaces its version, even a read (a *condition*). A condition without a
+//!    record requires that there is none, and adds a [receipt](super::recovery) that it can fence.
+//! 5. The last grain stores all writes in one transaction, in the [order of the arguments](CommitOrder).
 //! 6. A grain passes success back only while its activation lasts and its member holds the lease. Otherwise its next
 //!    activation may have loaded the old state, so the outcome counts as unknown. The driver checks this.
 //! 7. After a definite answer without a commit, each grain undoes its part, and checks on the way back that its
 //!    activation is not stale. Otherwise a result or a refusal could rest on an outdated state.
-//! 8. A grain waits for the next one only for a [limit](WaitLimit), and never resends a message that may have
-//!    arrived. The caller retries an aborted attempt, and one with an unknown outcome only if that is safe.
-//! 9. After that limit or an unknown outcome, a grain whose write has left [fences](super::recovery) it. If the fence
-//!    is stored, the attempt is aborted. If the write is stored, success still needs the answer of the later grains.
-//! 10. The first grain and each that changes add the answer to the idempotency key to their writes, and the last one
+//! 8. A grain waits only for a [limit](WaitLimit) until the next one begins its part, and only while its own caller
+//!    waits. It then *withdraws* the attempt: the next grain aborts it, unless it has [passed it on](Stage). No message
+//!    that may have arrived is resent. The caller retries an aborted attempt, and one with an unknown outcome only if
+//!    that is safe.
+//! 9. Without a definite answer, a grain whose write has left [fences](super::recovery) it. If the fence is stored, the
+//!    attempt is aborted. If the write is stored, success still needs the answer of the later grains.
+//! 10. Each grain with a [role](KeyRole) adds the answer to the idempotency key to its write, and the last one
 //!     [fills it in](complete). So a grain that is deleted takes only its own copy with it. The first grain stores a
-//!     refusal by itself.
+//!     refusal by itself, and the caller copies that to the owner of the key.
 //! 11. A duplicate commits nothing, but visits all grains under rule 7, since one may have missed the commit.
 //! 12. The grain of the caller's first argument owns the key, and the others store a
 //!     [derived one](super::AtomicKeys). A grain looks up both forms, because a duplicate may have its arguments in
 //!     another order.
+//! 13. The error of a method counts only if no later grain [has an answer](super::AtomicKeys::find_answer) to the key.
+//!     Otherwise the attempt continues as a duplicate.
 
 #[cfg(test)]
 mod tests;
 mod visit;
+mod wait;
 
 use alloc::vec::Vec;
 
@@ -49,6 +55,7 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
 pub use self::visit::{Answer, KeyRole, Mode, Part, PassBack, Place, Returned};
+pub use self::wait::{FIRST_WAIT_LIMIT, Stage, WaitLimit, wait_limit};
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded, hash_128};
 use super::stored::keys::Table;
@@ -56,20 +63,14 @@ use super::stored::keys::Table;
 /// The number of grains in one call. Each of them waits for all later ones.
 pub const MAX_PARTS: usize = 16;
 
-/// How long a grain waits for the next one in the first attempt, in milliseconds.
-const FIRST_WAIT_LIMIT: u64 = 250;
-
-/// The next grain may wait for the commits of earlier calls, and then for that of this one.
-const AWAITED_COMMITS: u64 = 4;
-
-/// The wait of a grain for the next one, in milliseconds. The time that the backend takes does not count towards the
-/// [`wait_limit`], because a fence and another attempt would only add to its load.
-#[derive(Debug, Clone, Copy)]
-pub struct WaitLimit {
-    limit: u64,
-    /// What the deadline allows.
-    max: u64,
-    waited: u64,
+/// The order of the writes in the commit, and with it that of their SQL statements and durable calls.
+#[derive(Debug, PartialEq, Eq)]
+pub struct CommitOrder {
+    /// The position of each argument among the visits.
+    pub positions: Vec<usize>,
+    /// If the database rejects a statement, the commit is repeated in the order of the visits. Version 0.1.4 uses only
+    /// that, so a program may depend on it.
+    pub has_fallback: bool,
 }
 
 /// Why these grains cannot form an atomic call.
@@ -96,26 +97,15 @@ pub enum InvalidPart {
     ChangesInRead,
 }
 
-impl WaitLimit {
-    /// The arguments are those of [`wait_limit`].
+impl CommitOrder {
+    /// Takes the result of [`order`], which is empty if a member of version 0.1.4 has sent or forwarded the call.
     #[must_use]
-    pub fn new(attempt: u32, remaining: u64) -> Self {
-        Self { limit: wait_limit(attempt, remaining), max: wait_limit(u32::MAX, remaining), waited: 0 }
-    }
-
-    /// How long to wait before asking again, given the recent latency of commits. `None` if the limit is reached.
-    #[must_use]
-    pub fn next_step(&self, commit_latency: u64) -> Option<u64> {
-        let limit = (self.limit + AWAITED_COMMITS * commit_latency).min(self.max);
-        (self.waited < limit).then(|| (limit - self.waited).min(FIRST_WAIT_LIMIT / 2))
-    }
-
-    /// Records a step. The backend `has_stalled` if it had commits in flight, and has completed none.
-    pub const fn waited(&mut self, time: u64, has_stalled: bool) {
-        self.waited += time;
-        if has_stalled {
-            self.limit += time;
-        }
+    pub fn new<S>(writes: &[Write<S>], arguments: &[u32]) -> Self {
+        let mut positions = Vec::from_iter(0..writes.len());
+        positions.sort_by_key(|position| arguments.get(*position));
+        let has_statements = |position: &&usize| writes.get(**position).is_some_and(|it| !it.statements.is_empty());
+        let has_fallback = !positions.iter().filter(has_statements).is_sorted();
+        Self { positions, has_fallback }
     }
 }
 
@@ -139,15 +129,6 @@ pub fn order(grains: &[&ClusterIdentity]) -> Result<Vec<usize>, InvalidParts> {
     Ok(sorted.into_iter().map(|(index, _)| index).collect())
 }
 
-/// How many milliseconds a grain waits for the next one. It quadruples with each attempt, counted from 1, because
-/// a slow part must first finish its abandoned run. A quarter of the `remaining` time is kept for the fence, so that
-/// the caller learns the outcome.
-#[must_use]
-pub fn wait_limit(attempt: u32, remaining: u64) -> u64 {
-    let grown = FIRST_WAIT_LIMIT << (2 * attempt.saturating_sub(1).min(16));
-    grown.min(remaining - remaining / 4)
-}
-
 /// The message by which calls with one idempotency key are compared. It takes the grain, the method and the canonical
 /// arguments of each part, in the order of the visits.
 #[must_use]
@@ -165,6 +146,8 @@ pub fn complete<S>(writes: &mut [Write<S>], results: &[Bytes]) -> Bytes {
         if let RowChange::Add(value) = change
             && Table::Answers.has(key)
             && let Ok(answer) = StoredAnswer::decode(value.clone())
+            // A receipt has no hash.
+            && answer.hash != 0
         {
             *value = encoded(&StoredAnswer { data: reply.clone(), ..answer });
         }

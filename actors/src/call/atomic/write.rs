@@ -45,6 +45,8 @@ enum RowOperation {
     Remove = 2,
     Set = 3,
     Clear = 4,
+    /// No row: the grain has no record, and gets none. Version 0.1.4 rejects this, but would ignore a field.
+    NoRecord = 5,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -95,20 +97,29 @@ impl PartWrite {
     /// Returns `None` for what no part writes, such as the removal of its record.
     pub(crate) fn new(Write { state, rows, statements }: Write<Sql>) -> Option<Self> {
         let StateChange { grain, old, new } = state?;
+        let mut rows: Vec<_> = rows.into_iter().map(PartRow::new).collect();
         let (new_version, schema, state) = match new {
             NewState::Record(Record { version, schema, data }) => (version, schema, Some(data)),
             NewState::Version(version) => (version, 0, None),
-            NewState::Nothing => return None,
+            NewState::Nothing if old.is_some() => return None,
+            NewState::Nothing => {
+                rows.push(PartRow { operation: RowOperation::NoRecord.into(), ..PartRow::default() });
+                (0, 0, None)
+            }
         };
-        let rows = rows.into_iter().map(PartRow::new).collect();
         let statements = statements.iter().map(PartStatement::new).collect::<Option<_>>()?;
         Some(Self { grain, old_version: old, new_version, schema, state, rows, statements })
     }
 
     /// Returns `None` if it has something that this version cannot store.
     pub(crate) fn into_write(self) -> Option<Write<Sql>> {
-        let Self { grain, old_version, new_version: version, schema, state, rows, statements } = self;
-        let new = state.map_or(NewState::Version(version), |data| NewState::Record(Record { version, schema, data }));
+        let Self { grain, old_version, new_version: version, schema, state, mut rows, statements } = self;
+        let no_record = rows.pop_if(|last| old_version.is_none() && last.operation() == RowOperation::NoRecord);
+        let new = match state {
+            Some(data) => NewState::Record(Record { version, schema, data }),
+            None if no_record.is_some() => NewState::Nothing,
+            None => NewState::Version(version),
+        };
         Some(Write {
             state: Some(StateChange { grain, old: old_version, new }),
             rows: rows.into_iter().map(PartRow::into_change).collect::<Option<_>>()?,
@@ -136,6 +147,7 @@ impl PartRow {
             RowOperation::Remove => RowChange::Remove,
             RowOperation::Set => RowChange::Set(self.value),
             RowOperation::Clear => RowChange::Clear,
+            RowOperation::NoRecord => return None,
         };
         Some((self.key, change))
     }
@@ -229,7 +241,7 @@ mod tests {
 
         let empty_record = NewState::Record(Record { version: 2, schema: 0, data: Bytes::new() });
         let full = Write { rows, statements: vec![sql], ..write(Some(0), NewState::Version(1)) };
-        for write in [full, write(None, empty_record)] {
+        for write in [full, write(None, empty_record), write(None, NewState::Nothing)] {
             assert_eq!(decoded(&encoded(&write)), Some(write));
         }
     }

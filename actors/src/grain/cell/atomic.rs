@@ -1,16 +1,18 @@
 //! The steps of a cell before and after the method of a part of an atomic call.
 
+mod caller;
+
 use std::sync::Arc;
 
 use gristmill_core::transaction::AtomicKeys;
-use gristmill_core::transaction::atomic::Mode;
+use gristmill_core::transaction::atomic::{Mode, Stage};
 use smol_str::{SmolStr, format_smolstr};
 
 use super::Cell;
 use super::transactions::InternalStep;
-use crate::call::atomic::{AtomicCall, Visit};
+use crate::call::atomic::{AtomicCall, Visit, withdrawn};
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
-use crate::persistence::{Driver, KeyCheck};
+use crate::persistence::{Driver, KeyCheck, PartCaller as _};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
 
@@ -25,6 +27,15 @@ impl Cell {
         let call = decode(message)?;
         participant.check_kind(&call)?;
         driver.record_use();
+        if call.only_activates {
+            self.take_caller().reply.answer(Reply::empty());
+            return Ok(InternalStep::Done);
+        }
+        self.accept_probes(call.hop);
+        if self.is_gone() {
+            return Err(withdrawn());
+        }
+        let may_commit = call.mode() == Mode::Commit || call.refusal.is_some();
         if !self.await_earlier_changes(driver, message).await? {
             return Ok(InternalStep::Done);
         }
@@ -32,7 +43,7 @@ impl Cell {
         // The permit of the first part covers the later ones, which must not wait while it holds its grain.
         if call.position() == 0 {
             let work = driver.work_of_wrapped(&call.method, message);
-            let work = if call.mode() == Mode::Commit { work } else { work.read() };
+            let work = if may_commit { work } else { work.read() };
             if !self.admit(driver, message, work.at_job_depth(call.job_depth)).await
                 // A commit without a turn may have begun during the wait.
                 || !participant.may_begin() && !self.await_earlier_changes(driver, message).await?
@@ -43,7 +54,7 @@ impl Cell {
 
         let keys = participant.keys(&call)?;
         let mut visit = Visit { call, stored_answer: None };
-        if let Some(keys) = keys.as_ref().filter(|_| visit.call.stores_key && visit.call.mode() == Mode::Commit)
+        if let Some(keys) = keys.as_ref().filter(|_| may_commit)
             && !self.check_key(driver, message, keys, &mut visit).await?
         {
             return Ok(InternalStep::Done);
@@ -51,7 +62,13 @@ impl Cell {
 
         let part = unwrapped(&visit.call, message);
         let is_duplicate = visit.call.mode() == Mode::Duplicate;
+        let copied_refusal = visit.call.refusal.take().filter(|_| visit.stored_answer.is_none());
         participant.begin(visit, keys.as_ref());
+        if let Some(refusal) = copied_refusal {
+            self.end_turn(Err(GrainError::from(*refusal)));
+            return Ok(InternalStep::Done);
+        }
+        self.advance(Stage::Running);
         if is_duplicate {
             self.end_exclusive_turn(driver, &part, Reply::empty()).await;
             return Ok(InternalStep::Done);
@@ -69,17 +86,17 @@ impl Cell {
         visit: &mut Visit,
     ) -> Result<bool, GrainError> {
         let participant = driver.participant();
+        let stores_key = visit.call.stores_key;
         let mut needs_lookup = participant.needs_lookup(keys);
         loop {
             if needs_lookup && !self.await_lookup(driver, message, &[keys.own.clone(), keys.other.clone()]).await? {
                 return Ok(false);
             }
-            let checked = self.run("check a key", None, &mut None, || participant.check_key(keys)).await;
+            let checked = self.run("check a key", None, &mut None, || participant.check_key(keys, stores_key)).await;
             match checked.map_err(GrainError::internal)?? {
                 KeyCheck::New => return Ok(true),
                 KeyCheck::Duplicate(answer) => {
-                    visit.stored_answer = Some(answer);
-                    visit.call.set_mode(Mode::Duplicate);
+                    visit.found(answer);
                     return Ok(true);
                 }
                 KeyCheck::NeedsLookup => needs_lookup = true,
@@ -111,20 +128,15 @@ impl Cell {
         &self,
         driver: &Arc<Driver>,
         message: &Envelope,
-        visit: Visit,
+        mut visit: Visit,
         answer: Result<Reply, GrainError>,
     ) {
         let participant = driver.participant();
-        let take_caller = || {
-            let caller = self.take_caller();
-            self.expire_at(&mut self.lock(), caller.deadline.filter(|_| caller.reply.is_local()));
-            caller
-        };
         let ended = || async {
-            match participant.prepare(&visit.call, message, answer).await {
+            match participant.prepare(&mut visit, message, answer).await {
                 Ok(result) => {
                     self.report_wait(&visit.call);
-                    participant.complete(visit, message, result, take_caller).await;
+                    participant.complete(visit, message, result, self).await;
                 }
                 Err(error) => drop(self.end_turn(Err(error))),
             }

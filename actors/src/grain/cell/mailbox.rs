@@ -2,6 +2,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::transaction::atomic::Stage;
 use gristmill_core::work::priority::TimeSlice;
 use smol_str::SmolStr;
 use tokio::time::Instant;
@@ -36,6 +37,17 @@ pub(super) struct WorkBatch {
     leading_ticks: u32,
     /// The dequeued message, with its caller, while it waits for admission.
     pub(super) waiting: Option<Box<Envelope>>,
+    pub(super) part: PartProgress,
+}
+
+/// What a probe learns about the dequeued message, if that is a part of an atomic call.
+#[derive(Default)]
+#[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have parts"))]
+pub(super) struct PartProgress {
+    /// See [`Caller::hop`].
+    pub(super) hop: u32,
+    pub(super) stage: Stage,
+    pub(super) is_withdrawn: bool,
 }
 
 impl WorkBatch {
@@ -52,6 +64,7 @@ impl WorkBatch {
                 self.deadline = envelope.origin.deadline;
                 self.method = envelope.message.clone();
                 self.running_since = Some(now);
+                self.part.hop = 0;
                 return true;
             }
             envelope.reply.take().not_delivered(NotDeliveredReason::Expired);
@@ -105,7 +118,12 @@ impl WorkBatch {
 
     #[inline]
     pub(super) fn take_caller(&mut self) -> Caller {
-        Caller { reply: self.caller.take(), deadline: self.deadline.map(|it| it.end), is_one_way: self.is_one_way }
+        Caller {
+            reply: self.caller.take(),
+            deadline: self.deadline.map(|it| it.end),
+            is_one_way: self.is_one_way,
+            hop: self.part.hop,
+        }
     }
 
     /// Takes the caller, if its deadline has passed.

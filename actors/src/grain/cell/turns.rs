@@ -310,6 +310,13 @@ impl Cell {
                 self.end_exclusive_turn(driver, message, answer).await;
                 self.reload(grain).await
             })),
+            // The call may be a duplicate whose answer a later grain has.
+            #[cfg(feature = "serde")]
+            (Err(panic @ Interruption::Panicked), Some(driver))
+                if self.settings.on_panic == OnPanic::Keep && message.origin.metadata.atomic_part().is_some() =>
+            {
+                Some(self.end_exclusive_turn(driver, message, Err(panic.error())).map(Continue).boxed())
+            }
             (Err(interruption), _) => Some(self.end_interrupted_turn(interruption, grain).boxed()),
         }
     }

@@ -14,6 +14,7 @@ mod permit;
 mod polling;
 mod reclaim;
 mod recovery;
+mod requests;
 mod runner;
 pub(super) mod steps;
 pub(super) mod supervisor;

@@ -1,11 +1,13 @@
 //! Runs one grain's part of an [atomic call](gristmill_core::transaction::atomic), in the task of its cell.
 
+mod commit;
 mod next;
+mod wait;
 
 use std::mem::take;
 use std::sync::{Arc, Weak};
 
-use gristmill_core::transaction::atomic::{Answer, Mode, Part, PassBack, Returned};
+use gristmill_core::transaction::atomic::{Answer, Mode, Part, PassBack, Returned, Stage};
 use gristmill_core::transaction::recovery::Durability;
 use gristmill_core::transaction::{AtomicKeys, Outcome};
 use gristmill_messages::Payload;
@@ -13,24 +15,24 @@ use gristmill_storage::StorageError;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
+pub(crate) use self::next::PartCaller;
 use self::next::{InDoubt, Next};
 use super::actions::Actions;
 use super::io::Io;
 use super::turns::{key_too_long, outcome_of_error};
-use super::{Caller, CommitWaiter, Driver, Input, KeyedStep, PreparedPart, WaiterKind};
-use crate::call::atomic::{AtomicCall, STORED_REPLY, Visit, is_refusal, refused_by};
+use super::{Caller, CommitWaiter, Driver, Input, KeyedStep, PreparedPart, WaiterKind, result_of_call};
+use crate::call::atomic::{AtomicCall, Probe, STORED_REPLY, Visit, is_refusal, nothing_saved, refused_by, withdrawn};
 use crate::call::awaited::GrainMethod;
 use crate::call::storage_error::{after_activation, read_error};
-use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered, outcome};
-use crate::telemetry::warn_throttled;
+use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered};
 
 /// A driver's methods for atomic calls.
 #[derive(Clone, Copy)]
 pub(crate) struct Participant<'a>(&'a Arc<Driver>);
 
-/// What a grain that stores the idempotency key of a call knows about it.
+/// What a grain knows about the idempotency key of a call.
 pub(crate) enum KeyCheck {
-    /// The turn has begun.
+    /// It has no answer.
     New,
     NeedsLookup,
     /// The call has this answer.
@@ -82,8 +84,8 @@ impl Participant<'_> {
     }
 
     /// Begins the turn of a part that stores the key, unless that has an answer.
-    pub(crate) async fn check_key(self, keys: &AtomicKeys) -> Result<KeyCheck, GrainError> {
-        let key = self.0.lock().machine.choose_key(keys);
+    pub(crate) async fn check_key(self, keys: &AtomicKeys, stores_key: bool) -> Result<KeyCheck, GrainError> {
+        let Some(key) = self.0.lock().machine.choose_key(keys, stores_key) else { return Ok(KeyCheck::New) };
         let (caller, answer) = oneshot::channel();
         match self.0.begin_keyed(key, &mut ReplyTo::local(caller), None) {
             KeyedStep::Runs => return Ok(KeyCheck::New),
@@ -92,7 +94,7 @@ impl Participant<'_> {
         }
         match verdict_of(answer).await {
             Err(error) if !is_refusal(&error) => Err(error),
-            stored => Ok(KeyCheck::Duplicate(stored.map(|reply| Reply { message: STORED_REPLY.into(), ..reply }))),
+            stored => Ok(KeyCheck::Duplicate(stored)),
         }
     }
 
@@ -103,7 +105,7 @@ impl Participant<'_> {
         let turn = inner.turn.get_or_insert_default();
         turn.id = keys.map(|keys| u128::from_be_bytes(keys.turn_id));
         turn.transaction.set_job_depth(call.job_depth);
-        turn.transaction.set_part(Part::new(call.mode(), call.position()));
+        turn.transaction.set_part(call.part());
         turn.visit = Some(Box::new(visit));
     }
 
@@ -115,20 +117,51 @@ impl Participant<'_> {
     /// Checks what the method has done, and loads what its write needs. After an error, the turn ends as usual.
     pub(crate) async fn prepare(
         self,
-        call: &AtomicCall,
+        visit: &mut Visit,
         message: &Envelope,
         answer: Result<Reply, GrainError>,
     ) -> Result<Reply, GrainError> {
         let problem = self.0.turn(|turn| turn.problem.take()).flatten();
-        let checked = self.check_method(call, message, problem.map_or(answer, Err));
+        let checked = match self.check_method(&visit.call, message, problem.map_or(answer, Err)) {
+            Err(error) if !error.is_denial() => self.continue_if_answered(visit, error).await,
+            checked => checked,
+        };
         if checked.as_ref().is_err_and(|error| !is_refusal(error)) {
-            self.0.turn(|turn| turn.transaction.set_part(Part { mode: call.mode(), stores_refusal: false }));
+            self.0.turn(|turn| turn.transaction.set_part(Part { stores_refusal: false, ..visit.call.part() }));
         }
         let result = checked?;
-        if call.mode() == Mode::Commit {
-            self.0.prepare_exclusive().await.map_err(|error| aborted(after_activation(read_error(error))))?;
+        if visit.call.mode() == Mode::Commit {
+            self.0.prepare_exclusive().await.map_err(failed_read)?;
         }
         Ok(result)
+    }
+
+    /// Returns the error of a method, unless a later grain has an answer to the key. It reads their rows, because those
+    /// grains may be busy or down.
+    async fn continue_if_answered(self, visit: &mut Visit, error: GrainError) -> Result<Reply, GrainError> {
+        let keys = visit.call.later_keys();
+        if keys.is_empty() {
+            return Err(error);
+        }
+        let rows = self.0.storage.first_rows_of_each(AtomicKeys::answer_rows(&keys), 1).await.map_err(failed_read)?;
+        let verdict = AtomicKeys::find_answer(&keys, &rows).ok_or(error)?;
+        visit.found(result_of_call(Reply::empty(), verdict));
+        self.0.turn(|turn| turn.transaction.set_part(visit.call.part()));
+        Reply::empty()
+    }
+
+    /// Looks for a part that was undone, and whose answer waits for a check of the version.
+    pub(crate) fn probe_undone(self, probe: Probe) -> Stage {
+        let mut inner = self.0.lock();
+        let Some(waiter) = inner.machine.callers().find(|waiter| waiter.hop == probe.hop) else {
+            return Stage::Waiting;
+        };
+        if probe.withdraws {
+            let reply = waiter.take_reply();
+            drop(inner);
+            reply.answer(Err(withdrawn()));
+        }
+        Stage::Storing
     }
 
     fn check_method(
@@ -163,7 +196,7 @@ impl Participant<'_> {
         Visit { mut call, stored_answer }: Visit,
         message: &Envelope,
         result: Reply,
-        take_caller: impl FnOnce() -> Caller,
+        caller: &dyn PartCaller,
     ) {
         let mut guard = FenceGuard(Some(self));
         let held = self.0.lock().permit.take();
@@ -173,40 +206,46 @@ impl Participant<'_> {
             Ok(write) => write,
             Err(error) => {
                 guard.0 = None;
-                take_caller().reply.answer(Err(error));
+                caller.take().reply.answer(Err(error));
                 return;
             }
         };
 
         let mode = call.mode();
         call.results.push(result.data());
-        let answer = Next::new(self.0, call, write, &message.origin).wait().await;
+        let answer = Next::new(self.0, mode, message, caller).pass_on(call, write).await;
         permit.finish(matches!(answer, Ok(Ok(_))));
         let answer = match answer {
             Ok(answer) => answer,
             Err(in_doubt) if mode.needs_fence() => {
                 guard.0 = None;
-                self.resolve(in_doubt, message, publications, take_caller).await;
+                self.resolve(in_doubt, publications, caller).await;
                 return;
             }
-            Err(InDoubt { cause, .. }) => {
-                self.report(&cause, message);
-                Err(nothing_saved(&cause))
-            }
+            Err(InDoubt { cause, .. }) => Err(nothing_saved(&cause)),
         };
 
         let returned = classify(&answer);
-        let answer = match returned.pass_back(mode, matches!(stored_answer, Some(Ok(_)))) {
-            PassBack::Unchanged => answer,
+        let pass_back = returned.pass_back(mode, matches!(stored_answer, Some(Ok(_))));
+        let answer = match pass_back {
+            PassBack::Unchanged | PassBack::AtOnce => answer,
             PassBack::WithLease => self.confirm_activation().await.and(stored_answer.unwrap_or(answer)),
             PassBack::Unconfirmed => answer.map_err(|error| unconfirmed(&error)),
         };
         let input = returned.into_answer();
         guard.0 = None;
-        let Caller { reply, deadline, .. } = take_caller();
+        let is_abandoned = caller.is_gone() && !matches!(input, Answer::Succeeded);
+        let Caller { mut reply, deadline, hop, .. } = caller.take();
+        if is_abandoned {
+            // The previous grain would fence its write rather than wait for the check of the version.
+            reply.take().answer(Err(withdrawn()));
+        } else if let (PassBack::AtOnce, Err(error)) = (pass_back, &answer) {
+            reply.take().answer(Err(error.clone()));
+        }
         let actions = publications.filter(|_| matches!(input, Answer::Succeeded) && answer.is_ok());
-        let caller = CommitWaiter { actions, ..CommitWaiter::new(deadline, WaiterKind::Call(reply, answer)) };
-        self.0.submit(self.0.lock(), Input::Answered(caller, input));
+        // The machine answers a stored part at once, so only an undone one can be withdrawn there.
+        let waiter = CommitWaiter { actions, hop, ..CommitWaiter::new(deadline, WaiterKind::Call(reply, answer)) };
+        self.0.submit(self.0.lock(), Input::Answered(waiter, input));
     }
 
     /// Hands the turn to the machine. Also returns the publications that the reply has to wait for.
@@ -239,21 +278,19 @@ impl Participant<'_> {
     async fn resolve(
         self,
         InDoubt { cause, if_stored }: InDoubt,
-        message: &Envelope,
         publications: Option<Box<Actions>>,
-        take_caller: impl FnOnce() -> Caller,
+        caller: &dyn PartCaller,
     ) {
-        self.report(&cause, message);
-        self.0.telemetry().metrics.atomic_fences.add_one();
-        let (caller, verdict) = oneshot::channel();
-        self.answer_unknown(ReplyTo::local(caller), cause.clone());
+        caller.advance(Stage::Storing);
+        let (resolved, verdict) = oneshot::channel();
+        self.answer_unknown(ReplyTo::local(resolved), cause.clone());
         let confirmed = match verdict_of(verdict).await {
             Ok(_) => self.confirm_activation().await,
             Err(error) if error.code == ErrorCode::Aborted => Err(nothing_saved(&cause)),
             Err(_) => Err(GrainError::new(ErrorCode::Unknown, cause)),
         };
 
-        let Caller { reply, deadline, .. } = take_caller();
+        let Caller { reply, deadline, .. } = caller.take();
         if let Err(error) = confirmed {
             reply.answer(Err(error));
             return;
@@ -280,14 +317,6 @@ impl Participant<'_> {
         }
         let problem = format!("the activation of {} may have been replaced during the commit", self.0.grain);
         Err(GrainError::new(ErrorCode::Unknown, problem))
-    }
-
-    fn report(self, cause: &str, message: &Envelope) {
-        let node = self.0.cluster.instance();
-        let identity = &self.0.grain;
-        let method = &*message.message;
-        node.telemetry.failure(identity, method, outcome::Outcome::Failed, &cause);
-        warn_throttled!(node, %identity, method, cause, "an attempt of an atomic call got no answer");
     }
 
     fn method(self, call: &AtomicCall) -> GrainMethod {
@@ -319,6 +348,7 @@ fn classify(answer: &Result<Reply, GrainError>) -> Returned {
         Ok(reply) if reply.message == STORED_REPLY => Returned::StoredResults,
         Ok(_) => Returned::Results,
         Err(error) if error.is_denial() => Returned::Denial,
+        Err(error) if error.code == ErrorCode::Aborted => Returned::Abort,
         Err(error) => match outcome_of_error(error) {
             Outcome::Rejected(rejection) if is_refusal(error) => Returned::Refusal(rejection),
             _ => Returned::Failure,
@@ -331,8 +361,8 @@ fn unconfirmed(error: &GrainError) -> GrainError {
     GrainError::new(ErrorCode::Unknown, format!("{remedy}; this duplicate has failed: {}", error.message))
 }
 
-fn nothing_saved(cause: &str) -> GrainError {
-    GrainError::new(ErrorCode::Aborted, format!("nothing was saved, because {cause}"))
+fn failed_read(error: StorageError) -> GrainError {
+    aborted(after_activation(read_error(error)))
 }
 
 fn aborted(error: StorageError) -> GrainError {

@@ -64,6 +64,8 @@ pub(crate) struct Caller {
     pub(crate) deadline: Option<Instant>,
     /// It has sent a one-way message, so it learns of no error.
     pub(crate) is_one_way: bool,
+    /// The id by which it can withdraw its part of an atomic call, or 0.
+    pub(crate) hop: u32,
 }
 
 /// The information that the cell needs after a turn.
@@ -116,6 +118,12 @@ impl OpenTurn {
         let (sender, receiver) = oneshot::channel();
         self.actions.get_or_insert_default().publications.push(receiver);
         sender
+    }
+
+    /// Whether it is a part of an atomic call.
+    #[cfg(feature = "serde")]
+    pub(crate) const fn is_part(&self) -> bool {
+        self.visit.is_some()
     }
 
     /// The turn's id, which is the same in each attempt of a durable call or a call with an idempotency key.
@@ -329,7 +337,7 @@ impl Driver {
     /// permit, its commit is counted as work of `message`.
     pub(crate) fn end_turn(
         self: &Arc<Self>,
-        Caller { reply, deadline, is_one_way }: Caller,
+        Caller { reply, deadline, is_one_way, hop }: Caller,
         answer: Result<Reply, GrainError>,
         message: Option<&Envelope>,
     ) -> TurnEnd {
@@ -385,7 +393,7 @@ impl Driver {
         }
         inner.read = Weak::new();
         let kind = if reports_error { WaiterKind::OneWay(answer) } else { WaiterKind::Call(reply, answer) };
-        let caller = CommitWaiter { deadline, kind, actions, permit };
+        let caller = CommitWaiter { deadline, kind, actions, permit, hop };
         let mut io = None;
         self.handle(inner, Input::TurnEnded(caller, outcome, transaction), &mut io);
         match (io, delayed) {

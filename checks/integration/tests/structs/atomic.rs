@@ -1,9 +1,15 @@
 //! Atomic calls: what they change and return. `durability/bank.rs` has real processes.
 
+mod conditions;
 mod faults;
 mod jobs;
+mod keys;
+mod names;
+mod outages;
+mod races;
 mod rejections;
 mod version_checks;
+mod waiting;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -21,10 +27,12 @@ use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::account::{Account, AccountClient, Declined, Ending, Gate, SEATS, account};
+use crate::account::{Account, Declined, Ending, Gate, SEATS, account};
 use crate::{SECOND, becomes, builder, failure, rows, stored};
 
 const USER: MetadataKey<String> = MetadataKey::new("user");
+/// Two names, in both orders of the visits.
+const BOTH_ORDERS: [[&str; 2]; 2] = [["a", "z"], ["z", "a"]];
 const NEWS: [Topic<u64>; 2] = [Topic::durable("durable"), Topic::at_most_once("live")];
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -69,6 +77,21 @@ impl Card {
     async fn add_after(&mut self, probe: &Probe, delay: Duration) -> u64 {
         sleep(delay).await;
         self.add(probe, 1)
+    }
+
+    /// Spends all points, and sends its own deletion.
+    fn redeem(&mut self, turn: &Turn<Self>, if_empty: Ending) -> Result<u64, CallError<TooFew>> {
+        turn.send(turn.me().erase());
+        match if_empty {
+            Ending::Refuse if self.points == 0 => Err(TooFew(1))?,
+            Ending::Fail if self.points == 0 => Err(CallError::failed("no such card"))?,
+            Ending::Panic if self.points == 0 => panic!("no such card"),
+            _ => Ok(std::mem::take(&mut self.points)),
+        }
+    }
+
+    fn erase(&mut self, turn: &Turn<Self>) {
+        turn.delete_grain();
     }
 
     fn announce(&mut self, turn: &Turn<Self>, number: u64) {
@@ -153,6 +176,10 @@ impl Shop {
         let second = names(second).find(|name| *name > first).unwrap();
         self.card(&first).add(10).await.unwrap();
         [self.card(&first), self.card(&second)]
+    }
+
+    async fn await_deletion(&self, card: &CardClient) {
+        becomes(|| stored(&self.cluster, CardClient::KIND, card.grain_name()), None).await;
     }
 
     /// Asserts the points of cards, in memory and in the backend.
@@ -373,15 +400,6 @@ async fn rows_indexes_and_durable_calls_are_in_the_commit() {
         assert_eq!(account.visits().await, Ok(1));
     }
     assert_eq!(shop.context.find(Account::BALANCE).page(10).await.unwrap().grains.len(), 3);
-}
-
-#[tokio::test(start_paused = true)]
-async fn read_in_a_change_gets_a_record_without_index_entries() {
-    let shop = Shop::start(1).await;
-    let ghost = account(&shop.cluster, "ghost");
-    assert_eq!(shop.context.atomically((shop.card("a").add(1), ghost.balance())).await, Ok((1, 0)));
-    assert_eq!(shop.context.find_all::<AccountClient>().page(10).await.unwrap().grains.len(), 1);
-    assert_eq!(shop.context.find(Account::BALANCE).page(10).await.unwrap().grains.len(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -79,3 +79,33 @@ fn only_a_denial_hides_that_a_call_is_stored() {
     let expected = [PassBack::WithLease, PassBack::Unconfirmed, PassBack::Unconfirmed, PassBack::Unchanged];
     assert_eq!(returned.map(|it| it.pass_back(Mode::Duplicate, true)), expected);
 }
+
+#[test]
+fn wait_continues_while_the_next_grain_makes_progress() {
+    let total_wait = |stage| {
+        let mut limit = WaitLimit::new(1, 4_000);
+        loop {
+            match limit.next_step(0) {
+                Some(step) => limit.waited(step, false),
+                None if limit.extend(stage) => {}
+                None => return limit.waited,
+            }
+        }
+    };
+    let stages = [Stage::Waiting, Stage::Running, Stage::Forwarded, Stage::Storing];
+    assert_eq!(stages.map(total_wait), [250, 3_750, 3_750, 500]);
+}
+
+#[test]
+fn hop_outlasts_a_withdrawal() {
+    assert_eq!([0, 160, 4_000].map(|remaining| WaitLimit::new(1, remaining).hop_timeout()), [100, 250, 4_000]);
+}
+
+#[test]
+fn commit_falls_back_only_if_statements_are_reordered() {
+    let writes = [1, 0, 1].map(|count| Write { statements: vec![(); count], ..Write::of_rows(vec![]) });
+    let order = |arguments| CommitOrder::new(&writes, arguments);
+    assert_eq!(order(&[2, 0, 1]), CommitOrder { positions: vec![1, 2, 0], has_fallback: true });
+    assert_eq!(order(&[1, 0, 2]), CommitOrder { positions: vec![1, 0, 2], has_fallback: false });
+    assert_eq!(order(&[]), CommitOrder { positions: vec![0, 1, 2], has_fallback: false });
+}

@@ -21,6 +21,8 @@ pub struct Part {
     pub mode: Mode,
     /// A refusal of the call is stored under the idempotency key of this turn.
     pub stores_refusal: bool,
+    /// A condition without a record gets none. Version 0.1.4 cannot commit that, and needs an empty record.
+    pub checks_absence: bool,
 }
 
 /// The answer to [`Effect::Forward`](crate::transaction::Effect::Forward), from the next grain or from the backend.
@@ -67,6 +69,8 @@ pub enum Returned {
     Refusal(Rejection),
     /// An interceptor has rejected a part.
     Denial,
+    /// The attempt was aborted, and the caller may retry.
+    Abort,
     /// Any other error.
     Failure,
 }
@@ -76,6 +80,8 @@ pub enum Returned {
 pub enum PassBack {
     /// What it has received.
     Unchanged,
+    /// The same, before the check of rule 7 has ended. An abort rests on no state, and the backend may be down.
+    AtOnce,
     /// The answer that it has found under the key, or else what it has received. Rule 6 applies.
     WithLease,
     /// An unknown outcome: the call is stored, but a later grain may not show that yet.
@@ -100,7 +106,7 @@ impl Part {
     /// The part that is visited at this position.
     #[must_use]
     pub const fn new(mode: Mode, position: usize) -> Self {
-        Self { mode, stores_refusal: position == 0 }
+        Self { mode, stores_refusal: position == 0, checks_absence: true }
     }
 }
 
@@ -108,8 +114,8 @@ impl KeyRole {
     /// The role of a part in a call that has a key.
     #[must_use]
     pub const fn of(Place { position, argument }: Place, is_read: bool, is_job_step: bool) -> Self {
-        // A job revokes its step under the plain key in the first grain.
-        if argument == 0 || position == 0 && is_job_step {
+        // The key of a step is unique, and has to be found after a deploy that changes its parts.
+        if argument == 0 || is_job_step && (position == 0 || !is_read) {
             Self::Owner
         } else if position == 0 || !is_read {
             Self::Copy
@@ -124,10 +130,10 @@ impl Returned {
     #[must_use]
     pub const fn pass_back(&self, mode: Mode, has_stored_results: bool) -> PassBack {
         match (self, mode) {
-            (_, Mode::Read) | (Self::Denial, _) => PassBack::Unchanged,
+            (Self::Abort | Self::Refusal(_) | Self::Failure, _) if has_stored_results => PassBack::Unconfirmed,
+            (Self::Abort, _) => PassBack::AtOnce,
+            (_, Mode::Read) | (Self::Refusal(_) | Self::Denial | Self::Failure, _) => PassBack::Unchanged,
             (Self::Results | Self::StoredResults, _) => PassBack::WithLease,
-            (Self::Refusal(_) | Self::Failure, _) if has_stored_results => PassBack::Unconfirmed,
-            (Self::Refusal(_) | Self::Failure, _) => PassBack::Unchanged,
         }
     }
 
@@ -137,7 +143,7 @@ impl Returned {
         match self {
             Self::Results => Answer::Succeeded,
             Self::Refusal(rejection) => Answer::Refused(rejection),
-            Self::StoredResults | Self::Denial | Self::Failure => Answer::Failed,
+            Self::StoredResults | Self::Denial | Self::Abort | Self::Failure => Answer::Failed,
         }
     }
 }

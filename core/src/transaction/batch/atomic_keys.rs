@@ -2,11 +2,16 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
 
+use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
 use super::idempotency::IdempotencyKey;
 use super::key_scope::scoped_key;
+use crate::transaction::outcome::Verdict;
+use crate::transaction::stored::commit::Rows;
 
 /// The idempotency key of a call at one grain, in its two forms.
 ///
@@ -31,6 +36,24 @@ impl AtomicKeys {
         let turn_id = derived.turn_id();
         let (own, other) = if is_owner { (plain, derived) } else { (derived, plain) };
         Some(Self { own, other, turn_id })
+    }
+
+    /// The rows in which the grains with these keys may have an answer.
+    #[must_use]
+    pub fn answer_rows(keys: &[Self]) -> Vec<Range<Bytes>> {
+        keys.iter().flat_map(|keys| [keys.own.answer_row(), keys.other.answer_row()]).collect()
+    }
+
+    /// What the first of those grains that has an answer would reply, given the [rows](Self::answer_rows).
+    #[must_use]
+    pub fn find_answer<E>(keys: &[Self], rows: &Rows) -> Option<Verdict<E>> {
+        let verdict_of = |key: &IdempotencyKey| {
+            rows.iter().find(|(row, _)| *row == key.row).map(|(_, answer)| key.verdict(answer.clone()))
+        };
+        keys.iter().find_map(|keys| {
+            let reordered = verdict_of(&keys.other).filter(|verdict| matches!(verdict, Verdict::Duplicate(_)));
+            reordered.or_else(|| verdict_of(&keys.own))
+        })
     }
 }
 

@@ -68,6 +68,8 @@ pub(crate) struct Batch<W, S> {
     pub(crate) hook: Option<HookTurn>,
     /// The same holds for a part of an atomic call.
     pub(crate) part: Option<Part>,
+    /// That part changes nothing that a read could see.
+    pub(crate) is_condition: bool,
     /// The batch has changes on which the replies of later turns depend.
     pub(crate) has_turn: bool,
     /// The snapshot from which its first turn started.
@@ -185,9 +187,9 @@ impl<W, S> Pipeline<W, S> {
         self.batches.iter_mut().rfind(|batch| batch.has_turn)
     }
 
-    /// Like [`last_turn`](Self::last_turn), among the first `count` batches.
-    pub(crate) fn last_turn_within(&mut self, count: usize) -> Option<&mut Batch<W, S>> {
-        self.batches.iter_mut().take(count).rfind(|batch| batch.has_turn)
+    /// The batch that a read has to wait for, among the first `count`.
+    pub(crate) fn last_change_within(&mut self, count: usize) -> Option<&mut Batch<W, S>> {
+        self.batches.iter_mut().take(count).rfind(|batch| batch.has_turn && !batch.is_condition)
     }
 
     /// The latest change of a row.
@@ -259,6 +261,7 @@ impl<W, S> Batch<W, S> {
             deletion: None,
             hook: None,
             part: None,
+            is_condition: false,
             has_turn: false,
             base: None,
             result: None,

@@ -192,7 +192,7 @@ impl<S> Transaction<S> {
         let stores_nothing = self.part.is_some_and(|part| part.mode != Mode::Commit);
         if self.is_deletion() {
             Err(InvalidPart::Deletes)
-        } else if stores_nothing && self.snapshot.is_some() {
+        } else if stores_nothing && !self.is_read() {
             Err(InvalidPart::ChangesInRead)
         } else {
             Ok(())
@@ -234,6 +234,11 @@ impl<S> Transaction<S> {
     #[must_use]
     pub fn is_exclusive(&self) -> bool {
         !self.statements.is_empty() || self.is_deletion() || !self.timetables.is_empty() || self.part.is_some()
+    }
+
+    /// Whether its method is a read. Each change of a struct grain sets a snapshot.
+    pub(crate) const fn is_read(&self) -> bool {
+        self.snapshot.is_none()
     }
 
     /// Whether the turn has nothing to commit.

@@ -7,6 +7,7 @@
 mod tests;
 
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -14,8 +15,10 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::message::RecordedParts;
-use crate::transaction::atomic;
+use super::calls::OpenCall;
+use super::message::{JobId, RecordedParts, Step};
+use crate::transaction::atomic::{self, Mode};
+use crate::transaction::batch::atomic_keys::AtomicKeys;
 use crate::transaction::batch::idempotency::IdempotencyKey;
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{StoredAnswer, hash_128};
@@ -102,13 +105,27 @@ impl AtomicStep {
         Some(UnrecordedCall { reply: answer.data, parts })
     }
 
+    /// `None` if the call stores nothing. It is revoked in the grain that is visited first.
+    pub(super) fn open_call(&self, job: &JobId, step: Step) -> Option<OpenCall> {
+        let mode = Mode::of(self.parts.iter().map(|part| part.is_read));
+        let first = self.visits().next().filter(|_| mode == Mode::Commit)?;
+        let key = format!("{:032x}", step.key(job));
+        let digest = self.digest();
+        let keys = self.visits().filter_map(|part| AtomicKeys::new(&part.grain, part.method, &key, &digest, true));
+        let copies = keys.flat_map(|keys| [keys.own, keys.other]).skip(1).collect();
+        Some(OpenCall { copies, ..OpenCall::new(job, step, &first.grain, first.method)? })
+    }
+
+    fn digest(&self) -> [u8; 16] {
+        atomic::digest(self.visits().map(|part| (&part.grain, part.method, part.arguments.as_slice())))
+    }
+
     fn visits(&self) -> impl Iterator<Item = &StepPart> {
         self.order.iter().filter_map(|index| self.parts.get(*index))
     }
 
     fn hash_of_call(&self) -> u64 {
-        let visits = self.visits().map(|part| (&part.grain, part.method, part.arguments.as_slice()));
-        IdempotencyKey::hash_of(&atomic::digest(visits))
+        IdempotencyKey::hash_of(&self.digest())
     }
 }
 

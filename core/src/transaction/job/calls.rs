@@ -4,6 +4,8 @@
 //! adding the row *revokes* one that has not. Neither needs the target, which may be slow, down or of an older version.
 
 use alloc::format;
+use alloc::vec::Vec;
+use core::iter::once;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -15,19 +17,28 @@ use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::{REVOKED, StoredAnswer, encoded};
 use crate::transaction::stored::keys::Table;
 
-/// A `Job::call` that an attempt has reached, and whose result is not recorded.
+/// A `Job::call` or `Job::atomically` that an attempt has reached, and whose result is not recorded.
 #[derive(Debug, Clone)]
 pub struct OpenCall {
     /// Its step, without a value.
     pub step: Step,
     /// Its key in the target.
     pub key: IdempotencyKey,
+    /// The other keys under which an atomic call may have its answer. They outlive the deletion of its first grain.
+    pub(super) copies: Vec<IdempotencyKey>,
+    /// The job's own grain has run it, so its result precedes the records that follow in that grain.
+    pub(super) has_run_here: bool,
 }
 
 impl OpenCall {
     pub(super) fn new(job: &JobId, step: Step, target: &ClusterIdentity, method: &str) -> Option<Self> {
         let key = IdempotencyKey::new(target, method, &format!("{:032x}", step.key(job)), &[])?;
-        Some(Self { step, key })
+        Some(Self { step, key, copies: Vec::new(), has_run_here: false })
+    }
+
+    /// All keys under which it may have an answer.
+    pub fn keys(&self) -> impl Iterator<Item = &IdempotencyKey> {
+        once(&self.key).chain(&self.copies)
     }
 
     /// Whether it calls this grain.

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::{DecodeError, Message as _};
 
+use super::atomic_step::AtomicStep;
 use super::calls::OpenCall;
 use super::divergence::ExpectedSteps;
 use super::message::{JobId, RecordedParts, Step, StepKind};
@@ -146,10 +147,19 @@ impl Journal {
 
     /// Notes that the next step with this name is a call.
     pub fn expect_call(&mut self, job: &JobId, name: &str, target: &ClusterIdentity, method: &str) {
+        self.expect(name, |step| OpenCall::new(job, step, target, method));
+    }
+
+    /// The same for an atomic call.
+    pub fn expect_atomic_call(&mut self, job: &JobId, name: &str, call: &AtomicStep) {
+        self.expect(name, |step| call.open_call(job, step));
+    }
+
+    fn expect(&mut self, name: &str, call: impl FnOnce(Step) -> Option<OpenCall>) {
         let number = self.uses.get(name).copied().unwrap_or_default();
         let step = Step { name: name.into(), number, kind: StepKind::Work.into(), ..Step::default() };
         let key = StepKey::of(&step);
-        let Some(call) = OpenCall::new(job, step, target, method) else { return };
+        let Some(call) = call(step) else { return };
         if self.recorded.contains_key(&key) {
             self.refused.set_answer(call.step, call.key.row);
         } else {
@@ -161,6 +171,30 @@ impl Journal {
     #[must_use]
     pub fn open_calls(&self) -> Vec<OpenCall> {
         self.open_calls.values().cloned().collect()
+    }
+
+    /// Notes that the job's own grain has run the turn with this id, which may be that of an open call.
+    pub fn ran_here(&mut self, turn_id: [u8; 16]) {
+        for call in self.open_calls.values_mut() {
+            let is_its_turn = call.keys().any(|key| key.turn_id() == turn_id);
+            call.has_run_here |= is_its_turn;
+        }
+    }
+
+    /// Whether the result of such a call has to be recorded before this step. The call has occupied the grain, so a
+    /// step that has ended meanwhile could not be recorded, and must not win a race against it now.
+    #[must_use]
+    pub fn is_overtaken(&self, step: &Step) -> bool {
+        let is_awaited = |step: &Step| self.order.open_steps().any(|open| open == (step.name.as_str(), step.number));
+        let mut calls = self.open_calls.values().filter(|call| call.has_run_here && is_awaited(&call.step)).peekable();
+        calls.peek().is_some() && calls.all(|call| call.step.name != step.name)
+    }
+
+    /// Lets other steps be recorded first, because the function does not poll those calls.
+    pub fn forget_overtaking(&mut self) {
+        for call in self.open_calls.values_mut() {
+            call.has_run_here = false;
+        }
     }
 
     /// Notes that this attempt has stored a record.

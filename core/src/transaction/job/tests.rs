@@ -179,8 +179,8 @@ fn messages_never_change() {
         assert_eq!(encoded(&message), [head, tail].concat());
     }
     assert!(encoded(&Message { failed_steps: vec![9], ..Message::default() }).ends_with(b"\x5a\x08\x09\0\0\0\0\0\0\0"));
-    assert_eq!(encoded(&Reply { lost: vec!["id".into()], is_discarded: None }), "\x0a\x02id");
-    assert_eq!(encoded(&Reply { lost: vec![], is_discarded: Some(true) }), "\x10\x01");
+    assert_eq!(encoded(&Reply { lost: vec!["id".into()], ..Reply::default() }), "\x0a\x02id");
+    assert_eq!(encoded(&Reply { is_discarded: Some(true), ..Reply::default() }), "\x10\x01");
     assert!(encoded(&Message { request: Some(Request::Discard(())), ..Message::default() }).ends_with(b"\x62\0"));
 }
 

@@ -33,7 +33,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             return;
         }
         if let Some(part) = batch.part {
-            self.forward(part, out);
+            self.forward(part, now, out);
             return;
         }
 

@@ -30,11 +30,12 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.is_open() && self.may_be_stored(&keys.other)
     }
 
-    /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall).
+    /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall). `None` if the part neither stores the key
+    /// nor has an answer.
     #[must_use]
-    pub fn choose_key<'a>(&self, keys: &'a AtomicKeys) -> &'a IdempotencyKey {
+    pub fn choose_key<'a>(&self, keys: &'a AtomicKeys, stores_key: bool) -> Option<&'a IdempotencyKey> {
         let is_reordered = self.lookups.as_ref().is_some_and(|lookups| lookups.is_answered(&keys.other));
-        if is_reordered { &keys.other } else { &keys.own }
+        if is_reordered { Some(&keys.other) } else { stores_key.then_some(&keys.own) }
     }
 
     /// Whether a part has ended, and its outcome is not known yet.
@@ -72,6 +73,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             return;
         }
 
+        let is_condition = transaction.is_read();
         if part.mode == Mode::Commit {
             let snapshot = transaction.snapshot.take();
             self.record(cause, outcome, Some(transaction), now);
@@ -81,24 +83,29 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
         let Some(batch) = self.pipeline.last() else { return };
         batch.part = Some(part);
-        batch.needs_record = true;
+        batch.is_condition = is_condition;
+        batch.needs_record = !(is_condition && part.checks_absence);
         batch.result.clone_from(&self.snapshot);
         batch.waiters.push((caller, Verdict::Confirmed));
     }
 
     /// Passes the first batch on, whose rows are known. An activation that is ending could not wait for the answer.
     #[cold]
-    pub(super) fn forward(&mut self, part: Part, out: &mut Out<C, S, E>) {
+    pub(super) fn forward(&mut self, part: Part, now: u64, out: &mut Out<C, S, E>) {
         if !self.is_open() {
             self.undo_part(out);
             return;
         }
         let Some(batch) = self.pipeline.first() else { return };
-        let write = (part.mode == Mode::Commit).then(|| {
+        let needs_receipt = !batch.needs_record;
+        let mut write = (part.mode == Mode::Commit).then(|| {
             let state = self.version.begin(&self.grain, batch.state.take(), batch.needs_record);
             let statements = core::mem::take(&mut batch.statements);
             Box::new(Write { state, rows: batch.changes.to_rows(), statements })
         });
+        if let Some(write) = write.as_mut().filter(|_| needs_receipt) {
+            self.add_receipt(&mut write.rows, now);
+        }
         self.pipeline.phase = BatchPhase::Committing;
         out.effect(Effect::Forward(write));
     }

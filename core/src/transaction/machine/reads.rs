@@ -64,7 +64,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         let earlier = self.pipeline.batches().skip(MAX_COMMITS).find_map(|batch| batch.base.as_ref());
         let verdict = Verdict::Read(earlier.unwrap_or(latest).clone());
         self.check_if_due(now, out);
-        match self.pipeline.last_turn_within(MAX_COMMITS) {
+        match self.pipeline.last_change_within(MAX_COMMITS) {
             Some(batch) => batch.waiters.push((caller, verdict)),
             None => out.effect(Effect::Reply(caller, verdict)),
         }

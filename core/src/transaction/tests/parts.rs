@@ -15,7 +15,7 @@ impl Activation {
 
     /// Ends a part that changes nothing, and returns what it forwards.
     fn read_part(&mut self, mode: Mode) -> Effects {
-        assert_eq!(self.turn("part", |turn| turn.set_part(Part { mode, stores_refusal: false })), [Prepare]);
+        assert_eq!(self.turn("part", |turn| turn.set_part(Part::new(mode, 1))), [Prepare]);
         self.prepare()
     }
 
@@ -23,7 +23,7 @@ impl Activation {
     fn forwarded() -> Self {
         let mut this = Self::stored_struct(Some(LOADED));
         this.turn("part", |turn| {
-            turn.set_part(Part { mode: Mode::Commit, stores_refusal: false });
+            turn.set_part(Part::new(Mode::Commit, 1));
             turn.save(state("new"), vec![]);
             turn.set_snapshot(Snapshot::new("new"));
         });
@@ -77,14 +77,23 @@ fn turns_and_reads_wait_for_the_answer() {
 }
 
 #[test]
-fn read_part_of_a_change_gets_a_record() {
+fn reads_pass_a_condition_and_its_fence() {
+    let mut alice = Activation::stored_struct(Some(LOADED));
+    alice.read_part(Mode::Commit);
+    let expected = [Reply("read", Verdict::Read(alice.0.snapshot().unwrap().clone()))];
+    assert!(alice.0.is_full());
+    assert_eq!(alice.step(Input::Read("read")), expected);
+    alice.answer(Answer::Unknown("limit"));
+    assert_eq!(alice.step(Input::Read("read")), expected);
+}
+
+#[test]
+fn condition_gets_a_record_for_an_older_member() {
     let mut alice = Activation::stored_struct(None);
+    alice.turn("part", |turn| turn.set_part(Part { checks_absence: false, ..Part::new(Mode::Commit, 1) }));
     let new = NewState::Record(Record { version: version(1), schema: 0, data: Bytes::new() });
     let state = Some(StateChange { grain: grain("alice"), old: None, new });
-    assert_eq!(
-        alice.read_part(Mode::Commit),
-        [Effect::Forward(Some(Box::new(Write { state, ..Write::of_rows(vec![]) })))]
-    );
+    assert_eq!(alice.prepare(), [Effect::Forward(Some(Box::new(Write { state, ..Write::of_rows(vec![]) })))]);
 }
 
 #[test]

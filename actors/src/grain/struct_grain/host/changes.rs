@@ -114,6 +114,9 @@ impl Changes {
         };
         let is_own = |sent: &StoredCall| sent.sender.as_ref() == Some(context.identity());
         method.check_caller(|| driver.running_call(is_own).unwrap_or(call.envelope().origin.metadata.is_own()))?;
+        if let Some((jobs, caller)) = self.jobs.as_ref().zip(call.envelope().origin.metadata.calling_job()) {
+            jobs.note_call(&caller.id);
+        }
 
         match (method.shape, &self.jobs) {
             (Shape::Change, _) => {}

@@ -14,8 +14,9 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use crate::call::reserved::JOB;
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KeyedCall, Refused};
+use crate::call::atomic::AtomicHeader;
+use crate::call::reserved::{JOB, PROBE};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KeyedCall, Refused, Reply};
 use crate::grain::GrainContext;
 use crate::grain::cell::{AnyGrain, Cell};
 use crate::grain::settings::KindSettings;
@@ -120,10 +121,18 @@ impl StructHandle {
         {
             jobs.arrived(envelope);
         }
-        let Err(denial) = self.check_keyed_caller(envelope) else { return true };
+        let has_started = self.activation.view.initialized();
+        let answer = match self.check_keyed_caller(envelope) {
+            Err(denial) => Err(denial),
+            Ok(()) if envelope.message == PROBE => self.cell.answer_probe(envelope),
+            Ok(()) if has_started && AtomicHeader::of(envelope).is_some_and(|it| it.only_activates) => Reply::empty(),
+            Ok(()) => return true,
+        };
         // Placement may have left the start of the activation to this message.
-        self.cell.begin();
-        envelope.reply.take().answer(Err(denial));
+        if !has_started {
+            self.cell.begin();
+        }
+        envelope.reply.take().answer(answer);
         false
     }
 

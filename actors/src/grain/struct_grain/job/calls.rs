@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gristmill_core::transaction::StoredAnswer;
 use gristmill_core::transaction::job::{OpenCall, Step};
+use gristmill_core::transaction::{IdempotencyKey, StoredAnswer};
 use gristmill_storage::StorageError;
 use prost::Message as _;
 use tokio::time::{Instant, sleep_until};
@@ -28,14 +28,17 @@ pub(super) struct CallOutcomes {
 
 impl CallOutcomes {
     pub(super) async fn read(storage: &Store, calls: Vec<OpenCall>) -> Result<Self, StorageError> {
-        let ranges = calls.iter().map(|call| call.key.answer_row()).collect();
-        let mut answers = BTreeMap::from_iter(storage.first_rows_of_each(ranges, 1).await?);
+        let ranges = calls.iter().flat_map(OpenCall::keys).map(IdempotencyKey::answer_row).collect();
+        let answers = BTreeMap::from_iter(storage.first_rows_of_each(ranges, 1).await?);
+        let answer_to = |key: &IdempotencyKey| answers.get(&key.answer_row().start).cloned();
         let mut outcomes = Self::default();
         for call in calls {
-            match answers.remove(&call.key.answer_row().start).map(StoredAnswer::decode) {
-                Some(Ok(answer)) if answer.error.is_empty() => outcomes.succeeded.push(call.record(&answer.data)),
-                Some(_) => {}
-                None => outcomes.unanswered.push(call),
+            let success =
+                call.keys().filter_map(answer_to).flat_map(StoredAnswer::decode).find(|it| it.error.is_empty());
+            match success {
+                Some(answer) => outcomes.succeeded.push(call.record(&answer.data)),
+                None if answer_to(&call.key).is_none() => outcomes.unanswered.push(call),
+                None => {}
             }
         }
         Ok(outcomes)

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ending::EndingAttempt;
 use super::recovery;
+use super::requests::Requests;
 use crate::call::call_error::{CallError, Never};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
@@ -206,9 +207,10 @@ async fn load_journal(activation: &Activation, call: &StoredCall, run: &Run) -> 
 }
 
 /// Returns when the job is lost, or this node has stopped.
-async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedReceiver<QueuedRequest>) {
+async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedReceiver<QueuedRequest>) {
     let grain = own_grain(&activation.context);
-    while let Some(QueuedRequest { mut request, update, done }) = queue.recv().await {
+    let mut requests = Requests::new(run, queue);
+    while let Some(QueuedRequest { mut request, update, done }) = requests.next().await {
         // Only now has the function polled all branches of the step's `select!` or `join!`.
         if let Request::Record(step) | Request::Update(step) = &mut request {
             step.is_concurrent |= run.lock().journal.order.is_concurrent(step);
@@ -245,6 +247,12 @@ async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedR
                 }
                 drop(done.send(std::mem::take(&mut *lock(&run.updated))));
             }
+            RequestOutcome::Overtaken => {
+                if let Some(request) = message.request {
+                    requests.postpone(QueuedRequest { request, update: None, done });
+                    continue;
+                }
+            }
             RequestOutcome::Halt(failure) => run.halt(failure),
             RequestOutcome::JobLost => return,
             RequestOutcome::NodeStopped => {
@@ -252,14 +260,15 @@ async fn send_requests(activation: &Activation, run: &Run, mut queue: UnboundedR
                 return;
             }
         }
-        run.lock().requests -= 1;
-        run.request_finished.notify_one();
+        run.finish_request();
     }
 }
 
 /// What a request means for its attempt.
 enum RequestOutcome {
     Accepted,
+    /// The result of a call has to be recorded first.
+    Overtaken,
     /// The attempt has to [halt](Run::halt), with this failure if there is one.
     Halt(Option<Request>),
     /// The job was cancelled, or has another runner.
@@ -272,6 +281,7 @@ async fn send_with_retries(context: &GrainContext, grain: &GrainRef, run: &Run, 
     let has_run = || is_update && lock(&run.update).is_none();
     loop {
         let error = match send(grain, message).await {
+            Ok(reply) if reply.is_overtaken => return RequestOutcome::Overtaken,
             Ok(reply) if reply.lost.is_empty() => return RequestOutcome::Accepted,
             Ok(_) if !is_update => return RequestOutcome::JobLost,
             // The grain has moved, but other steps can still be recorded.

@@ -310,9 +310,7 @@ fn atomic_step<'a>(attempt: &'a Attempt<'a>, name: &'a str, parts: Collected) ->
     Box::pin(async move {
         let run = attempt.run;
         let work = AtomicWork::new(attempt, parts);
-        if let Some(part) = work.plan.as_ref().ok().and_then(Plan::answering_part) {
-            run.lock().journal.expect_call(&run.id, name, part.grain.identity(), part.method);
-        }
+        run.lock().journal.expect_atomic_call(&run.id, name, &work.call);
 
         let (mut step, _named) = attempt.next(name, StepKind::Work).await;
         step.parts = run.lock().journal.take_parts(&step);

@@ -62,6 +62,9 @@ impl JobHost {
             }
             Some(_) if admission == Admission::Duplicate => return Ok(reply(Vec::new(), is_discarded)),
             Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job], is_discarded)),
+            Some(Request::Record(step)) if message.runner == self.me && self.is_overtaken(&message.job, step) => {
+                return Ok(encoded(&job::Reply { is_overtaken: true, ..job::Reply::default() }));
+            }
             Some(Request::Update(step)) => {
                 self.act_for(&message.job, current)?;
                 let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
@@ -86,6 +89,21 @@ impl JobHost {
     pub(crate) fn act_for(&self, job: &JobId, current: &Current) -> Result<(), GrainError> {
         let Some(jobs) = &current.jobs else { return Ok(()) };
         self.in_turn(|turn| jobs.act_for(job, turn))
+    }
+
+    /// Tells a job that the running turn may be one of its calls. A part counts once it is stored, because its attempts
+    /// may be undone for a long time. The commit of any other call may still be in flight during the next turn.
+    pub(crate) fn note_call(&self, job: &JobId) {
+        let Some(run) = lock(&self.runs).get(job).cloned() else { return };
+        self.activation.driver.turn(|turn| {
+            let id = turn.id().to_be_bytes();
+            let note = move || run.lock().journal.ran_here(id);
+            if turn.is_part() { turn.after_commit(note) } else { note() }
+        });
+    }
+
+    fn is_overtaken(&self, job: &JobId, step: &Step) -> bool {
+        lock(&self.runs).get(job).is_some_and(|run| run.lock().journal.is_overtaken(step))
     }
 
     /// Handles a wake-up, which is a scheduled call or comes from the supervisor.
@@ -219,5 +237,9 @@ impl JobHost {
 }
 
 fn reply(lost: Vec<JobId>, is_discarded: Option<bool>) -> Reply {
-    Reply { message: SmolStr::default(), data: Payload::encode(&job::Reply { lost, is_discarded }) }
+    encoded(&job::Reply { lost, is_discarded, is_overtaken: false })
+}
+
+fn encoded(reply: &job::Reply) -> Reply {
+    Reply { message: SmolStr::default(), data: Payload::encode(reply) }
 }

@@ -56,7 +56,7 @@ pub(crate) struct Run {
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).
     probe: Notify,
     pub(crate) permit_requested: Notify,
-    pub(crate) request_finished: Notify,
+    request_finished: Notify,
     /// Notified by each wake-up of the grain, so that a wait notices if the wall clock has jumped.
     pub(crate) woken: Notify,
     halted: SetOnce<()>,
@@ -98,8 +98,8 @@ pub(crate) struct RunState {
     pub(crate) requests: usize,
     /// The work of a step is being polled.
     is_working: bool,
-    /// The work of a step was polled since the last probe.
-    has_worked: bool,
+    /// How often the work of a step was polled.
+    polls: u32,
     is_aborted: bool,
     /// Set if the function only replays, for the deletion of its grain.
     pub(crate) dry_run: Option<Vec<UnrecordedStep>>,
@@ -258,6 +258,12 @@ impl Run {
         accepted
     }
 
+    /// Called by the runner for each request that it has sent or dropped.
+    pub(crate) fn finish_request(&self) {
+        self.lock().requests -= 1;
+        self.request_finished.notify_one();
+    }
+
     /// Waits until the runner has sent all requests, including those of steps that were dropped.
     pub(crate) async fn requests_finished(&self) {
         while self.lock().requests > 0 {
@@ -360,7 +366,7 @@ impl Run {
     fn end_poll(&self) {
         let mut state = self.lock();
         state.is_working = false;
-        state.has_worked = true;
+        state.polls = state.polls.wrapping_add(1);
     }
 
     /// Returns `true` if the caller is part of the work of a step. A halt then does not wait for running steps.
@@ -379,11 +385,15 @@ impl Run {
 
     /// Wakes the running steps, and returns whether the function polls one of them, or awaits a request.
     pub(crate) async fn polls_a_step(&self) -> bool {
-        self.lock().has_worked = false;
+        self.polls_work_within(PROBE_INTERVAL).await || self.lock().requests > 0
+    }
+
+    /// Wakes the running steps, and returns after this time whether the function has polled one of them.
+    pub(crate) async fn polls_work_within(&self, time: Duration) -> bool {
+        let before = self.lock().polls;
         self.probe.notify_waiters();
-        sleep(PROBE_INTERVAL).await;
-        let state = self.lock();
-        state.has_worked || state.requests > 0
+        sleep(time).await;
+        self.lock().polls != before
     }
 
     /// Whether the function has begun a wait that has not ended.

@@ -7,22 +7,27 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gristmill_core::request::Unresolved;
-use gristmill_core::transaction::atomic::{self, Mode, WaitLimit};
+use gristmill_core::transaction::atomic::{self, Mode, Stage, WaitLimit};
 use gristmill_core::transaction::{CommitError, Write};
-use gristmill_storage::internal::Caller as StorageCaller;
-use gristmill_storage::{Commit, Sql, StorageError};
+use gristmill_messages::ClusterIdentity;
+use gristmill_storage::Sql;
 use smol_str::SmolStr;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use super::commit::commit_all;
+use super::wait::Wait;
 use crate::call::atomic::write::PartWrite;
-use crate::call::atomic::{AtomicCall, Receiver, too_large};
+use crate::call::atomic::{AtomicCall, Receiver, nothing_saved, too_large, withdrawn};
+use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::after_activation;
-use crate::call::{ATOMIC, ErrorCode, GrainError, Origin, Reply};
-use crate::persistence::driver::Driver;
-use crate::request::atomic::Hop;
+use crate::call::{ATOMIC, Envelope, ErrorCode, GrainError, Reply};
+use crate::persistence::driver::{Caller, Driver};
+use crate::request::atomic::hop::Hop;
 use crate::runtime::clock::milliseconds;
+use crate::runtime::environment::random_range;
 use crate::runtime::timer::deadline_in;
+use crate::telemetry::warn_throttled;
 
 /// The room that a reply leaves in its frame for the header.
 const REPLY_OVERHEAD: usize = 128;
@@ -30,11 +35,24 @@ const REPLY_OVERHEAD: usize = 128;
 /// The results of all parts, or an error.
 type HopResult = Result<Reply, GrainError>;
 
+/// The previous grain of a running part, or the caller of the atomic call.
+pub(crate) trait PartCaller: Sync {
+    /// Records how far the part is. Returns `false` if the caller [is gone](Self::is_gone). It may then have been told
+    /// that nothing was saved, unless the attempt was already [passed on](Stage::has_passed_on).
+    fn advance(&self, stage: Stage) -> bool;
+
+    /// Whether it has withdrawn the attempt, or has stopped waiting.
+    fn is_gone(&self) -> bool;
+
+    /// Takes its reply channel.
+    fn take(&self) -> Caller;
+}
+
 pub(super) struct Next<'a> {
     driver: &'a Arc<Driver>,
-    call: AtomicCall,
-    write: Option<Box<Write<Sql>>>,
-    trace: &'a str,
+    caller: &'a dyn PartCaller,
+    message: &'a Envelope,
+    mode: Mode,
     deadline: Instant,
 }
 
@@ -46,58 +64,93 @@ pub(super) struct InDoubt {
 }
 
 impl<'a> Next<'a> {
-    /// `call` has the results of all parts so far, including this one.
-    pub(super) fn new(
-        driver: &'a Arc<Driver>,
-        call: AtomicCall,
-        write: Option<Box<Write<Sql>>>,
-        origin: &'a Origin,
-    ) -> Self {
-        driver.record_size_after(write.as_ref().and_then(|write| write.state.as_ref()));
+    pub(super) fn new(driver: &'a Arc<Driver>, mode: Mode, message: &'a Envelope, caller: &'a dyn PartCaller) -> Self {
         let default = || deadline_in(driver.cluster.instance().config.request_timeout);
-        let deadline = origin.deadline.map_or_else(default, |deadline| deadline.end);
-        Self { driver, call, write, trace: origin.trace(), deadline }
+        let deadline = message.origin.deadline.map_or_else(default, |deadline| deadline.end);
+        Self { driver, caller, message, mode, deadline }
     }
 
-    /// Returns the definite answer, if there is one in time.
-    pub(super) async fn wait(mut self) -> Result<HopResult, InDoubt> {
-        match self.call.advance() {
-            Some(receiver) => self.forward(receiver).await,
-            None => self.commit().await,
+    /// Returns the definite answer, if there is one in time. `call` has the results so far, with that of this part.
+    pub(super) async fn pass_on(
+        &self,
+        mut call: AtomicCall,
+        write: Option<Box<Write<Sql>>>,
+    ) -> Result<HopResult, InDoubt> {
+        self.driver.record_size_after(write.as_ref().and_then(|write| write.state.as_ref()));
+        let receiver = call.advance();
+        if !self.caller.advance(if receiver.is_some() { Stage::Forwarded } else { Stage::Storing }) {
+            return Ok(Err(withdrawn()));
         }
+        let answer = match receiver {
+            Some(receiver) => self.forward(call, write, receiver).await,
+            None => self.commit(call, write).await,
+        };
+        answer.inspect_err(|in_doubt| self.report(&in_doubt.cause))
     }
 
-    async fn forward(self, receiver: Receiver) -> Result<HopResult, InDoubt> {
-        let Self { driver, mut call, write, trace, deadline } = self;
+    async fn forward(
+        &self,
+        mut call: AtomicCall,
+        write: Option<Box<Write<Sql>>>,
+        receiver: Receiver,
+    ) -> Result<HopResult, InDoubt> {
         if let Some(write) = write {
             let Some(write) = PartWrite::new(*write) else { return Ok(Err(unknown_write())) };
             call.writes.push(write);
         }
-        let remaining = milliseconds(deadline.saturating_duration_since(Instant::now()));
+        call.hop = random_range(1..u32::MAX);
+        let remaining = milliseconds(self.deadline.saturating_duration_since(Instant::now()));
         let limit = WaitLimit::new(call.attempt, remaining);
+        let deadline = self.deadline.max(deadline_in(Duration::from_millis(limit.hop_timeout())));
 
-        let next = receiver.grain.clone();
-        let mut hop = Hop::new(&driver.cluster, receiver, SmolStr::new(trace));
-        let mut answer = async move { hop.send(&call, deadline).await }.boxed();
-        match within_wait_limit(driver, limit, &mut answer)
-            .await
-            .map(|answer| answer.map_err(|error| error_of_hop(error, &next)))
-        {
-            Some(Err(error)) if error.may_have_committed() => {
-                Err(InDoubt { cause: error.message.clone(), if_stored: ready(Err(error)).boxed() })
-            }
-            Some(answer) => Ok(answer),
-            None => {
-                let cause = format!("{} has waited too long for {next}", driver.grain);
-                let unknown = GrainError::new(ErrorCode::Unknown, cause.clone());
-                Err(InDoubt { cause, if_stored: answer.map(|answer| answer.map_err(|_| unknown)).boxed() })
+        let next = &receiver.grain.clone();
+        let is_caller_gone = &|| self.caller.is_gone();
+        let mut wait = Wait { driver: self.driver, is_caller_gone, next, hop: call.hop, limit };
+        let mut hop = Hop::new(&self.driver.cluster, receiver, SmolStr::new(self.message.origin.trace()));
+        if !hop.is_located() {
+            match wait.within_limit(&mut hop.locate().boxed()).await {
+                Some(Ok(())) => {}
+                Some(Err(error)) => return Ok(Err(error_of_hop(error, next))),
+                None => return Ok(Err(self.give_up(next))),
             }
         }
+
+        let mut sent = async move { hop.send(&call, deadline).await }.boxed();
+        if let Some(answer) = wait.while_in_progress(&mut sent).await {
+            return definite(answer, next);
+        }
+        let Some(answer) = Box::pin(wait.withdraw(&mut sent)).await else {
+            let cause = self.too_long(next);
+            let unknown = GrainError::new(ErrorCode::Unknown, cause.clone());
+            return Err(InDoubt { cause, if_stored: sent.map(|answer| answer.map_err(|_| unknown)).boxed() });
+        };
+        Ok(definite(answer, next)?.map_err(|error| if error == withdrawn() { self.give_up(next) } else { error }))
     }
 
-    async fn commit(self) -> Result<HopResult, InDoubt> {
-        let Self { driver, call, write, deadline, .. } = self;
-        let mode = call.mode();
+    /// The error of an attempt that the next grain will never pass on.
+    fn give_up(&self, next: &ClusterIdentity) -> GrainError {
+        let cause = self.too_long(next);
+        if !self.caller.is_gone() {
+            self.report(&cause);
+        }
+        nothing_saved(&cause)
+    }
+
+    fn too_long(&self, next: &ClusterIdentity) -> String {
+        format!("{} has waited too long for {next}", self.driver.grain)
+    }
+
+    fn report(&self, cause: &str) {
+        let node = self.driver.cluster.instance();
+        let identity = &self.driver.grain;
+        let method = &*self.message.message;
+        node.telemetry.metrics.atomic_fences.add(self.mode.needs_fence().into());
+        node.telemetry.failure(identity, method, Outcome::Failed, &cause);
+        warn_throttled!(node, %identity, method, cause, "an attempt of an atomic call got no answer");
+    }
+
+    async fn commit(&self, call: AtomicCall, write: Option<Box<Write<Sql>>>) -> Result<HopResult, InDoubt> {
+        let Self { driver, mode, deadline, .. } = *self;
         // A duplicate has the writes of earlier grains if these have lost their key.
         let earlier = call.writes.into_iter().filter(|_| mode == Mode::Commit);
         let earlier: Option<Vec<_>> = earlier.map(PartWrite::into_write).collect();
@@ -114,7 +167,7 @@ impl<'a> Next<'a> {
             return Ok(results);
         }
 
-        match commit_all(driver, writes, deadline).await {
+        match commit_all(driver, writes, &call.order, deadline).await {
             Ok(()) => Ok(results),
             Err(CommitError::Unknown(error)) => {
                 Err(InDoubt { cause: error.to_string(), if_stored: ready(results).boxed() })
@@ -126,41 +179,13 @@ impl<'a> Next<'a> {
     }
 }
 
-/// Returns `None` if the next grain has not answered in time. This member's own writes show how slow the backend is.
-async fn within_wait_limit<T>(driver: &Driver, mut limit: WaitLimit, answer: &mut BoxFuture<'_, T>) -> Option<T> {
-    let writes = &driver.storage.monitor().writes;
-    while let Some(step) = limit.next_step(milliseconds(writes.peak_latency())) {
-        let began = Instant::now();
-        let successes = writes.successes();
-        if let Ok(answer) = timeout(Duration::from_millis(step), &mut *answer).await {
-            return Some(answer);
+fn definite(answer: Result<Reply, RequestError>, next: &ClusterIdentity) -> Result<HopResult, InDoubt> {
+    match answer.map_err(|error| error_of_hop(error, next)) {
+        Err(error) if error.may_have_committed() => {
+            Err(InDoubt { cause: error.message.clone(), if_stored: ready(Err(error)).boxed() })
         }
-        let has_stalled = writes.has_in_flight() && writes.successes() == successes;
-        limit.waited(milliseconds(began.elapsed()).max(step), has_stalled);
+        answer => Ok(answer),
     }
-    None
-}
-
-/// The caller retries the whole call, so the commit does not keep all its grains waiting for the end of an outage.
-async fn commit_all(
-    driver: &Driver,
-    writes: Vec<Write<Sql>>,
-    deadline: Instant,
-) -> Result<(), CommitError<StorageError>> {
-    let commits: Vec<_> = writes.into_iter().map(commit_of).collect();
-    let storage = driver.storage.on_behalf_of(StorageCaller { deadline: Some(deadline), ..StorageCaller::default() });
-    let committed = driver.cluster.instance().end_of_commits.run_until_cancelled(storage.commit_all(&commits)).await;
-    let committed = committed.unwrap_or_else(|| Err(StorageError::Failed("this member has withdrawn".into())));
-    committed.map_err(|error| {
-        let statements: Vec<_> = commits.into_iter().flat_map(|commit| commit.sql).collect();
-        driver.commit_error(error, &statements)
-    })
-}
-
-fn commit_of(Write { state, rows, statements }: Write<Sql>) -> Commit {
-    let mut commit = Commit::new(state, rows);
-    commit.sql = statements;
-    commit
 }
 
 /// Converts the error of the call to the `next` grain to one for the previous grain.

@@ -408,7 +408,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "PartialCommit",
         rule: "atomic_call_is_stored_whole",
-        file: "actors/src/persistence/driver/participant/next.rs",
+        file: "actors/src/persistence/driver/participant/commit.rs",
         text: "writes.into_iter().map(commit_of)",
         replacement: "writes.into_iter().skip(usize::from($ON)).map(commit_of)",
     },

@@ -35,7 +35,10 @@ impl World {
             return;
         }
 
-        let key = keys.as_ref().map(|keys| if has_one_key { &keys.own } else { machine.choose_key(keys) }).cloned();
+        let key = keys
+            .as_ref()
+            .map(|keys| if has_one_key { &keys.own } else { machine.choose_key(keys, true).unwrap_or(&keys.own) })
+            .cloned();
         let before = machine.snapshot().cloned();
         cell.visit = Some(Visit { message, phase: Phase::Running, stored_answer: None, before });
         match key {
@@ -78,7 +81,11 @@ impl World {
         };
 
         let mut transaction: Box<Transaction<Statement>> = ran.unwrap_or_default();
-        transaction.set_part(Part { mode, stores_refusal: position == 0 && !self.has(Defect::LostRefusal) });
+        transaction.set_part(Part {
+            mode,
+            stores_refusal: position == 0 && !self.has(Defect::LostRefusal),
+            checks_absence: false,
+        });
         self.handle(cell, Input::TurnEnded(waiter, outcome, Some(transaction)));
     }
 

@@ -1,0 +1,110 @@
+//! Waits for the next grain of an atomic call, as its [`WaitLimit`] decides.
+
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gristmill_core::transaction::atomic::WaitLimit;
+use gristmill_messages::ClusterIdentity;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::call::atomic::Probe;
+use crate::persistence::driver::Driver;
+use crate::request::atomic::hop::probe;
+use crate::runtime::clock::milliseconds;
+
+/// Neither a cancellation nor an outage wakes the task.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Its methods return `None` if they have stopped waiting.
+pub(super) struct Wait<'a> {
+    pub(super) driver: &'a Driver,
+    pub(super) is_caller_gone: &'a (dyn Fn() -> bool + Sync),
+    pub(super) next: &'a ClusterIdentity,
+    pub(super) hop: u32,
+    pub(super) limit: WaitLimit,
+}
+
+impl Wait<'_> {
+    /// Waits up to the current limit. This member's own writes show how slow the backend is.
+    pub(super) async fn within_limit<T>(&mut self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
+        let writes = &self.driver.storage.monitor().writes;
+        while let Some(step) = self.limit.next_step(milliseconds(writes.peak_latency())) {
+            let began = Instant::now();
+            let successes = writes.successes();
+            tokio::select! {
+                biased;
+                answer = &mut *answer => return Some(answer),
+                () = self.sleep_unless_pointless(began + Duration::from_millis(step)) => {}
+            }
+            if self.is_pointless() {
+                break;
+            }
+            let has_stalled = writes.has_in_flight() && writes.successes() == successes;
+            self.limit.waited(milliseconds(began.elapsed()).max(step), has_stalled);
+        }
+        None
+    }
+
+    /// Extends that limit for as long as the next grain makes progress.
+    pub(super) async fn while_in_progress<T>(&mut self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
+        loop {
+            let answered = self.within_limit(answer).await;
+            if answered.is_some() || self.is_pointless() {
+                return answered;
+            }
+            let began = Instant::now();
+            let question = Probe { hop: self.hop, withdraws: false };
+            let stage = tokio::select! {
+                biased;
+                answer = &mut *answer => return Some(answer),
+                stage = Box::pin(probe(&self.driver.cluster, self.next, question, self.probe_timeout())) => stage,
+            };
+            self.limit.waited(milliseconds(began.elapsed()), false);
+            if !self.limit.extend(stage) {
+                return None;
+            }
+        }
+    }
+
+    /// Asks the next grain to abort the attempt, and waits briefly for its answer.
+    pub(super) async fn withdraw<T>(&self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
+        let withdrawal = async {
+            probe(&self.driver.cluster, self.next, Probe { hop: self.hop, withdraws: true }, self.probe_timeout())
+                .await;
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            answer = timeout(self.probe_timeout(), answer) => answer.ok(),
+            never = withdrawal => never,
+        }
+    }
+
+    fn probe_timeout(&self) -> Duration {
+        Duration::from_millis(self.limit.probe_timeout())
+    }
+
+    /// Whether nobody needs the answer, or the wait would delay changes in memory for the length of an outage.
+    fn is_pointless(&self) -> bool {
+        (self.is_caller_gone)() || self.driver.serves_from_memory() && self.driver.storage.monitor().is_down()
+    }
+
+    /// Also checks whenever the task is woken, as it is by a withdrawal.
+    async fn sleep_unless_pointless(&self, end: Instant) {
+        let mut timer = pin!(sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now()))));
+        poll_fn(|cx| {
+            while !self.is_pointless() {
+                ready!(timer.as_mut().poll(cx));
+                if timer.deadline() >= end {
+                    break;
+                }
+                timer.as_mut().reset(end.min(Instant::now() + POLL_INTERVAL));
+            }
+            Poll::Ready(())
+        })
+        .await;
+    }
+}

@@ -1,0 +1,171 @@
+//! A job's atomic call takes effect, or else its fallback does.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use gristmill::durable::Job;
+use gristmill::{CallError, GrainClient as _, Kind, Turn};
+use serde::{Deserialize, Serialize};
+use tokio::spawn;
+use tokio::time::{Instant, sleep};
+
+use super::faults::When;
+use super::{BOTH_ORDERS, CardClient, Shop, TooFew};
+use crate::account::Ending;
+use crate::{SECOND, becomes, builder, rows};
+
+const LIMIT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+struct Party {
+    payments: u32,
+    refunds: u32,
+}
+
+/// How the job's own grain takes part in the payment.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+enum Own {
+    Change,
+    Condition,
+    Absent,
+    /// It is the payer of a `job.call`.
+    Callee,
+}
+
+#[gristmill::grain]
+impl Party {
+    fn order(&mut self, turn: &Turn<Self>, payer: String, own: Own, delay: Duration) {
+        turn.send(turn.me().collect(payer, own, delay)).or(turn.me().refund());
+    }
+
+    async fn collect(job: &Job<Self>, payer: String, own: Own, delay: Duration) -> Result<(), TooFew> {
+        let payment = PartyClient::new(job, payer).pay(delay);
+        let paid = async {
+            // The sleep records its deadline first.
+            job.sleep("begin", SECOND / 100).await;
+            let other = PartyClient::new(job, "m").work(Duration::ZERO);
+            match own {
+                Own::Change => job.atomically("pay", (payment, job.me().work(Duration::ZERO))).await.is_ok(),
+                Own::Condition => job.atomically("pay", (payment, job.me().counts())).await.is_ok(),
+                Own::Absent => job.atomically("pay", (payment, other)).await.is_ok(),
+                Own::Callee => job.call("pay", payment).await.is_ok(),
+            }
+        };
+        tokio::select! {
+            biased;
+            () = job.sleep("give up", LIMIT) => Err(TooFew(0)),
+            _ = paid => Ok(()),
+        }
+    }
+
+    fn order_patiently(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().collect_patiently());
+    }
+
+    /// It does not poll its call while that commits.
+    async fn collect_patiently(job: &Job<Self>) {
+        let parts = (PartyClient::new(job, "a").pay(3 * SECOND), job.me().pay(Duration::ZERO));
+        let mut paid = pin!(job.atomically("pay", parts));
+        tokio::select! {
+            biased;
+            () = job.sleep("late", LIMIT) => job.sleep("rest", LIMIT).await,
+            _ = &mut paid => return,
+        }
+        let Ok(_) = paid.await;
+    }
+
+    fn order_coupon(&mut self, turn: &Turn<Self>, coupon: String, wallet: String) {
+        turn.send(turn.me().redeem(coupon, wallet)).or(PartyClient::new(turn, "office").refund());
+    }
+
+    async fn redeem(job: &Job<Self>, coupon: String, wallet: String) -> Result<(), CallError<TooFew>> {
+        let parts = (CardClient::new(job, wallet).add(1), CardClient::new(job, coupon).redeem(Ending::Succeed));
+        job.atomically("redeem", parts).await?;
+        Ok(())
+    }
+
+    async fn work(&mut self, time: Duration) {
+        sleep(time).await;
+    }
+
+    async fn pay(&mut self, delay: Duration) {
+        sleep(delay).await;
+        self.payments += 1;
+    }
+
+    fn refund(&mut self) {
+        self.refunds += 1;
+    }
+
+    fn counts(&self) -> Party {
+        self.clone()
+    }
+}
+
+async fn start() -> Shop {
+    Shop::start_with(builder().members(2).kind(Kind::of::<Party>()), |cards| cards).await
+}
+
+async fn await_jobs(shop: &Shop) {
+    becomes(async || rows(&shop.cluster, b'J').await.len() + rows(&shop.cluster, b'Q').await.len(), 0).await;
+}
+
+/// The payer is `busy` with another call, and then needs the `delay` for its part.
+async fn assert_paid_or_refunded(names: [&str; 2], own: Own, busy: Duration, delay: Duration) {
+    let shop = start().await;
+    let [order, payer] = names.map(|name| PartyClient::new(&shop.context, name));
+    let other_call = spawn(payer.work(busy).deadline(60 * SECOND));
+    order.order(payer.grain_name().into(), own, delay).await.unwrap();
+    other_call.await.unwrap().unwrap();
+    await_jobs(&shop).await;
+
+    payer.work(SECOND).await.unwrap();
+    let payments = payer.counts().await.unwrap().payments;
+    let refunds = order.counts().await.unwrap().refunds;
+    assert_eq!(payments + refunds, 1, "{names:?}, {own:?}, busy for {busy:?}, delayed by {delay:?}");
+    assert!(busy + delay > LIMIT || payments == 1);
+    assert!(busy + delay < 3 * LIMIT || refunds == 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_limit_leaves_the_payment_or_the_refund() {
+    for names in BOTH_ORDERS {
+        for own in [Own::Change, Own::Condition, Own::Absent] {
+            for (busy, delay) in [(1, 0), (3, 0), (8, 0), (0, 3)] {
+                assert_paid_or_refunded(names, own, busy * SECOND, delay * SECOND).await;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_call_of_the_own_grain_excludes_the_fallback() {
+    assert_paid_or_refunded(["a", "a"], Own::Callee, Duration::ZERO, 3 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_is_not_polled_holds_up_no_other_step() {
+    let shop = start().await;
+    let order = PartyClient::new(&shop.context, "z");
+    let began = Instant::now();
+    order.order_patiently().await.unwrap();
+    await_jobs(&shop).await;
+    assert!(began.elapsed() < 2 * LIMIT + SECOND, "{:?}", began.elapsed());
+    assert_eq!(order.counts().await.unwrap().payments, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_finds_the_call_whose_first_grain_is_gone() {
+    let shop = start().await;
+    let [coupon, wallet] = shop.pair().await;
+    let [order, office] = ["order", "office"].map(|name| PartyClient::new(&shop.context, name));
+    let responses = shop.hold_commits(When::AfterApplying, Ok(()));
+    order.order_coupon("a".into(), "b".into()).await.unwrap();
+    shop.await_deletion(&coupon).await;
+
+    order.as_ref().delete().await.unwrap();
+    responses.open_for(1);
+    await_jobs(&shop).await;
+    shop.assert_points([&wallet], [1]).await;
+    assert_eq!(office.counts().await, Ok(Party::default()));
+}
