@@ -19,6 +19,9 @@ const PAIRS: usize = 16;
 /// Above the warehouses of the shops.
 const FIRST_NAME: u64 = 1_000;
 
+/// As text, these names precede those of most pairs.
+const FIRST_UNUSED_NAME: u64 = 1_000_000_000_000;
+
 /// Changes pairs of grains until it is stopped, and then checks them.
 pub(crate) async fn run(context: ClusterContext, client: usize, stopped: Arc<AtomicBool>) -> Report {
     let mut report = Report::default();
@@ -26,9 +29,15 @@ pub(crate) async fn run(context: ClusterContext, client: usize, stopped: Arc<Ato
     let mut is_unknown = [false; PAIRS];
     for index in (0..PAIRS).cycle().take_while(|_| !stopped.load(Ordering::Relaxed)) {
         let number = shipped[index] + 1;
-        let parts = pair(&context, client, index).map(|warehouse| warehouse.ship(number));
-        match context.atomically(parts).once(number.to_string()).await {
-            Ok(_) => {
+        // The key of the last call may have been stored by the other version.
+        let shipment = async {
+            if number > 1 && number % 4 < 2 {
+                ship(&context, client, index, number - 1).await?;
+            }
+            ship(&context, client, index, number).await
+        };
+        match shipment.await {
+            Ok(()) => {
                 shipped[index] = number;
                 is_unknown[index] = false;
             }
@@ -52,6 +61,14 @@ pub(crate) async fn run(context: ClusterContext, client: usize, stopped: Arc<Ato
     }
     assert!(report.atomic_commits > 0, "no atomic call of client {client} has committed");
     report
+}
+
+/// Every second call has a condition on an inactive grain without a record, which the versions commit differently.
+async fn ship(context: &ClusterContext, client: usize, index: usize, number: u64) -> Result<(), CallError> {
+    let changes = pair(context, client, index).map(|warehouse| warehouse.ship(number));
+    let unused = FIRST_UNUSED_NAME + FIRST_NAME * number + (client * PAIRS + index) as u64;
+    let condition = number.is_multiple_of(2).then(|| WarehouseClient::new(context, unused).shipped());
+    context.atomically((changes, condition)).once(number.to_string()).await.map(drop)
 }
 
 fn pair(context: &ClusterContext, client: usize, index: usize) -> [WarehouseClient; 2] {
