@@ -218,6 +218,12 @@ impl Envelope {
         self.origin.deadline.is_some() && !(self.is_reserved() && [PUBLISHED, JOB, WAKE].contains(&&*self.message))
     }
 
+    /// `None` unless it is a part of an atomic call.
+    #[cfg(feature = "serde")]
+    pub(crate) fn atomic_header(&self) -> Option<super::atomic::AtomicHeader> {
+        if self.message == ATOMIC { self.data.decode().ok() } else { None }
+    }
+
     /// Whether it is a part of an atomic call that already holds other grains.
     pub(crate) fn is_later_part(&self) -> bool {
         /// A field of an `AtomicCall`, which is cheaper to decode than all of it.

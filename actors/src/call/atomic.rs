@@ -15,10 +15,10 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
 use self::write::PartWrite;
+use super::Reply;
 use super::error::{ErrorCode, GrainError};
 use super::metadata::{Values, WithMetadata};
 use super::storage_error::CONSTRAINT;
-use super::{ATOMIC, Envelope, Reply};
 
 /// The name of a reply that was stored under the idempotency key. It tells earlier grains to undo their parts.
 pub(crate) const STORED_REPLY: &str = "+stored";
@@ -196,13 +196,6 @@ impl Visit {
     }
 }
 
-impl AtomicHeader {
-    /// `None` for any other message.
-    pub(crate) fn of(message: &Envelope) -> Option<Self> {
-        if message.message == ATOMIC { message.data.decode().ok() } else { None }
-    }
-}
-
 impl From<GrainError> for CopiedRefusal {
     fn from(GrainError { code, message, details }: GrainError) -> Self {
         Self { code: code.as_str().into(), message, details }
@@ -252,8 +245,8 @@ pub(crate) fn too_large(bytes: usize, limit: usize) -> GrainError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::KeyedCall;
     use crate::call::reserved::PROBE;
+    use crate::call::{ATOMIC, KeyedCall};
 
     #[test]
     fn names_never_change() {

@@ -9,7 +9,7 @@ use gristmill_core::transaction::atomic::Stage;
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 
-use crate::call::atomic::{AtomicHeader, Probe, ProbeReply, withdrawn};
+use crate::call::atomic::{Probe, ProbeReply, withdrawn};
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::grain::cell::Cell;
 use crate::grain::cell::mailbox::PartProgress;
@@ -64,8 +64,7 @@ impl Cell {
 
     fn remove_queued(&self, hop: u32) -> Option<Envelope> {
         let remove = |queue: &mut VecDeque<Envelope>| {
-            let position =
-                queue.iter().position(|message| AtomicHeader::of(message).is_some_and(|it| it.hop == hop))?;
+            let position = queue.iter().position(|message| message.atomic_header().is_some_and(|it| it.hop == hop))?;
             queue.remove(position)
         };
         let mut work = lock(&self.work);

@@ -73,6 +73,7 @@ impl ClusterContext {
     /// ```
     ///
     /// There can be up to 16 [parts](AtomicParts), each for a different grain. If one refuses or fails, all are undone.
+    /// Their SQL statements and durable calls take effect in the order of the arguments.
     ///
     /// **The methods run in the order of their grains' kinds and names, and may run more than once.** At most one
     /// attempt commits. They cannot await other grains. Each grain makes no other change until the commit, so send a

@@ -14,7 +14,6 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use crate::call::atomic::AtomicHeader;
 use crate::call::reserved::{JOB, PROBE};
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KeyedCall, Refused, Reply};
 use crate::grain::GrainContext;
@@ -125,7 +124,7 @@ impl StructHandle {
         let answer = match self.check_keyed_caller(envelope) {
             Err(denial) => Err(denial),
             Ok(()) if envelope.message == PROBE => self.cell.answer_probe(envelope),
-            Ok(()) if has_started && AtomicHeader::of(envelope).is_some_and(|it| it.only_activates) => Reply::empty(),
+            Ok(()) if has_started && envelope.atomic_header().is_some_and(|it| it.only_activates) => Reply::empty(),
             Ok(()) => return true,
         };
         // Placement may have left the start of the activation to this message.
