@@ -98,7 +98,7 @@ pub(crate) struct Probe {
     pub(crate) hop: u32,
     /// The grain is to abort the attempt. Only its answer to the attempt shows whether it has.
     #[prost(bool, tag = "2")]
-    pub(crate) withdraws: bool,
+    pub(crate) cancels: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -214,8 +214,8 @@ pub(crate) fn nothing_saved(cause: &str) -> GrainError {
 }
 
 /// The same if the previous grain or the caller has stopped waiting.
-pub(crate) fn withdrawn() -> GrainError {
-    nothing_saved("the attempt was withdrawn")
+pub(crate) fn cancelled() -> GrainError {
+    nothing_saved("the attempt was cancelled")
 }
 
 /// Marks the final error of the method at this position.

@@ -9,7 +9,7 @@ pub(crate) const KEYED: &str = "+once";
 pub(crate) const WITH: &str = "+with";
 /// A part of an atomic call. Its first fields are those of a [`KeyedCall`](super::KeyedCall).
 pub(crate) const ATOMIC: &str = "+atomic";
-/// Asks how far such a part is, or withdraws it. It bypasses the mailbox.
+/// Asks how far such a part is, or cancels it. It bypasses the mailbox.
 pub(crate) const PROBE: &str = "+probe";
 /// Pulls a batch of a stream, or renews the stream.
 pub(crate) const PULL: &str = "+pull";

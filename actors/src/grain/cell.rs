@@ -260,7 +260,7 @@ impl Cell {
     /// Hands the one-way messages over to the next activation, and returns the calls, which the caller must fail.
     /// Called under the lock, so that messages that are rejected later are queued behind them.
     fn give_back(&self, queue: impl Iterator<Item = Envelope>) -> Vec<Envelope> {
-        // A part of an atomic call has no caller after it was withdrawn, and must not run.
+        // A part of an atomic call has no caller after it was cancelled, and must not run.
         let is_needed = |it: &Envelope| !(it.is_hint() || it.message == ATOMIC && it.is_one_way());
         let (one_way, calls): (Vec<_>, _) = queue.filter(is_needed).partition(Envelope::is_one_way);
         self.context.cluster.instance().backlog.give_back(&self.context.identity, one_way);

@@ -144,7 +144,7 @@ metrics! {
     retries: Counter as u64,
     /// Attempts of atomic calls that this node has repeated.
     atomic_retries: Counter as u64,
-    /// Parts of atomic calls that this member has withdrawn or fenced because they got no definite answer in time.
+    /// Parts of atomic calls that this member has cancelled or fenced because they got no definite answer in time.
     atomic_fences: Counter as u64,
     /// Failed grain lookups, counted per attempt.
     unresolved: Counter as u64,

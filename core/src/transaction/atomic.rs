@@ -28,7 +28,7 @@
 //! 7. After a definite answer without a commit, each grain undoes its part, and checks on the way back that its
 //!    activation is not stale. Otherwise a result or a refusal could rest on an outdated state.
 //! 8. A grain waits only for a [limit](WaitLimit) until the next one begins its part, and only while its own caller
-//!    waits. It then *withdraws* the attempt: the next grain aborts it, unless it has [passed it on](Stage). No message
+//!    waits. It then *cancels* the attempt: the next grain aborts it, unless it has [passed it on](Stage). No message
 //!    that may have arrived is resent. The caller retries an aborted attempt, and one with an unknown outcome only if
 //!    that is safe.
 //! 9. Without a definite answer, a grain whose write has left [fences](super::recovery) it. If the fence is stored, the
@@ -70,7 +70,7 @@ pub struct CommitOrder {
     pub positions: Vec<usize>,
     /// If the database rejects a statement, the commit is repeated in the order of the visits. Version 0.1.4 uses only
     /// that, so a program may depend on it.
-    pub has_fallback: bool,
+    pub retries_in_visit_order: bool,
 }
 
 /// Why these grains cannot form an atomic call.
@@ -104,8 +104,8 @@ impl CommitOrder {
         let mut positions = Vec::from_iter(0..writes.len());
         positions.sort_by_key(|position| arguments.get(*position));
         let has_statements = |position: &&usize| writes.get(**position).is_some_and(|it| !it.statements.is_empty());
-        let has_fallback = !positions.iter().filter(has_statements).is_sorted();
-        Self { positions, has_fallback }
+        let retries_in_visit_order = !positions.iter().filter(has_statements).is_sorted();
+        Self { positions, retries_in_visit_order }
     }
 }
 

@@ -10,7 +10,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::Cell;
 use super::transactions::InternalStep;
-use crate::call::atomic::{AtomicCall, Visit, withdrawn};
+use crate::call::atomic::{AtomicCall, Visit, cancelled};
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::persistence::{Driver, KeyCheck, PartCaller as _};
 use crate::runtime::sync::lock;
@@ -33,7 +33,7 @@ impl Cell {
         }
         self.accept_probes(call.hop);
         if self.is_gone() {
-            return Err(withdrawn());
+            return Err(cancelled());
         }
         let may_commit = call.mode() == Mode::Commit || call.refusal.is_some();
         if !self.await_earlier_changes(driver, message).await? {

@@ -47,7 +47,7 @@ pub(super) struct PartProgress {
     /// See [`Caller::hop`].
     pub(super) hop: u32,
     pub(super) stage: Stage,
-    pub(super) is_withdrawn: bool,
+    pub(super) is_cancelled: bool,
 }
 
 impl WorkBatch {

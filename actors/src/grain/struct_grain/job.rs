@@ -4,6 +4,7 @@
 //! function share a [`run`](super::shared::run) with the runner, which records each step by calling the grain.
 //! [`turns`] handles those calls.
 
+mod atomic;
 mod attempt;
 mod calls;
 mod deletion;

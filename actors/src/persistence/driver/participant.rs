@@ -21,7 +21,7 @@ use super::actions::Actions;
 use super::io::Io;
 use super::turns::{key_too_long, outcome_of_error};
 use super::{Caller, CommitWaiter, Driver, Input, KeyedStep, PreparedPart, WaiterKind, result_of_call};
-use crate::call::atomic::{AtomicCall, Probe, STORED_REPLY, Visit, is_refusal, nothing_saved, refused_by, withdrawn};
+use crate::call::atomic::{AtomicCall, Probe, STORED_REPLY, Visit, cancelled, is_refusal, nothing_saved, refused_by};
 use crate::call::awaited::GrainMethod;
 use crate::call::storage_error::{after_activation, read_error};
 use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered};
@@ -156,10 +156,10 @@ impl Participant<'_> {
         let Some(waiter) = inner.machine.callers().find(|waiter| waiter.hop == probe.hop) else {
             return Stage::Waiting;
         };
-        if probe.withdraws {
+        if probe.cancels {
             let reply = waiter.take_reply();
             drop(inner);
-            reply.answer(Err(withdrawn()));
+            reply.answer(Err(cancelled()));
         }
         Stage::Storing
     }
@@ -238,12 +238,12 @@ impl Participant<'_> {
         let Caller { mut reply, deadline, hop, .. } = caller.take();
         if is_abandoned {
             // The previous grain would fence its write rather than wait for the check of the version.
-            reply.take().answer(Err(withdrawn()));
+            reply.take().answer(Err(cancelled()));
         } else if let (PassBack::AtOnce, Err(error)) = (pass_back, &answer) {
             reply.take().answer(Err(error.clone()));
         }
         let actions = publications.filter(|_| matches!(input, Answer::Succeeded) && answer.is_ok());
-        // The machine answers a stored part at once, so only an undone one can be withdrawn there.
+        // The machine answers a stored part at once, so only an undone one can be cancelled there.
         let waiter = CommitWaiter { actions, hop, ..CommitWaiter::new(deadline, WaiterKind::Call(reply, answer)) };
         self.0.submit(self.0.lock(), Input::Answered(waiter, input));
     }

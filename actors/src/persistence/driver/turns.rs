@@ -64,7 +64,7 @@ pub(crate) struct Caller {
     pub(crate) deadline: Option<Instant>,
     /// It has sent a one-way message, so it learns of no error.
     pub(crate) is_one_way: bool,
-    /// The id by which it can withdraw its part of an atomic call, or 0.
+    /// The id by which it can cancel its part of an atomic call, or 0.
     pub(crate) hop: u32,
 }
 

@@ -97,15 +97,15 @@ fn wait_continues_while_the_next_grain_makes_progress() {
 }
 
 #[test]
-fn hop_outlasts_a_withdrawal() {
+fn hop_outlasts_a_cancellation() {
     assert_eq!([0, 160, 4_000].map(|remaining| WaitLimit::new(1, remaining).hop_timeout()), [100, 250, 4_000]);
 }
 
 #[test]
-fn commit_falls_back_only_if_statements_are_reordered() {
+fn commit_is_retried_only_if_statements_are_reordered() {
     let writes = [1, 0, 1].map(|count| Write { statements: vec![(); count], ..Write::of_rows(vec![]) });
     let order = |arguments| CommitOrder::new(&writes, arguments);
-    assert_eq!(order(&[2, 0, 1]), CommitOrder { positions: vec![1, 2, 0], has_fallback: true });
-    assert_eq!(order(&[1, 0, 2]), CommitOrder { positions: vec![1, 0, 2], has_fallback: false });
-    assert_eq!(order(&[]), CommitOrder { positions: vec![0, 1, 2], has_fallback: false });
+    assert_eq!(order(&[2, 0, 1]), CommitOrder { positions: vec![1, 2, 0], retries_in_visit_order: true });
+    assert_eq!(order(&[1, 0, 2]), CommitOrder { positions: vec![1, 0, 2], retries_in_visit_order: false });
+    assert_eq!(order(&[]), CommitOrder { positions: vec![0, 1, 2], retries_in_visit_order: false });
 }

@@ -10,7 +10,7 @@ pub const FIRST_WAIT_LIMIT: u64 = 250;
 /// The next grain may wait for the commits of earlier calls, and then for that of this one.
 const AWAITED_COMMITS: u64 = 4;
 
-/// A withdrawal gets this long even after the deadline, since the alternative is a fence, which needs the backend.
+/// A cancellation gets this long even after the deadline, since the alternative is a fence, which needs the backend.
 const MIN_PROBE_TIMEOUT: u64 = 50;
 
 /// How far an attempt is at one grain. Transitions only go down this list.
@@ -54,7 +54,7 @@ impl WaitLimit {
         Self { limit: wait_limit(attempt, remaining), remaining, waited: 0, stage: Stage::Waiting }
     }
 
-    /// The timeout of the call to the next grain, which has to outlast a withdrawal.
+    /// The timeout of the call to the next grain, which has to outlast a cancellation.
     #[must_use]
     pub fn hop_timeout(&self) -> u64 {
         self.remaining.max(self.end().saturating_add(2 * MIN_PROBE_TIMEOUT))
@@ -76,13 +76,13 @@ impl WaitLimit {
         }
     }
 
-    /// How long to wait for the answer to a probe or a withdrawal.
+    /// How long to wait for the answer to a probe or a cancellation.
     #[must_use]
     pub fn probe_timeout(&self) -> u64 {
         (self.remaining.saturating_sub(self.waited) / 3).clamp(MIN_PROBE_TIMEOUT, FIRST_WAIT_LIMIT)
     }
 
-    /// Handles the result of a probe. Returns `false` if the attempt is to be withdrawn.
+    /// Handles the result of a probe. Returns `false` if the attempt is to be cancelled.
     pub fn extend(&mut self, stage: Stage) -> bool {
         let makes_progress = match stage {
             Stage::Waiting => false,
@@ -94,7 +94,7 @@ impl WaitLimit {
         makes_progress && self.waited < self.end()
     }
 
-    /// The end of the wait for a part that has begun. The rest is for the withdrawal.
+    /// The end of the wait for a part that has begun. The rest is for the cancellation.
     const fn end(&self) -> u64 {
         self.remaining - self.remaining / 16
     }

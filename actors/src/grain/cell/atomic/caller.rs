@@ -1,6 +1,6 @@
-//! Lets the previous grain of an atomic call probe and withdraw its attempt.
+//! Lets the previous grain of an atomic call probe and cancel its attempt.
 //!
-//! The reply channel of an attempt decides whether it can still be stored. A withdrawal takes the channel only before
+//! The reply channel of an attempt decides whether it can still be stored. A cancellation takes the channel only before
 //! the attempt is passed on, and an attempt without one is never passed on. Both happen under the lock of the batch.
 
 use std::collections::VecDeque;
@@ -9,7 +9,7 @@ use gristmill_core::transaction::atomic::Stage;
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 
-use crate::call::atomic::{Probe, ProbeReply, withdrawn};
+use crate::call::atomic::{Probe, ProbeReply, cancelled};
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::grain::cell::Cell;
 use crate::grain::cell::mailbox::PartProgress;
@@ -35,15 +35,15 @@ impl Cell {
         let mut slot = lock(&self.work);
         let work = slot.as_mut().filter(|work| work.part.hop == probe.hop && !work.caller.is_none())?;
         let stage = work.part.stage;
-        if !probe.withdraws {
+        if !probe.cancels {
             return Some(stage);
         }
-        work.part.is_withdrawn = true;
+        work.part.is_cancelled = true;
         let caller = if stage.has_passed_on() { ReplyTo::default() } else { work.caller.take() };
         drop(slot);
 
-        caller.answer(Err(withdrawn()));
-        // The task withdraws the attempt from the next grain.
+        caller.answer(Err(cancelled()));
+        // The task cancels the attempt at the next grain.
         let waker = self.lock().waker.clone();
         if let Some(waker) = waker {
             waker.wake();
@@ -53,10 +53,10 @@ impl Cell {
 
     /// Looks for an attempt that is still queued, or already undone.
     fn probe_others(&self, probe: Probe) -> Stage {
-        if probe.withdraws
+        if probe.cancels
             && let Some(mut queued) = self.remove_queued(probe.hop)
         {
-            queued.reply.take().answer(Err(withdrawn()));
+            queued.reply.take().answer(Err(cancelled()));
             return Stage::Waiting;
         }
         self.context.known_driver().map_or(Stage::Waiting, |driver| driver.participant().probe_undone(probe))
@@ -81,7 +81,7 @@ impl PartCaller for Cell {
     }
 
     fn is_gone(&self) -> bool {
-        lock(&self.work).as_ref().is_none_or(|work| work.part.is_withdrawn || work.is_caller_gone())
+        lock(&self.work).as_ref().is_none_or(|work| work.part.is_cancelled || work.is_caller_gone())
     }
 
     fn take(&self) -> Caller {

@@ -16,18 +16,18 @@ pub(super) async fn commit_all(
     arguments: &[u32],
     deadline: Instant,
 ) -> Result<(), CommitError<StorageError>> {
-    let CommitOrder { positions, has_fallback } = CommitOrder::new(&writes, arguments);
+    let CommitOrder { positions, retries_in_visit_order } = CommitOrder::new(&writes, arguments);
     let mut visits: Vec<_> = writes.into_iter().map(commit_of).map(Some).collect();
     let mut commits: Vec<_> = positions.iter().filter_map(|position| visits.get_mut(*position)?.take()).collect();
     let Err(mut error) = send(driver, &commits, deadline).await else { return Ok(()) };
 
-    if has_fallback && is_rejected_statement(&error) {
+    if retries_in_visit_order && is_rejected_statement(&error) {
         let mut numbered = Vec::from_iter(positions.into_iter().zip(commits));
         numbered.sort_by_key(|(position, _)| *position);
         commits = numbered.into_iter().map(|(_, commit)| commit).collect();
         match send(driver, &commits, deadline).await {
             Ok(()) => {
-                report_fallback(driver, &commits, &error);
+                report_visit_order(driver, &commits, &error);
                 return Ok(());
             }
             Err(again) if is_rejected_statement(&again) => {}
@@ -55,7 +55,7 @@ const fn is_rejected_statement(error: &StorageError) -> bool {
     matches!(error, StorageError::Constraint { .. } | StorageError::Statement(_))
 }
 
-fn report_fallback(driver: &Driver, commits: &[Commit], error: &StorageError) {
+fn report_visit_order(driver: &Driver, commits: &[Commit], error: &StorageError) {
     let order: Vec<_> = commits.iter().filter_map(|commit| Some(commit.state.as_ref()?.grain.to_string())).collect();
     warn_throttled!(
         driver.cluster.instance(),

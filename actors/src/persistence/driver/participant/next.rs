@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::commit::commit_all;
 use super::wait::Wait;
 use crate::call::atomic::write::PartWrite;
-use crate::call::atomic::{AtomicCall, Receiver, nothing_saved, too_large, withdrawn};
+use crate::call::atomic::{AtomicCall, Receiver, cancelled, nothing_saved, too_large};
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::after_activation;
@@ -41,7 +41,7 @@ pub(crate) trait PartCaller: Sync {
     /// that nothing was saved, unless the attempt was already [passed on](Stage::has_passed_on).
     fn advance(&self, stage: Stage) -> bool;
 
-    /// Whether it has withdrawn the attempt, or has stopped waiting.
+    /// Whether it has cancelled the attempt, or has stopped waiting.
     fn is_gone(&self) -> bool;
 
     /// Takes its reply channel.
@@ -79,7 +79,7 @@ impl<'a> Next<'a> {
         self.driver.record_size_after(write.as_ref().and_then(|write| write.state.as_ref()));
         let receiver = call.advance();
         if !self.caller.advance(if receiver.is_some() { Stage::Forwarded } else { Stage::Storing }) {
-            return Ok(Err(withdrawn()));
+            return Ok(Err(cancelled()));
         }
         let answer = match receiver {
             Some(receiver) => self.forward(call, write, receiver).await,
@@ -119,12 +119,12 @@ impl<'a> Next<'a> {
         if let Some(answer) = wait.while_in_progress(&mut sent).await {
             return definite(answer, next);
         }
-        let Some(answer) = Box::pin(wait.withdraw(&mut sent)).await else {
+        let Some(answer) = Box::pin(wait.cancel(&mut sent)).await else {
             let cause = self.too_long(next);
             let unknown = GrainError::new(ErrorCode::Unknown, cause.clone());
             return Err(InDoubt { cause, if_stored: sent.map(|answer| answer.map_err(|_| unknown)).boxed() });
         };
-        Ok(definite(answer, next)?.map_err(|error| if error == withdrawn() { self.give_up(next) } else { error }))
+        Ok(definite(answer, next)?.map_err(|error| if error == cancelled() { self.give_up(next) } else { error }))
     }
 
     /// The error of an attempt that the next grain will never pass on.

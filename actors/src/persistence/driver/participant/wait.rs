@@ -15,7 +15,7 @@ use crate::persistence::driver::Driver;
 use crate::request::atomic::hop::probe;
 use crate::runtime::clock::milliseconds;
 
-/// Neither a cancellation nor an outage wakes the task.
+/// Neither a dropped call nor an outage wakes the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Its methods return `None` if they have stopped waiting.
@@ -56,7 +56,7 @@ impl Wait<'_> {
                 return answered;
             }
             let began = Instant::now();
-            let question = Probe { hop: self.hop, withdraws: false };
+            let question = Probe { hop: self.hop, cancels: false };
             let stage = tokio::select! {
                 biased;
                 answer = &mut *answer => return Some(answer),
@@ -70,16 +70,15 @@ impl Wait<'_> {
     }
 
     /// Asks the next grain to abort the attempt, and waits briefly for its answer.
-    pub(super) async fn withdraw<T>(&self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
-        let withdrawal = async {
-            probe(&self.driver.cluster, self.next, Probe { hop: self.hop, withdraws: true }, self.probe_timeout())
-                .await;
+    pub(super) async fn cancel<T>(&self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
+        let cancellation = async {
+            probe(&self.driver.cluster, self.next, Probe { hop: self.hop, cancels: true }, self.probe_timeout()).await;
             pending().await
         };
         tokio::select! {
             biased;
             answer = timeout(self.probe_timeout(), answer) => answer.ok(),
-            never = withdrawal => never,
+            never = cancellation => never,
         }
     }
 
@@ -92,7 +91,7 @@ impl Wait<'_> {
         (self.is_caller_gone)() || self.driver.serves_from_memory() && self.driver.storage.monitor().is_down()
     }
 
-    /// Also checks whenever the task is woken, as it is by a withdrawal.
+    /// Also checks whenever the task is woken, as it is by a cancellation.
     async fn sleep_unless_pointless(&self, end: Instant) {
         let mut timer = pin!(sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now()))));
         poll_fn(|cx| {
