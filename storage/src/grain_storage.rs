@@ -140,9 +140,6 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     /// No grain occurs twice, and no key except with `RowChange::Append`. Appended rows are numbered in the order of
     /// the commits. Their SQL statements run in that order too, if all preconditions hold. The errors are those of
     /// `commit`, and concern all commits. The default implementation fails with [`StorageError::NoAtomicCalls`].
-    ///
-    /// A commit may only require that its grain has no record. Like any precondition, that has to hold until the
-    /// transaction ends. In a database that cannot lock a missing row, insert and delete it.
     fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
         let _ = commits;
         Box::pin(ready(Err(StorageError::NoAtomicCalls)))
@@ -270,6 +267,13 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn commit_owned(&self, commit: Commit) -> StorageFuture<'_, Vec<Appended>> {
         Box::pin(async move { self.commit_and_locate(&commit).await })
+    }
+
+    /// Whether [`commit_all`](Self::commit_all) keeps a record from being created while a commit requires that there is
+    /// none. Otherwise each grain of an atomic call gets a record, whose version it can lock.
+    #[doc(hidden)]
+    fn locks_missing_records(&self) -> bool {
+        false
     }
 
     /// Reads rows through a secondary index. Returns `None` if the backend does not have it.

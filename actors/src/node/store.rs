@@ -83,6 +83,11 @@ impl Store {
         self.shared.backend.runs_sql()
     }
 
+    #[cfg(feature = "serde")]
+    pub(crate) fn locks_missing_records(&self) -> bool {
+        self.shared.backend.locks_missing_records()
+    }
+
     pub(crate) fn has_control_connection(&self) -> bool {
         self.shared.backend.has_control_connection()
     }

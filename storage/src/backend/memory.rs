@@ -162,6 +162,10 @@ impl GrainStorage for MemoryStorage {
         })
     }
 
+    fn locks_missing_records(&self) -> bool {
+        true
+    }
+
     fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
         Box::pin(async move {
             let mut data = lock(&self.0);

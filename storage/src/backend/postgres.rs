@@ -714,6 +714,10 @@ impl GrainStorage for PostgresStorage {
         Box::pin(listing::count_names(self, kind))
     }
 
+    fn locks_missing_records(&self) -> bool {
+        true
+    }
+
     fn runs_sql(&self) -> bool {
         true
     }

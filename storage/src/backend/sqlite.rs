@@ -466,6 +466,10 @@ impl GrainStorage for SqliteStorage {
         Box::pin(listing::count_names(self, kind))
     }
 
+    fn locks_missing_records(&self) -> bool {
+        true
+    }
+
     fn runs_sql(&self) -> bool {
         true
     }

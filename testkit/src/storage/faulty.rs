@@ -242,6 +242,10 @@ impl GrainStorage for FaultyStorage {
         self.run(StorageOperation::Other { method: "load_many" }, |backend| backend.load_many(kind, names))
     }
 
+    fn locks_missing_records(&self) -> bool {
+        self.backend.locks_missing_records()
+    }
+
     fn runs_sql(&self) -> bool {
         self.backend.runs_sql()
     }

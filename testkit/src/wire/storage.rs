@@ -69,6 +69,10 @@ impl GrainStorage for WiredStorage {
         fn check_configuration() -> Vec<String>;
     }
 
+    fn locks_missing_records(&self) -> bool {
+        self.backend.locks_missing_records()
+    }
+
     fn runs_sql(&self) -> bool {
         self.backend.runs_sql()
     }

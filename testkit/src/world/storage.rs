@@ -139,6 +139,10 @@ impl GrainStorage for SimulatedStorage {
         self.request(Vec::new(), move |backend| complete(backend.due_reminders(now, again, limit)))
     }
 
+    fn locks_missing_records(&self) -> bool {
+        true
+    }
+
     fn runs_sql(&self) -> bool {
         self.runs_sql
     }

@@ -99,7 +99,8 @@ impl Participant<'_> {
     }
 
     /// Makes the turn of the part the running one.
-    pub(crate) fn begin(self, visit: Visit, keys: Option<&AtomicKeys>) {
+    pub(crate) fn begin(self, mut visit: Visit, keys: Option<&AtomicKeys>) {
+        visit.call.checks_absence &= self.0.storage.locks_missing_records();
         let call = &visit.call;
         let mut inner = self.0.lock();
         let turn = inner.turn.get_or_insert_default();

@@ -1,16 +1,18 @@
 //! A read among the parts of a change.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use gristmill::storage::StorageError;
-use gristmill::{CallError, GrainClient as _};
+use bytes::Bytes;
+use gristmill::storage::{Commit, GrainStorage, MemoryStorage, Order, Record, StorageError, StorageFuture};
+use gristmill::{CallError, ClusterIdentity, GrainClient as _};
 use tokio::spawn;
 use tokio::time::{Instant, sleep};
 
 use super::faults::When;
 use super::{BOTH_ORDERS, CardClient, Shop};
 use crate::account::{Ending, account};
-use crate::{SECOND, becomes, store, stored};
+use crate::{SECOND, becomes, builder, store, stored};
 
 #[tokio::test(start_paused = true)]
 async fn condition_holds_up_changes_but_no_read() {
@@ -83,4 +85,36 @@ async fn condition_sees_a_record_that_a_late_commit_creates() {
         let sale = shop.context.atomically((shop.card(customer).add(1), shop.card(ghost).points()));
         assert_eq!(sale.await, Ok::<_, CallError>((1, 7)));
     }
+}
+
+/// A backend that was written for version 0.1.4.
+#[derive(Debug, Clone, Default)]
+struct Custom(MemoryStorage);
+
+impl GrainStorage for Custom {
+    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
+        self.0.load(grain)
+    }
+
+    fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
+        self.0.commit(commit)
+    }
+
+    fn commit_all<'a>(&'a self, commits: &'a [Commit]) -> StorageFuture<'a, ()> {
+        self.0.commit_all(commits)
+    }
+
+    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
+        self.0.scan(keys, order, limit)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn custom_backend_need_not_lock_a_missing_record() {
+    let backend = Custom::default();
+    let shared = backend.clone();
+    let custom = builder().members(1).configure(move |config| config.storage(shared.clone()));
+    let shop = Shop::start_with(custom, |cards| cards).await;
+    assert_eq!(shop.context.atomically((shop.card("a").add(1), shop.card("b").points())).await, Ok((1, 0)));
+    assert!(backend.load(&("card", "b").into()).await.unwrap().is_some());
 }
