@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::atomic::{self, KeyRole, Mode, Place};
+use gristmill_core::transaction::atomic::{self, Mode};
 use gristmill_core::transaction::{RefusalLog, scoped_key};
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
@@ -135,10 +135,9 @@ impl Plan {
             call.digest = self.digest();
         }
 
-        for (position, (part, index)) in self.parts.iter().zip(&self.order).enumerate() {
-            let role = KeyRole::of(Place { position, argument: *index }, part.is_read, options.step_failures.is_some());
-            let owns_key = role == KeyRole::Owner;
-            let stores_key = call.has_key() && role != KeyRole::None;
+        for (part, index) in self.parts.iter().zip(&self.order) {
+            let owns_key = atomic::owns_key(*index, options.step_failures.is_some());
+            let stores_key = call.has_key();
             let grain = part.grain.identity().clone();
             call.later_parts.push(LaterPart { grain, call: part.to_wire(&options.metadata)?, stores_key, owns_key });
         }

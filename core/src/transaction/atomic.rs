@@ -33,11 +33,11 @@
 //!    that is safe.
 //! 9. Without a definite answer, a grain whose write has left [fences](super::recovery) it. If the fence is stored, the
 //!    attempt is aborted. If the write is stored, success still needs the answer of the later grains.
-//! 10. Each grain with a [role](KeyRole) adds the answer to the idempotency key to its write, and the last one
-//!     [fills it in](complete). So a grain that is deleted takes only its own copy with it. The first grain stores a
-//!     refusal by itself, and the caller copies that to the owner of the key.
+//! 10. Each grain adds the answer to the idempotency key to its write, and the last one [fills it in](complete). So a
+//!     grain that is deleted takes only its own copy with it. The first grain stores a refusal by itself, and the
+//!     caller copies that to the owner of the key.
 //! 11. A duplicate commits nothing, but visits all grains under rule 7, since one may have missed the commit.
-//! 12. The grain of the caller's first argument owns the key, and the others store a
+//! 12. The grain of the caller's first argument [owns the key](owns_key), and the others store a
 //!     [derived one](super::AtomicKeys). A grain looks up both forms, because a duplicate may have its arguments in
 //!     another order.
 //! 13. The error of a method counts only if no later grain [has an answer](super::AtomicKeys::find_answer) to the key.
@@ -54,8 +54,8 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-pub use self::visit::{Answer, KeyRole, Mode, Part, PassBack, Place, Returned};
-pub use self::wait::{FIRST_WAIT_LIMIT, Stage, WaitLimit, wait_limit};
+pub use self::visit::{Answer, Mode, Part, PassBack, Returned, owns_key};
+pub use self::wait::{Stage, WaitLimit, wait_limit};
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded, hash_128};
 use super::stored::keys::Table;

@@ -8,7 +8,7 @@
 //!
 //! A fence replaces the version of the grain's record. A memory grain has none, so each of its commits adds a
 //! *receipt*, and the fence adds the same row. A receipt is stored like the answer to an idempotency key. The next
-//! commit removes it, and the last one expires.
+//! commit removes it, and the last one expires. The condition of an atomic call does the same if it has no record.
 //!
 //! Flushes and the commit of `on_deactivate` are retried instead of undone, because nothing would repeat them.
 

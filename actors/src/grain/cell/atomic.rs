@@ -54,7 +54,7 @@ impl Cell {
 
         let keys = participant.keys(&call)?;
         let mut visit = Visit { call, stored_answer: None };
-        if let Some(keys) = keys.as_ref().filter(|_| may_commit)
+        if let Some(keys) = keys.as_ref().filter(|_| may_commit && visit.call.stores_key)
             && !self.check_key(driver, message, keys, &mut visit).await?
         {
             return Ok(InternalStep::Done);
@@ -86,13 +86,12 @@ impl Cell {
         visit: &mut Visit,
     ) -> Result<bool, GrainError> {
         let participant = driver.participant();
-        let stores_key = visit.call.stores_key;
         let mut needs_lookup = participant.needs_lookup(keys);
         loop {
             if needs_lookup && !self.await_lookup(driver, message, &[keys.own.clone(), keys.other.clone()]).await? {
                 return Ok(false);
             }
-            let checked = self.run("check a key", None, &mut None, || participant.check_key(keys, stores_key)).await;
+            let checked = self.run("check a key", None, &mut None, || participant.check_key(&visit.call, keys)).await;
             match checked.map_err(GrainError::internal)?? {
                 KeyCheck::New => return Ok(true),
                 KeyCheck::Duplicate(answer) => {

@@ -23,7 +23,7 @@ use super::turns::{key_too_long, outcome_of_error};
 use super::{Caller, CommitWaiter, Driver, Input, KeyedStep, PreparedPart, WaiterKind, result_of_call};
 use crate::call::atomic::{AtomicCall, Probe, STORED_REPLY, Visit, cancelled, is_refusal, nothing_saved, refused_by};
 use crate::call::awaited::GrainMethod;
-use crate::call::storage_error::{after_activation, read_error};
+use crate::call::storage_error::{after_activation, outage, read_error};
 use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered};
 
 /// A driver's methods for atomic calls.
@@ -64,7 +64,11 @@ impl Participant<'_> {
     pub(crate) async fn flush(self) -> Result<(), StorageError> {
         let Some(flusher) = self.0.flusher() else { return Ok(()) };
         self.0.recovery().check_backend()?;
-        flusher.try_flush().await
+        tokio::select! {
+            biased;
+            flushed = flusher.try_flush() => flushed,
+            () = self.0.outage_blocks_memory() => Err(after_activation(outage())),
+        }
     }
 
     /// See [`Machine::may_begin_part`](super::Machine::may_begin_part).
@@ -84,18 +88,21 @@ impl Participant<'_> {
     }
 
     /// Begins the turn of a part that stores the key, unless that has an answer.
-    pub(crate) async fn check_key(self, keys: &AtomicKeys, stores_key: bool) -> Result<KeyCheck, GrainError> {
-        let Some(key) = self.0.lock().machine.choose_key(keys, stores_key) else { return Ok(KeyCheck::New) };
+    pub(crate) async fn check_key(self, call: &AtomicCall, keys: &AtomicKeys) -> Result<KeyCheck, GrainError> {
+        let key = self.0.lock().machine.choose_key(keys);
         let (caller, answer) = oneshot::channel();
         match self.0.begin_keyed(key, &mut ReplyTo::local(caller), None) {
             KeyedStep::Runs => return Ok(KeyCheck::New),
             KeyedStep::NeedsLookup => return Ok(KeyCheck::NeedsLookup),
             KeyedStep::Duplicate => {}
         }
-        match verdict_of(answer).await {
-            Err(error) if !is_refusal(&error) => Err(error),
-            stored => Ok(KeyCheck::Duplicate(stored)),
-        }
+        let stored = match verdict_of(answer).await {
+            // If this grain was deleted, it may have accepted the key for another call since.
+            Err(error) if !is_refusal(&error) && error.is_final() => self.later_answer(call).await?.ok_or(error)?,
+            Err(error) if !is_refusal(&error) => return Err(error),
+            stored => stored,
+        };
+        Ok(KeyCheck::Duplicate(stored))
     }
 
     /// Makes the turn of the part the running one.
@@ -137,18 +144,22 @@ impl Participant<'_> {
         Ok(result)
     }
 
-    /// Returns the error of a method, unless a later grain has an answer to the key. It reads their rows, because those
-    /// grains may be busy or down.
+    /// Returns the error of a method, unless a later grain has an answer to the key.
     async fn continue_if_answered(self, visit: &mut Visit, error: GrainError) -> Result<Reply, GrainError> {
-        let keys = visit.call.later_keys();
-        if keys.is_empty() {
-            return Err(error);
-        }
-        let rows = self.0.storage.first_rows_of_each(AtomicKeys::answer_rows(&keys), 1).await.map_err(failed_read)?;
-        let verdict = AtomicKeys::find_answer(&keys, &rows).ok_or(error)?;
-        visit.found(result_of_call(Reply::empty(), verdict));
+        let answer = self.later_answer(&visit.call).await?.ok_or(error)?;
+        visit.found(answer);
         self.0.turn(|turn| turn.transaction.set_part(visit.call.part()));
         Reply::empty()
+    }
+
+    /// Reads the rows of the later grains, because those may be busy or down.
+    async fn later_answer(self, call: &AtomicCall) -> Result<Option<Result<Reply, GrainError>>, GrainError> {
+        let keys = call.later_keys();
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let rows = self.0.storage.first_rows_of_each(AtomicKeys::answer_rows(&keys), 1).await.map_err(failed_read)?;
+        Ok(AtomicKeys::find_answer(&keys, &rows).map(|verdict| result_of_call(Reply::empty(), verdict)))
     }
 
     /// Looks for a part that was undone, and whose answer waits for a check of the version.
@@ -227,20 +238,17 @@ impl Participant<'_> {
         };
 
         let returned = classify(&answer);
-        let pass_back = returned.pass_back(mode, matches!(stored_answer, Some(Ok(_))));
+        let pass_back = returned.pass_back(mode, matches!(stored_answer, Some(Ok(_))), caller.is_gone());
         let answer = match pass_back {
             PassBack::Unchanged | PassBack::AtOnce => answer,
             PassBack::WithLease => self.confirm_activation().await.and(stored_answer.unwrap_or(answer)),
+            PassBack::Cancelled => Err(cancelled()),
             PassBack::Unconfirmed => answer.map_err(|error| unconfirmed(&error)),
         };
         let input = returned.into_answer();
         guard.0 = None;
-        let is_abandoned = caller.is_gone() && !matches!(input, Answer::Succeeded);
         let Caller { mut reply, deadline, hop, .. } = caller.take();
-        if is_abandoned {
-            // The previous grain would fence its write rather than wait for the check of the version.
-            reply.take().answer(Err(cancelled()));
-        } else if let (PassBack::AtOnce, Err(error)) = (pass_back, &answer) {
+        if let (PassBack::AtOnce | PassBack::Cancelled, Err(error)) = (pass_back, &answer) {
             reply.take().answer(Err(error.clone()));
         }
         let actions = publications.filter(|_| matches!(input, Answer::Succeeded) && answer.is_ok());
@@ -359,7 +367,7 @@ fn classify(answer: &Result<Reply, GrainError>) -> Returned {
 
 fn unconfirmed(error: &GrainError) -> GrainError {
     let remedy = "the call is stored, so retry with the same key for its results";
-    GrainError::new(ErrorCode::Unknown, format!("{remedy}; this duplicate has failed: {}", error.message))
+    GrainError::new(ErrorCode::Unknown, format!("{remedy}; in this duplicate, {}", error.message))
 }
 
 fn failed_read(error: StorageError) -> GrainError {

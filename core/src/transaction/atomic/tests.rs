@@ -65,19 +65,18 @@ fn each_answer_gets_the_results() {
 }
 
 #[test]
-fn first_argument_owns_the_key_wherever_it_is_visited() {
-    let role = |position, argument, is_read| KeyRole::of(Place { position, argument }, is_read, false);
-    assert_eq!([role(0, 0, false), role(2, 0, true)], [KeyRole::Owner; 2]);
-    assert_eq!([role(0, 1, true), role(1, 1, false)], [KeyRole::Copy; 2]);
-    assert_eq!(role(1, 1, true), KeyRole::None);
-    assert_eq!(KeyRole::of(Place { position: 0, argument: 1 }, true, true), KeyRole::Owner);
+fn abort_and_cancellation_wait_for_no_check() {
+    assert_eq!(Returned::Abort.pass_back(Mode::Commit, false, false), PassBack::AtOnce);
+    assert_eq!(Returned::Failure.pass_back(Mode::Commit, false, false), PassBack::Unchanged);
+    assert_eq!(Returned::Failure.pass_back(Mode::Commit, false, true), PassBack::Cancelled);
+    assert_eq!(Returned::Results.pass_back(Mode::Commit, false, true), PassBack::WithLease);
 }
 
 #[test]
 fn only_a_denial_hides_that_a_call_is_stored() {
     let returned = [Returned::Results, Returned::Failure, Returned::Refusal(Default::default()), Returned::Denial];
     let expected = [PassBack::WithLease, PassBack::Unconfirmed, PassBack::Unconfirmed, PassBack::Unchanged];
-    assert_eq!(returned.map(|it| it.pass_back(Mode::Duplicate, true)), expected);
+    assert_eq!(returned.map(|it| it.pass_back(Mode::Duplicate, true, false)), expected);
 }
 
 #[test]

@@ -38,26 +38,6 @@ pub enum Answer<E> {
     Unknown(E),
 }
 
-/// What a grain does with the idempotency key of a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyRole {
-    /// It stores the answer under the key itself.
-    Owner,
-    /// It stores the answer under the [derived key](crate::transaction::AtomicKeys).
-    Copy,
-    /// It stores no answer.
-    None,
-}
-
-/// The place of a part in its call.
-#[derive(Debug, Clone, Copy)]
-pub struct Place {
-    /// Its index among the visits.
-    pub position: usize,
-    /// Its index among the caller's arguments.
-    pub argument: usize,
-}
-
 /// A definite answer from the next grain, or from the backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Returned {
@@ -86,6 +66,8 @@ pub enum PassBack {
     WithLease,
     /// An unknown outcome: the call is stored, but a later grain may not show that yet.
     Unconfirmed,
+    /// An abort, at once. The previous grain would fence its write rather than wait for the check of rule 7.
+    Cancelled,
 }
 
 impl Mode {
@@ -110,26 +92,12 @@ impl Part {
     }
 }
 
-impl KeyRole {
-    /// The role of a part in a call that has a key.
-    #[must_use]
-    pub const fn of(Place { position, argument }: Place, is_read: bool, is_job_step: bool) -> Self {
-        // The key of a step is unique, and has to be found after a deploy that changes its parts.
-        if argument == 0 || is_job_step && (position == 0 || !is_read) {
-            Self::Owner
-        } else if position == 0 || !is_read {
-            Self::Copy
-        } else {
-            Self::None
-        }
-    }
-}
-
 impl Returned {
     /// What the previous grain learns. This one `has_stored_results` if it has found them under the key.
     #[must_use]
-    pub const fn pass_back(&self, mode: Mode, has_stored_results: bool) -> PassBack {
+    pub const fn pass_back(&self, mode: Mode, has_stored_results: bool, is_caller_gone: bool) -> PassBack {
         match (self, mode) {
+            _ if is_caller_gone && !matches!(self, Self::Results) => PassBack::Cancelled,
             (Self::Abort | Self::Refusal(_) | Self::Failure, _) if has_stored_results => PassBack::Unconfirmed,
             (Self::Abort, _) => PassBack::AtOnce,
             (_, Mode::Read) | (Self::Refusal(_) | Self::Denial | Self::Failure, _) => PassBack::Unchanged,
@@ -146,4 +114,12 @@ impl Returned {
             Self::StoredResults | Self::Denial | Self::Abort | Self::Failure => Answer::Failed,
         }
     }
+}
+
+/// Whether the part with this index among the arguments stores the key itself, and not the
+/// [derived one](crate::transaction::AtomicKeys). The key of a job's step is unique, and has to be found after a deploy
+/// that changes its parts.
+#[must_use]
+pub const fn owns_key(argument: usize, is_job_step: bool) -> bool {
+    argument == 0 || is_job_step
 }

@@ -5,7 +5,7 @@
 //! its [`Stage`], and waits on if that makes progress.
 
 /// The wait limit of the first attempt, and the interval of probes.
-pub const FIRST_WAIT_LIMIT: u64 = 250;
+const FIRST_WAIT_LIMIT: u64 = 250;
 
 /// The next grain may wait for the commits of earlier calls, and then for that of this one.
 const AWAITED_COMMITS: u64 = 4;

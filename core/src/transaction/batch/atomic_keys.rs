@@ -44,16 +44,15 @@ impl AtomicKeys {
         keys.iter().flat_map(|keys| [keys.own.answer_row(), keys.other.answer_row()]).collect()
     }
 
-    /// What the first of those grains that has an answer would reply, given the [rows](Self::answer_rows).
+    /// The answer to this call in those [rows](Self::answer_rows), or else whether the owner has one to another call.
     #[must_use]
     pub fn find_answer<E>(keys: &[Self], rows: &Rows) -> Option<Verdict<E>> {
         let verdict_of = |key: &IdempotencyKey| {
             rows.iter().find(|(row, _)| *row == key.row).map(|(_, answer)| key.verdict(answer.clone()))
         };
-        keys.iter().find_map(|keys| {
-            let reordered = verdict_of(&keys.other).filter(|verdict| matches!(verdict, Verdict::Duplicate(_)));
-            reordered.or_else(|| verdict_of(&keys.own))
-        })
+        let mut verdicts = keys.iter().flat_map(|keys| [&keys.own, &keys.other]).filter_map(verdict_of);
+        let duplicate = verdicts.find(|verdict| matches!(verdict, Verdict::Duplicate(_)));
+        duplicate.or_else(|| keys.iter().find_map(|keys| verdict_of(&keys.own)))
     }
 }
 

@@ -30,12 +30,11 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.is_open() && self.may_be_stored(&keys.other)
     }
 
-    /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall). `None` if the part neither stores the key
-    /// nor has an answer.
+    /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall).
     #[must_use]
-    pub fn choose_key<'a>(&self, keys: &'a AtomicKeys, stores_key: bool) -> Option<&'a IdempotencyKey> {
+    pub fn choose_key<'a>(&self, keys: &'a AtomicKeys) -> &'a IdempotencyKey {
         let is_reordered = self.lookups.as_ref().is_some_and(|lookups| lookups.is_answered(&keys.other));
-        if is_reordered { Some(&keys.other) } else { stores_key.then_some(&keys.own) }
+        if is_reordered { &keys.other } else { &keys.own }
     }
 
     /// Whether a part has ended, and its outcome is not known yet.

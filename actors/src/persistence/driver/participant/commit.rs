@@ -62,6 +62,6 @@ fn report_visit_order(driver: &Driver, commits: &[Commit], error: &StorageError)
         ?order,
         %error,
         "the SQL statements of an atomic call have succeeded only in the order of its grains' kinds and names: reorder \
-         the arguments, or it may fail with other names"
+         the arguments, or other names may make it fail or store something else"
     );
 }

@@ -37,8 +37,8 @@ type HopResult = Result<Reply, GrainError>;
 
 /// The previous grain of a running part, or the caller of the atomic call.
 pub(crate) trait PartCaller: Sync {
-    /// Records how far the part is. Returns `false` if the caller [is gone](Self::is_gone). It may then have been told
-    /// that nothing was saved, unless the attempt was already [passed on](Stage::has_passed_on).
+    /// Records how far the part is. Returns `false` if the caller has stopped waiting, or was told that nothing was
+    /// saved. The attempt must then not be [passed on](Stage::has_passed_on).
     fn advance(&self, stage: Stage) -> bool;
 
     /// Whether it has cancelled the attempt, or has stopped waiting.
@@ -124,7 +124,8 @@ impl<'a> Next<'a> {
             let unknown = GrainError::new(ErrorCode::Unknown, cause.clone());
             return Err(InDoubt { cause, if_stored: sent.map(|answer| answer.map_err(|_| unknown)).boxed() });
         };
-        Ok(definite(answer, next)?.map_err(|error| if error == cancelled() { self.give_up(next) } else { error }))
+        Ok(definite(answer, next)?
+            .map_err(|error| if error.code == ErrorCode::Aborted { self.give_up(next) } else { error }))
     }
 
     /// The error of an attempt that the next grain will never pass on.

@@ -89,3 +89,20 @@ async fn reordered_duplicate_finds_the_key_of_a_condition() {
         shop.assert_points([&card], [0]).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn condition_keeps_the_results_of_a_deleted_owner() {
+    for names in BOTH_ORDERS {
+        let shop = Shop::start(2).await;
+        let [coupon, branch] = names.map(|name| shop.card(name));
+        coupon.add(5).await.unwrap();
+        let redeem = |ending| shop.context.atomically((coupon.redeem(ending), branch.points())).once("key");
+        assert_eq!(redeem(Ending::Succeed).await, Ok((5, 0)));
+        shop.await_deletion(&coupon).await;
+        assert_eq!(redeem(Ending::Succeed).await, Ok((5, 0)));
+
+        // The new coupon takes this for another call.
+        assert_eq!(redeem(Ending::Refuse).await, Err(TooFew(1).into()));
+        assert_eq!(redeem(Ending::Succeed).await, Ok((5, 0)));
+    }
+}

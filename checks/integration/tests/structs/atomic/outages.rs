@@ -33,6 +33,8 @@ impl Avatar {
 /// Why the last grain of a trade needs the database before the commit.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Need {
+    /// It is the first grain that does, for its unsaved changes.
+    Flush,
     Activation,
     EarlierCommit,
     KeyLookup,
@@ -68,15 +70,16 @@ async fn trade_in_outage(need: Need, outage: Outage, hosts: [usize; 2], has_midd
     if need == Need::EarlierCommit {
         last.add(1).one_way().await.unwrap();
     }
+    let steps = if need == Need::Flush { avatar.walk().await.unwrap() } else { 3 };
     let price = u64::from(need == Need::CheckOfRefusal);
     let trade = shop.context.atomically((avatar.walk(), has_middle.then(|| middle.add(1)), last.spend(price)));
     let trade = spawn(if need == Need::KeyLookup { trade.once("key") } else { trade });
 
     for _ in 0..12 {
         sleep(SECOND / 2).await;
-        assert_eq!(avatar.steps().deadline(3 * SECOND).await, Ok(3), "{case}");
+        assert_eq!(avatar.steps().deadline(3 * SECOND).await, Ok(steps), "{case}");
     }
-    assert_eq!(avatar.walk().await, Ok(4), "{case}");
+    assert_eq!(avatar.walk().await, Ok(steps + 1), "{case}");
     let error = trade.await.unwrap().unwrap_err();
     assert!(!error.may_have_committed(), "{case}: {error}");
 }
@@ -109,4 +112,9 @@ async fn lookup_of_a_key_fails_only_the_trade() {
 #[tokio::test(start_paused = true)]
 async fn unchecked_refusal_fails_only_the_trade() {
     only_the_trade_fails(Need::CheckOfRefusal).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn flush_that_hangs_fails_only_the_trade() {
+    trade_in_outage(Need::Flush, Outage::Hangs, [0, 1], false).await;
 }

@@ -35,10 +35,7 @@ impl World {
             return;
         }
 
-        let key = keys
-            .as_ref()
-            .map(|keys| if has_one_key { &keys.own } else { machine.choose_key(keys, true).unwrap_or(&keys.own) })
-            .cloned();
+        let key = keys.as_ref().map(|keys| if has_one_key { &keys.own } else { machine.choose_key(keys) }).cloned();
         let before = machine.snapshot().cloned();
         cell.visit = Some(Visit { message, phase: Phase::Running, stored_answer: None, before });
         match key {
