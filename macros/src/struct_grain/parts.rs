@@ -72,9 +72,9 @@ impl Variables {
     fn methods_of_call(&self, call: &ExprMethodCall) -> Vec<String> {
         let name = call.method.to_string();
         match (name.as_str(), call.args.len()) {
-            ("idempotent" | "collect" | "into_iter", 0) | ("map_refusal" | "deadline", 1) | ("with", 2) => {
-                self.methods(&call.receiver)
-            }
+            ("idempotent" | "collect" | "into_iter" | "rev" | "flatten", 0)
+            | ("map_refusal" | "deadline", 1)
+            | ("with", 2) => self.methods(&call.receiver),
             ("map" | "filter_map" | "flat_map" | "then" | "then_some", 1) => self.methods_of_all(&call.args),
             ("chain", 1) => [self.methods(&call.receiver), self.methods_of_all(&call.args)].concat(),
             _ => vec![name],

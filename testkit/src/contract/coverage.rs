@@ -8,7 +8,7 @@ const ALWAYS: [&str; 8] = [
     "a changed meaning of the same JSON, such as a unit, or `serde(skip)` on a top-level field that had a default",
     "topics, metadata keys and collections that are neither in the `#[grain]` block nor added to a `ContractCheck`",
     "steps with computed names or in other functions, unless added to a `ContractCheck`; the request of a `job.call`",
-    "the grains and the arguments of the parts of a `job.atomically`",
+    "the kinds, names and arguments of the parts of a `job.atomically`",
     "names given at run time: of grains, `named` calls, reminders, topic keys, idempotency keys and HTTP routes",
     "index functions, and hand-written implementations of `Key`",
     "conversions that no generated value triggers, and the text within a string, such as the digits of a timestamp",
