@@ -181,13 +181,14 @@ impl Journal {
         }
     }
 
-    /// Whether the result of such a call has to be recorded before this step. The call has occupied the grain, so a
+    /// The name of such a call whose result has to be recorded before this step. It has occupied the grain, so a
     /// step that has ended meanwhile could not be recorded, and must not win a race against it now.
     #[must_use]
-    pub fn is_overtaken(&self, step: &Step) -> bool {
+    pub fn overtaking_call(&self, step: &Step) -> Option<String> {
         let is_awaited = |step: &Step| self.order.open_steps().any(|open| open == (step.name.as_str(), step.number));
         let mut calls = self.open_calls.values().filter(|call| call.has_run_here && is_awaited(&call.step)).peekable();
-        calls.peek().is_some() && calls.all(|call| call.step.name != step.name)
+        let first = *calls.peek()?;
+        calls.all(|call| call.step.name != step.name).then(|| first.step.name.clone())
     }
 
     /// Lets other steps be recorded first, because the function does not poll those calls.

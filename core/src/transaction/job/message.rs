@@ -192,7 +192,7 @@ pub struct Reply {
     /// Whether [`Request::Discard`] has found the job. `None` from an older member, which takes it for a wake-up.
     #[prost(bool, optional, tag = "2")]
     pub is_discarded: Option<bool>,
-    /// The record is [overtaken](super::Journal::is_overtaken), and has to be sent again. Only a runner of the same
+    /// The record is [overtaken](super::Journal::overtaking_call), and has to be sent again. Only a runner of the same
     /// activation gets this.
     #[prost(bool, tag = "3")]
     pub is_overtaken: bool,

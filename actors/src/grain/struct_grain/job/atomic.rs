@@ -101,7 +101,7 @@ impl<'a> AtomicWork<'a> {
         let run = attempt.run;
         let running = attempt.begin_work(step, size_of::<AtomicRecord>()).await;
         let context = StepContext::new(run, step);
-        let answer = run.work(within(run.settings.step_timeout, || self.answer(&context))).await;
+        let answer = run.work(Some(&step.name), within(run.settings.step_timeout, || self.answer(&context))).await;
         let busy = attempt.end_work(running, &step.name, answer.as_ref().err());
         match answer {
             Ok(AtomicAnswer { record, parts }) => {

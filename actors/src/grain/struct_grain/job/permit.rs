@@ -40,7 +40,7 @@ impl Run {
             self.permit_requested.notify_one();
 
             // This counts as work, so that a step which is still polled keeps its place in the queue.
-            self.work(permit.granted()).await;
+            self.work(None, permit.granted()).await;
             let is_revoked = self.lock().permit.as_ptr() != Arc::as_ptr(&permit);
             if !is_revoked {
                 return permit;

@@ -82,7 +82,7 @@ impl<G: GrainState> Job<G> {
         }
         let running = attempt.begin_work(&step, size_of::<T>()).await;
         let context = StepContext::new(&self.run, &step);
-        match self.run.work(within(self.run.settings.step_timeout, || work(context))).await {
+        match self.run.work(Some(name), within(self.run.settings.step_timeout, || work(context))).await {
             Ok(value) => {
                 let value = attempt.record(attempt.end_work(running, name, None), step, value).await;
                 self.run.ready_to_return(name).await;

@@ -103,7 +103,7 @@ impl JobHost {
     }
 
     fn is_overtaken(&self, job: &JobId, step: &Step) -> bool {
-        lock(&self.runs).get(job).is_some_and(|run| run.lock().journal.is_overtaken(step))
+        lock(&self.runs).get(job).is_some_and(|run| run.lock().journal.overtaking_call(step).is_some())
     }
 
     /// Handles a wake-up, which is a scheduled call or comes from the supervisor.

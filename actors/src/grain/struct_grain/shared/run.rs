@@ -98,8 +98,10 @@ pub(crate) struct RunState {
     pub(crate) requests: usize,
     /// The work of a step is being polled.
     is_working: bool,
-    /// How often the work of a step was polled.
-    polls: u32,
+    /// The work of a step was polled since the last probe.
+    has_worked: bool,
+    /// The step that [`Run::polls_step`] asks for, until its work is polled.
+    unpolled: Option<String>,
     is_aborted: bool,
     /// Set if the function only replays, for the deletion of its grain.
     pub(crate) dry_run: Option<Vec<UnrecordedStep>>,
@@ -343,14 +345,14 @@ impl Run {
         self.lock().failure.take()
     }
 
-    /// Runs the work of a step.
-    pub(crate) async fn work<F: Future>(&self, work: F) -> F::Output {
+    /// Runs the work of a step, or a wait that counts as such.
+    pub(crate) async fn work<F: Future>(&self, step: Option<&str>, work: F) -> F::Output {
         let mut work = pin!(work);
         let mut probed = pin!(self.probe.notified());
         poll_fn(|cx| {
             self.begin_poll(probed.as_mut(), cx);
             let polled = work.as_mut().poll(cx);
-            self.end_poll();
+            self.end_poll(step);
             polled
         })
         .await
@@ -363,10 +365,11 @@ impl Run {
         self.lock().is_working = true;
     }
 
-    fn end_poll(&self) {
+    fn end_poll(&self, step: Option<&str>) {
         let mut state = self.lock();
         state.is_working = false;
-        state.polls = state.polls.wrapping_add(1);
+        state.has_worked = true;
+        state.unpolled.take_if(|unpolled| Some(unpolled.as_str()) == step);
     }
 
     /// Returns `true` if the caller is part of the work of a step. A halt then does not wait for running steps.
@@ -385,15 +388,19 @@ impl Run {
 
     /// Wakes the running steps, and returns whether the function polls one of them, or awaits a request.
     pub(crate) async fn polls_a_step(&self) -> bool {
-        self.polls_work_within(PROBE_INTERVAL).await || self.lock().requests > 0
+        self.lock().has_worked = false;
+        self.probe.notify_waiters();
+        sleep(PROBE_INTERVAL).await;
+        let state = self.lock();
+        state.has_worked || state.requests > 0
     }
 
-    /// Wakes the running steps, and returns after this time whether the function has polled one of them.
-    pub(crate) async fn polls_work_within(&self, time: Duration) -> bool {
-        let before = self.lock().polls;
+    /// Wakes the running steps, and returns after this time whether the function has polled the one with this name.
+    pub(crate) async fn polls_step(&self, name: String, time: Duration) -> bool {
+        self.lock().unpolled = Some(name);
         self.probe.notify_waiters();
         sleep(time).await;
-        self.lock().polls != before
+        self.lock().unpolled.is_none()
     }
 
     /// Whether the function has begun a wait that has not ended.

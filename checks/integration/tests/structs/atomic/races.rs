@@ -68,10 +68,33 @@ impl Party {
         let mut paid = pin!(job.atomically("pay", parts));
         tokio::select! {
             biased;
-            () = job.sleep("late", LIMIT) => job.sleep("rest", LIMIT).await,
+            () = job.sleep("late", LIMIT) => {}
             _ = &mut paid => return,
         }
+        let long = job.step("long", async |_| {
+            sleep(20 * LIMIT).await;
+            Ok(())
+        });
+        tokio::select! {
+            biased;
+            () = job.sleep("rest", LIMIT) => {}
+            () = long => {}
+        }
         let Ok(_) = paid.await;
+    }
+
+    fn order_with_mail(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().fail_and_mail());
+    }
+
+    async fn fail_and_mail(job: &Job<Self>) {
+        let mails = CardClient::new(job, "mails");
+        let mail = job.step("mail", async |_| Ok(mails.add_after(SECOND).await?));
+        let (Ok(()), _) = tokio::join!(job.call("fail", job.me().fail()), mail);
+    }
+
+    fn fail(&mut self) -> Result<(), CallError> {
+        Err(CallError::failed("the bank is down"))
     }
 
     fn order_coupon(&mut self, turn: &Turn<Self>, coupon: String, wallet: String) {
@@ -168,4 +191,12 @@ async fn deletion_finds_the_call_whose_first_grain_is_gone() {
     await_jobs(&shop).await;
     shop.assert_points([&wallet], [1]).await;
     assert_eq!(office.counts().await, Ok(Party::default()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_call_of_the_own_grain_repeats_no_other_step() {
+    let shop = start().await;
+    PartyClient::new(&shop.context, "z").order_with_mail().await.unwrap();
+    sleep(20 * SECOND).await;
+    shop.assert_points([&shop.card("mails")], [1]).await;
 }
