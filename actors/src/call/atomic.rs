@@ -70,6 +70,9 @@ pub(crate) struct AtomicCall {
     /// The receiver only has to store this under the key.
     #[prost(message, optional, boxed, tag = "19")]
     pub(crate) refusal: Option<Box<CopiedRefusal>>,
+    /// The interceptors check the part in another message. An activation without their check runs no hook.
+    #[prost(bool, tag = "20")]
+    pub(crate) skips_interceptors: bool,
 }
 
 /// The fields of an [`AtomicCall`] that are needed before its turn.
@@ -79,6 +82,8 @@ pub(crate) struct AtomicHeader {
     pub(crate) hop: u32,
     #[prost(bool, tag = "18")]
     pub(crate) only_activates: bool,
+    #[prost(bool, tag = "20")]
+    pub(crate) skips_interceptors: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -153,8 +158,7 @@ impl AtomicCall {
         parts.filter_map(keys).collect()
     }
 
-    /// A message for one part alone, which runs no method. Interceptors check it like that part, and version 0.1.4
-    /// takes it for a duplicate.
+    /// A message for one part alone, which runs no method. Version 0.1.4 takes it for a duplicate.
     pub(crate) fn for_one_grain(&self, part: &LaterPart) -> (Self, Receiver) {
         let mut call = Self {
             key: self.key.clone(),

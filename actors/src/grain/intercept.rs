@@ -61,6 +61,17 @@ pub(super) struct Intercepted {
 impl Intercepted {
     /// Returns the message if it may pass, and otherwise answers it.
     fn admit(&self, mut envelope: Envelope) -> Option<Envelope> {
+        #[cfg(feature = "serde")]
+        if let Some(header) = envelope.atomic_header().filter(|header| header.skips_interceptors) {
+            if !header.only_activates {
+                return Some(envelope);
+            }
+            // The grain loads its state. Its hooks wait for a call that has passed.
+            self.inner.begin();
+            envelope.reply.take().answer(crate::call::Reply::empty());
+            return None;
+        }
+
         // The grain rejects a malformed call.
         let keyed = envelope.wraps_method().then(|| KeyedCall::decode(&envelope.data).unwrap_or_default());
         let is_internal = envelope.is_reserved() && keyed.is_none() && envelope.message != DELETE;

@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, sleep};
 
 use super::hop::Hop;
-use crate::call::atomic::{AtomicCall, LaterPart, is_refusal};
+use crate::call::atomic::{AtomicCall, LaterPart, is_refusal, refused_part};
 use crate::call::request_error::RequestError;
 use crate::call::{ErrorCode, GrainError, Reply};
 use crate::node::context::ClusterContext;
@@ -87,20 +87,24 @@ impl<'a> Attempts<'a> {
 
     /// Has the owner of the key store the refusal too. That is final already, so a busy owner is not awaited.
     pub(super) async fn copy_refusal(&self, refusal: &GrainError) {
-        let Some(owner) = self.later_owner() else { return };
+        // An operator's retry of a job removes only the row in the first grain.
+        if self.call.job_depth > 0 {
+            return;
+        }
+        let mut parts = (1..).zip(&self.call.later_parts);
+        let Some((position, owner)) = parts.find(|(_, part)| part.stores_key && part.owns_key) else { return };
         let (mut call, receiver) = self.call.for_one_grain(owner);
+        call.skips_interceptors = refused_part(refusal).is_none_or(|refused| position <= refused);
         call.refusal = Some(Box::new(refusal.clone().into()));
         drop(Hop::new(self.cluster, receiver, self.trace.clone()).send(&call, self.wait_limit(1)).await);
     }
 
-    /// Tells the calling grain which rows have the refusal, so that an operator's retry can remove them.
+    /// Tells the calling job which row has the refusal, so that an operator's retry can remove it.
     pub(super) fn note_refusal(&self, number: u32, key: &str, refusal: &GrainError) {
-        let AtomicCall { key: plain, digest, .. } = &self.call;
-        for part in once(&self.first).chain(self.later_owner()) {
-            let stored_key = if part.owns_key { plain.clone() } else { derived_key(plain, digest) };
-            let grain = GrainRef::for_one_call(self.cluster.clone(), part.grain.clone());
-            grain.note_refusal(number, &part.call.method, key, &stored_key, refusal);
-        }
+        let AtomicCall { key: plain, digest, method, owns_key, .. } = &self.call;
+        let stored_key = if *owns_key { plain.clone() } else { derived_key(plain, digest) };
+        let grain = GrainRef::for_one_call(self.cluster.clone(), self.first.grain.clone());
+        grain.note_refusal(number, method, key, &stored_key, refusal);
     }
 
     async fn attempt(&mut self, activate: Activate) -> Result<Reply, RequestError> {
@@ -119,6 +123,8 @@ impl<'a> Attempts<'a> {
         for part in once(&self.first).chain(&self.call.later_parts) {
             let (mut call, receiver) = self.call.for_one_grain(part);
             call.only_activates = true;
+            // An interceptor may count calls, so it sees a part only once unless there are retries.
+            call.skips_interceptors = which != Activate::All;
             let mut hop = Hop::new(self.cluster, receiver, self.trace.clone());
             if which == Activate::All || !hop.is_located() {
                 activations.push(async move {
@@ -130,11 +136,6 @@ impl<'a> Attempts<'a> {
         }
         let is_shed = join_all(activations).await.contains(&true);
         if is_shed { Err(RequestError::Overloaded) } else { Ok(()) }
-    }
-
-    /// The part that owns the key, unless the first one does.
-    fn later_owner(&self) -> Option<&LaterPart> {
-        self.call.later_parts.iter().find(|part| part.stores_key && part.owns_key && !self.first.owns_key)
     }
 
     /// When a grain that begins to wait now would reach the limit of this attempt.

@@ -1,6 +1,7 @@
 //! A call that fits its deadline succeeds, wherever its slow parts are visited.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use gristmill::hosting::IncomingCall;
@@ -62,7 +63,7 @@ async fn no_grain_is_held_while_another_activates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn denied_call_runs_no_hook() {
+async fn denied_part_runs_no_hook() {
     let shelves = Kind::of::<Shelf>().intercept(|_: &IncomingCall<'_>| Err(GrainError::permission_denied("no")));
     let shop = Shop::start_with(builder().members(2).kind(shelves), |cards| cards).await;
     let call = shop.context.atomically((shop.card("a").add(1), ShelfClient::new(&shop.context, "s").fill()));
@@ -108,4 +109,29 @@ async fn dropped_call_does_not_wait_for_a_busy_grain() {
         sleep(SECOND).await;
         shop.assert_points([&payer, &payee], [1, 0]).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn interceptor_sees_each_part_once() {
+    // The call succeeds, or is refused by the owner of the key, or before that.
+    for [first, last] in [[0, 0], [0, 1], [1, 0]] {
+        let checks = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&checks);
+        let count = move |_: &IncomingCall<'_>| {
+            counted.fetch_add(1, SeqCst);
+            Ok(())
+        };
+        let shop = Shop::start_with(builder().members(2), |cards| cards.intercept(count)).await;
+        let call = shop.context.atomically((shop.card("z").spend(last), shop.card("a").spend(first)));
+        assert_eq!(call.once("key").await.is_ok(), first + last == 0);
+        assert_eq!(checks.load(SeqCst), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_runs_the_hooks_behind_interceptors_together() {
+    let cluster = builder().members(3).kind(Kind::of::<Shelf>().intercept(|_: &IncomingCall<'_>| Ok(()))).start().await;
+    let context = cluster.member(0).context();
+    let parts: [_; 16] = std::array::from_fn(|number| ShelfClient::new(context, number.to_string()).fill());
+    assert_eq!(context.atomically(parts).await, Ok([1; 16]));
 }
