@@ -112,6 +112,19 @@ impl Database {
         self.limit.until = self.limit.until.max(until);
     }
 
+    /// Makes further commits of grains wait until then.
+    pub(super) fn block_commits(&mut self, until: Duration) {
+        self.limit_capacity(until);
+        self.limit.free_at = self.limit.free_at.max(until);
+    }
+
+    /// Delays the commits of grains that a host has in flight. Their connections stay open.
+    pub(super) fn delay_commits(&mut self, host: Host, until: Duration) {
+        for request in self.requests.extract(|it| it.process.host == host && it.is_commit() && !it.is_control_plane()) {
+            self.requests.push(until, request);
+        }
+    }
+
     /// A run has at most one such outage: the first call counts.
     pub(super) fn fail_commits_of(&mut self, grain: &ClusterIdentity, until: Duration) {
         self.grain_outage.get_or_insert_with(|| GrainOutage { grain: grain.clone(), until });

@@ -119,12 +119,15 @@ actions! {
     RefuseLink: "refuse-link", Some(FaultKind::Network);
     HangDataLane: "hang-data-lane", Some(FaultKind::Network);
     LimitedDatabase: "limited-database", Some(FaultKind::Outage);
+    SlowCommit: "slow-commit", Some(FaultKind::Commit);
+    BlockedCommits: "blocked-commits", Some(FaultKind::Outage);
 }
 
 impl Action {
     /// Whether it acts on the commits that its member has in flight.
     pub(super) const fn needs_commit(self) -> bool {
         matches!(self, Self::CrashAfterCommit | Self::FailedCommit | Self::UnacknowledgedCommit | Self::LateCommit)
+            || matches!(self, Self::SlowCommit)
     }
 
     /// Whether random runs inject it into the cluster. They do not wait in real time.
@@ -132,6 +135,7 @@ impl Action {
     pub const fn is_random(self) -> bool {
         !matches!(self, Self::CrashInRealTime | Self::CallerCrash | Self::GrainOutage)
             && !matches!(self, Self::RefuseLink | Self::HangDataLane | Self::LimitedDatabase)
+            && !matches!(self, Self::SlowCommit | Self::BlockedCommits)
     }
 
     /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
@@ -210,6 +214,8 @@ impl fmt::Display for Fault {
             Action::LoseDatabase => write!(f, "{member} cannot reach the database for {time:?}"),
             Action::SlowDatabase => write!(f, "the database is slow for {time:?}"),
             Action::LimitedDatabase => write!(f, "the database serves one commit at a time for {time:?}"),
+            Action::SlowCommit => write!(f, "the commit of {member} takes {time:?}"),
+            Action::BlockedCommits => write!(f, "further commits of grains wait for a lock for {time:?}"),
             Action::Restart => write!(f, "{member} restarts gracefully"),
             Action::RollingRestart => write!(f, "a rolling restart begins with {member}"),
             Action::RestartAll => write!(f, "all members restart gracefully at once"),

@@ -79,7 +79,8 @@ pub enum CommitOutcome {
 
 impl Event {
     /// Its text in a report; `None` if it would only distract a user.
-    pub(super) fn text(&self) -> Option<String> {
+    #[must_use]
+    pub fn text(&self) -> Option<String> {
         match self {
             Self::Activity(activity) => Some(activity.to_string()),
             Self::Commit(commit, outcome) => {

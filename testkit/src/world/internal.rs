@@ -85,6 +85,10 @@ pub trait Internals {
     /// Begins a fault as soon as the calling process yields.
     fn inject(&self, fault: Fault);
 
+    /// Sets the faults that begin when the next commit of an atomic call is sent. Their members are counted from its
+    /// sender.
+    fn inject_at_atomic_commit(&self, faults: Vec<Fault>);
+
     /// Ends stalls and the faults of the network and the database, as soon as the calling process yields.
     fn heal(&self);
 
@@ -150,6 +154,10 @@ impl Internals for World {
 
     fn inject(&self, fault: Fault) {
         self.shared.lock().inject(Duration::ZERO, fault);
+    }
+
+    fn inject_at_atomic_commit(&self, faults: Vec<Fault>) {
+        self.shared.lock().faults_at_atomic_commit = faults;
     }
 
     fn heal(&self) {

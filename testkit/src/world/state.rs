@@ -49,6 +49,8 @@ pub(super) struct State {
     pub(super) injection: Injection,
     /// The faults that were triggered, and have not begun.
     pub(super) faults: Queue<Fault>,
+    /// They begin when the next commit of an atomic call is sent.
+    pub(super) faults_at_atomic_commit: Vec<Fault>,
     /// Since when no fault is in effect, and all nodes agree on the members.
     pub(super) stable_since: Option<Duration>,
     /// Why the nodes do not agree on the members.
@@ -142,6 +144,7 @@ impl Shared {
             injector,
             injection: Injection::Off,
             faults: Queue::new(),
+            faults_at_atomic_commit: Vec::new(),
             stable_since: None,
             disagreement: None,
             waits: Vec::new(),
@@ -252,6 +255,11 @@ impl State {
                 self.database.fail_commits_of(&summary.grain, self.now + fault.duration);
             }
         }
+        if request.commits.iter().any(|commit| commit.is_part) {
+            for fault in std::mem::take(&mut self.faults_at_atomic_commit) {
+                self.inject_here(Duration::ZERO, fault);
+            }
+        }
         self.database.submit(self.now, request, &mut self.history);
     }
 
@@ -264,14 +272,8 @@ impl State {
         {
             return;
         }
-        let here = match self.process() {
-            Some(ProcessId { host: Host::Member(member), .. }) => member,
-            _ => 0,
-        };
-        for PlannedFault { delay, mut fault, .. } in self.injector.reach(self.now, kind, grain) {
-            fault.member = (here + fault.member) % self.members;
-            fault.peer = (here + fault.peer) % self.members;
-            self.inject(delay, fault);
+        for PlannedFault { delay, fault, .. } in self.injector.reach(self.now, kind, grain) {
+            self.inject_here(delay, fault);
         }
     }
 
@@ -281,6 +283,17 @@ impl State {
         if delay.is_zero() {
             self.interrupt();
         }
+    }
+
+    /// Counts the members of the fault from the running one.
+    fn inject_here(&mut self, delay: Duration, mut fault: Fault) {
+        let here = match self.process() {
+            Some(ProcessId { host: Host::Member(member), .. }) => member,
+            _ => 0,
+        };
+        fault.member = (here + fault.member) % self.members;
+        fault.peer = (here + fault.peer) % self.members;
+        self.inject(delay, fault);
     }
 
     fn begin_turn(&mut self, process: ProcessId, grain: &ClusterIdentity, source: Source) {

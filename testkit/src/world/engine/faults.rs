@@ -89,6 +89,8 @@ impl BeginningFault<'_> {
             Action::LoseDatabase => self.degrade_database(Condition::Unreachable, Some(host)),
             Action::SlowDatabase => self.degrade_database(Condition::Slow, None),
             Action::LimitedDatabase => self.shared.lock().database.limit_capacity(self.last_for(duration)),
+            Action::SlowCommit => self.shared.lock().database.delay_commits(host, self.last_for(duration)),
+            Action::BlockedCommits => self.shared.lock().database.block_commits(self.last_for(duration)),
             Action::Restart => self.supervisor.deploy(Rollout::Only(member), None),
             Action::RollingRestart => self.supervisor.deploy(Rollout::RollingFrom(member), None),
             Action::RestartAll => self.supervisor.deploy(Rollout::AllAtOnce, None),
