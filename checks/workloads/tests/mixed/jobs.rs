@@ -11,7 +11,7 @@ use std::time::Duration;
 use gristmill::report::internal::Status;
 use tokio::time::{sleep, timeout};
 
-use self::programs::{any_job, job_with, update, work};
+use self::programs::{any_job, atomic, job_with, two_ledgers, update, work};
 use self::rules::{Approving, IDLE_WITHIN};
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::ErrorKind::{Failure, Refusal};
@@ -27,6 +27,8 @@ pub(crate) const FEATURE: Feature = Feature {
         operation!(move_long_step).rarity(4),
         operation!(delete_during_job).rarity(4),
         operation!(delete_during_last_call).rarity(4),
+        operation!(delete_during_last_atomic_call).rarity(4),
+        operation!(race_atomic_call).rarity(3),
         operation!(delete_in_update).rarity(4),
         operation!(retry_dead_job).rarity(3),
         operation!(retry_refused_call).rarity(4),
@@ -92,15 +94,29 @@ async fn delete_during_job(mut caller: Caller) {
 }
 
 async fn delete_during_last_call(mut caller: Caller) {
-    let target = caller.announce_deletion(Grain::DELETABLE_LEDGER);
     let change = Change { duration: caller.random.milliseconds(0..100), ..caller.unreliable_change() };
-    let steps = [Instruction::Call(Call { target: Grain::Ledger(0), change })];
+    delete_during(caller, Instruction::Call(Call { target: Grain::Ledger(0), change })).await;
+}
+
+async fn delete_during_last_atomic_call(mut caller: Caller) {
+    let grains = two_ledgers(&mut caller);
+    let step = atomic(&mut caller, grains, None);
+    delete_during(caller, step).await;
+}
+
+/// The job's own grain is usually a part. The other part's grain is busy, often beyond the time limit.
+async fn race_atomic_call(mut caller: Caller) {
+    let [idle, busy] = two_ledgers(&mut caller);
+    let target = if caller.random.one_in(4) { caller.any_ledger() } else { idle };
+    let limit = caller.random.milliseconds(50..700);
+    let steps = [atomic(&mut caller, [idle, busy], Some(limit))];
     let fallback = Some(Call { target: Grain::Ledger(1), change: caller.change() });
     let job = PlannedJob { target, fallback, ..job_with(&mut caller, steps) };
-    start(&mut caller, &job).await;
-    sleep(caller.random.milliseconds(0..50)).await;
-    let deletion = caller.change().with(Effect::Delete);
-    caller.call(target, &deletion, Mode::Plain, TIMEOUT).await;
+
+    let slow = Change { duration: caller.random.milliseconds(0..1_300), ..caller.change() };
+    let change = caller.change();
+    let starting = apply(&caller, target, change, JobEffect::Start(job));
+    tokio::join!(caller.call(busy, &slow, Mode::Plain, TIMEOUT), starting);
 }
 
 /// The update deletes the grain itself, or sends a call that does.
@@ -180,6 +196,16 @@ async fn approve_idle_job(mut caller: Caller) {
     let change = caller.change();
     apply(&caller, job.target, change, JobEffect::Approve(job.program.number)).await;
     polling::ends_within(&caller.recorder, &job, RESUMES_WITHIN).await;
+}
+
+async fn delete_during(mut caller: Caller, last_step: Instruction) {
+    let target = caller.announce_deletion(Grain::DELETABLE_LEDGER);
+    let fallback = Some(Call { target: Grain::Ledger(1), change: caller.change() });
+    let job = PlannedJob { target, fallback, ..job_with(&mut caller, [last_step]) };
+    start(&mut caller, &job).await;
+    sleep(caller.random.milliseconds(0..50)).await;
+    let deletion = caller.change().with(Effect::Delete);
+    caller.call(target, &deletion, Mode::Plain, TIMEOUT).await;
 }
 
 async fn start(caller: &mut Caller, job: &PlannedJob) {

@@ -57,11 +57,17 @@ fn atomic_call_has_one_outcome(history: &History) -> Verdict {
         if outcomes.len() > 1 {
             let is_deleted = |grain| history.is_deleted_during(grain, &(call.started..));
             let first = call.grains().min_by_key(|grain| (grain.identity().kind, grain.name())).unwrap();
-            let may_refuse = outcomes.iter().any(Result::is_err) && call.grains().any(is_deleted);
+            // The commits come first.
+            let is_refused_first = |outcome: &Result<Moment, ExecutionId>| {
+                outcome.is_err_and(|refusal| outcomes[0].ok().is_none_or(|at| history.execution(refusal).at < at))
+            };
+            let may_lose_refusal = is_deleted(first) && outcomes[1..].iter().all(is_refused_first);
             let may_repeat = is_deleted(first) && call.changes.iter().all(|(grain, _)| is_deleted(*grain));
             ensure!(
-                history.permits("its part runs again on the new grain, and may refuse", call.has_key && may_refuse)
-                    || history.permits("all grains with a copy were deleted", call.has_key && may_repeat),
+                history.permits(
+                    "A refusal is stored only in the grain that is visited first",
+                    call.has_key && may_lose_refusal
+                ) || history.permits("all grains with a copy were deleted", call.has_key && may_repeat),
                 "{call:?} has {outcomes:?}"
             );
         }

@@ -46,6 +46,11 @@ pub(crate) enum Instruction {
     /// It takes no time, and its only error is a panic.
     Update(Change),
     Call(Call),
+    /// With a time limit, it races with a sleep, and the job refuses if that wins.
+    Atomic {
+        parts: Vec<Call>,
+        limit: Option<Duration>,
+    },
     Sleep(Duration),
     /// Waits for a state that recurs, with this timeout.
     AwaitState(Duration),
@@ -85,6 +90,15 @@ impl Program {
 }
 
 impl Instruction {
+    /// The call of the step, or the parts of its atomic call.
+    pub(crate) fn calls(&self) -> &[Call] {
+        match self {
+            Self::Call(call) => std::slice::from_ref(call),
+            Self::Atomic { parts, .. } => parts,
+            _ => &[],
+        }
+    }
+
     pub(crate) const fn then(self, error: ErrorKind) -> PlannedStep {
         PlannedStep { instruction: self, error: Some(error) }
     }

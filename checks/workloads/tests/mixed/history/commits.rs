@@ -58,7 +58,8 @@ impl AppliedCommit {
     }
 
     pub(crate) fn leaves_no_record(&self, grain: Grain) -> bool {
-        let change = self.sent.commit.state.as_ref();
+        // A condition on a grain without a record deletes nothing.
+        let change = self.sent.commit.state.as_ref().filter(|_| !self.sent.is_part);
         change.is_some_and(|change| change.new == NewState::Nothing && Grain::of(&change.grain) == Some(grain))
     }
 

@@ -1,10 +1,11 @@
 //! Draws the programs of jobs.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use crate::caller::Caller;
 use crate::change::job::{Instruction, JobNumber, PlannedJob, PlannedStep, Program, Work};
-use crate::change::{Call, Change, Delivery, DurableCall, Effect, ErrorKind, PlannedError};
+use crate::change::{Call, Change, Delivery, DurableCall, Effect, ErrorKind, Grain, PlannedError};
 
 const PANICS_ONCE: PlannedError = PlannedError { kind: ErrorKind::Panic, executions: Some(1) };
 
@@ -41,12 +42,26 @@ pub(super) fn update(caller: &mut Caller) -> Instruction {
     Instruction::Update(change)
 }
 
+/// Changes of these two grains, in any order.
+pub(super) fn atomic(caller: &mut Caller, mut grains: [Grain; 2], limit: Option<Duration>) -> Instruction {
+    grains.rotate_left(caller.random.range(0..2));
+    let [first, second] = grains;
+    let slow = Change { duration: caller.random.milliseconds(0..100), ..caller.unreliable_change() };
+    let parts = vec![Call { target: first, change: slow }, Call { target: second, change: caller.change() }];
+    Instruction::Atomic { parts, limit }
+}
+
+pub(super) fn two_ledgers(caller: &mut Caller) -> [Grain; 2] {
+    let mut unused = Grain::LEDGERS.to_vec();
+    std::array::from_fn(|_| unused.swap_remove(caller.random.range(0..unused.len())))
+}
+
 fn any_steps(caller: &mut Caller) -> Vec<PlannedStep> {
     (0..caller.random.range(1..4)).map(|_| any_step(caller)).collect()
 }
 
 fn any_step(caller: &mut Caller) -> PlannedStep {
-    let instruction = match caller.random.range(0..10) {
+    let instruction = match caller.random.range(0..11) {
         0..=2 => work(caller, 0..100),
         3 => work(caller, 100..3_000),
         4 => Instruction::Work(Work { duration: caller.random.milliseconds(0..100), failures: 1 }),
@@ -54,6 +69,10 @@ fn any_step(caller: &mut Caller) -> PlannedStep {
         5 | 6 => update(caller),
         7 => Instruction::Call(Call { target: caller.ledger_or_tracker(), change: caller.unreliable_change() }),
         8 => Instruction::Sleep(caller.random.milliseconds(0..1_500)),
+        9 => {
+            let grains = two_ledgers(caller);
+            atomic(caller, grains, None)
+        }
         _ => Instruction::AwaitState(caller.random.milliseconds(0..1_500)),
     };
     let error = caller.random.pick(&[ErrorKind::Refusal, ErrorKind::Failure, ErrorKind::Panic]);

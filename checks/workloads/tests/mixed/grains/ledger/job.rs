@@ -1,9 +1,10 @@
 //! The job of a ledger: it runs a [`Program`], and records what it observes.
 
+use std::future::pending;
 use std::panic::resume_unwind;
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use gristmill::durable::{Job, StepContext, StepError};
 use gristmill::{CallError, Turn};
 use gristmill_storage::internal::since_1970;
@@ -104,7 +105,7 @@ pub(super) async fn run(
 ) -> Result<(), CallError<JobRefused>> {
     let attempt = Attempt { job, recorder, program };
     if job.__is_dry_run() {
-        join_all((0..program.branches.len()).map(|branch| attempt.replay_branch(branch))).await;
+        try_join_all((0..program.branches.len()).map(|branch| attempt.replay_branch(branch))).await?;
         return Ok(());
     }
 
@@ -131,7 +132,13 @@ impl Attempt<'_> {
     async fn run_branch(&self, branch: usize) -> Result<(), CallError<JobRefused>> {
         for (step, planned) in self.program.steps().filter(|(step, _)| step.branch == branch) {
             self.recorder.record(StepReached { step, clock: member_clock() });
-            let result = self.run_step(step, &planned.instruction).await;
+            let result = self.run_step(step, &planned.instruction).await.inspect_err(|JobRefused| {
+                self.recorder.record_and_note(AttemptEnded {
+                    job: step.job,
+                    after: None,
+                    error: Some(ErrorKind::Refusal),
+                });
+            })?;
             self.recorder.record(StepReturned { step, result, clock: member_clock() });
             if let Some(error) = planned.error {
                 self.fail_once(step, error)?;
@@ -141,16 +148,17 @@ impl Attempt<'_> {
     }
 
     /// The dry run of a deletion is no attempt, and also gets results that are not recorded.
-    async fn replay_branch(&self, branch: usize) {
+    async fn replay_branch(&self, branch: usize) -> Result<(), JobRefused> {
         for (step, planned) in self.program.steps().filter(|(step, _)| step.branch == branch) {
-            self.run_step(step, &planned.instruction).await;
+            self.run_step(step, &planned.instruction).await?;
         }
+        Ok(())
     }
 
-    async fn run_step(&self, step: StepId, instruction: &Instruction) -> StepResult {
+    async fn run_step(&self, step: StepId, instruction: &Instruction) -> Result<StepResult, JobRefused> {
         let job = self.job;
         let name = &step.name();
-        match instruction.clone() {
+        Ok(match instruction.clone() {
             Instruction::Work(work) => {
                 StepResult::Worked(job.step(name, |context| self.work(step, work, context)).await)
             }
@@ -164,6 +172,7 @@ impl Attempt<'_> {
                 let reply = job.call(name, request(job.cluster(), target, &change)).await;
                 reply.map_or_else(|refused| StepResult::Refused(refused.0), StepResult::Committed)
             }
+            Instruction::Atomic { parts, limit } => self.call_atomically(name, &parts, limit).await?,
             Instruction::Sleep(duration) => {
                 job.sleep(name, duration).await;
                 StepResult::TimedOut(duration)
@@ -177,7 +186,29 @@ impl Attempt<'_> {
                 job.until(name, Duration::MAX, condition).await;
                 StepResult::Approved
             }
-        }
+        })
+    }
+
+    async fn call_atomically(
+        &self,
+        name: &str,
+        parts: &[Call],
+        limit: Option<Duration>,
+    ) -> Result<StepResult, JobRefused> {
+        let job = self.job;
+        let parts: Vec<_> = parts.iter().map(|part| request(job.cluster(), part.target, &part.change)).collect();
+        let expiry = async {
+            match limit {
+                Some(limit) => job.sleep(&format!("limit of {name}"), limit).await,
+                None => pending().await,
+            }
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = job.atomically(name, parts) => reply,
+            () = expiry => return Err(JobRefused),
+        };
+        Ok(reply.map_or_else(|refused| StepResult::Refused(refused.0), |results| StepResult::Committed(results[0])))
     }
 
     async fn work(&self, step: StepId, work: Work, context: StepContext) -> Result<usize, StepError> {

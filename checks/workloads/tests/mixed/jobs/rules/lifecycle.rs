@@ -1,5 +1,6 @@
 //! The rules for how a job begins, resumes and ends.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use gristmill::generated::simulation::{Activity, ActivityKind};
@@ -17,7 +18,7 @@ use crate::grains::job::{AttemptBegan, AttemptEnded, StepReached, WorkBegan, Wor
 use crate::history::History;
 use crate::history::jobs::{Status, StoredJob, Transition};
 use crate::jobs::operator::{DiscardedJobs, DiscardingJobs};
-use crate::operator::{Command, is_commanded};
+use crate::operator::{Command, Draining, is_commanded};
 use crate::recorder::{Moment, Observed};
 
 pub(crate) const EXPECTED_COUNTS: &[&str] = &[
@@ -31,9 +32,13 @@ pub(crate) const EXPECTED_COUNTS: &[&str] = &[
     "job: DeadLetter to Ended",
     "job: DeletedWhenComplete",
     "job: asks again",
+    RACE_WON,
+    RACE_LOST,
     IDLE,
 ];
 
+const RACE_WON: &str = "job: atomic call with a time limit is stored";
+const RACE_LOST: &str = "job: atomic call with a time limit is not stored";
 const IDLE: &str = "job: waits without an activation";
 
 /// A wake-up after ten seconds releases a waiting job, and three sweeps of five seconds find the ledger idle.
@@ -167,12 +172,20 @@ pub(super) fn fallback_of_job_has_a_cause(history: &History, job: &StoredJob) ->
 /// J11.
 pub(super) fn last_call_excludes_the_fallback(history: &History, job: &StoredJob) -> Verdict {
     let [steps] = &job.plan.program.branches[..] else { return Ok(()) };
-    let Some(PlannedStep { instruction: Instruction::Call(call), error: None }) = steps.last() else { return Ok(()) };
-    // The deletion of the target removes its reply.
-    if history.is_deleted_during(call.target, &(..)) {
-        return Ok(());
-    }
+    let Some(PlannedStep { instruction, error: None }) = steps.last() else { return Ok(()) };
+    // The deletion of a target removes its reply.
+    let mut calls = instruction.calls().iter();
+    let Some(call) = calls.find(|call| !history.is_deleted_during(call.target, &(..))) else { return Ok(()) };
     let commits = commits_of(history, &call.change);
+    if matches!(instruction, Instruction::Atomic { limit: Some(_), .. }) {
+        history.count(if commits.is_empty() { RACE_LOST } else { RACE_WON });
+        if let ([commit], [fallback]) = (&commits[..], &job.fallbacks[..]) {
+            let may_lose = commit < fallback && !must_win_race(history, job, instruction, &(*commit..*fallback));
+            if history.permits("the call loses a race, but commits before the job has returned its error", may_lose) {
+                return Ok(());
+            }
+        }
+    }
     ensure!(
         commits.is_empty() || job.fallbacks.is_empty(),
         "its last call is committed at {commits:?}, and it falls back at {:?}",
@@ -199,6 +212,17 @@ pub(super) fn waiting_job_lets_its_grain_deactivate(history: &History, job: &Sto
     let is_disturbed = history.faults_during(&(last.at..now)).any(may_lose_runner);
     ensure!(is_recent || is_disturbed, "its grain is idle from {:?}, and still active at {now:?}", last.at);
     Ok(())
+}
+
+/// Whether the job's own grain has stored the call before the end of the time limit, and had no reason to move since.
+fn must_win_race(history: &History, job: &StoredJob, call: &Instruction, since_commit: &Range<Moment>) -> bool {
+    let own = job.plan.target;
+    let has_expired = job.records.iter().any(|record| !record.step.is_deadline && record.at < since_commit.start);
+    let may_move = history.has_faults(since_commit)
+        || history.is_deactivation_requested(own, since_commit)
+        || history.is_deleted_during(own, &(since_commit.start..=since_commit.end))
+        || history.observed::<Draining>().any(|drain| drain.at < since_commit.end);
+    call.calls().iter().any(|part| part.target == own) && !has_expired && !may_move
 }
 
 fn outcome(history: &History, job: &StoredJob, end: &Transition) -> Option<Outcome> {
@@ -239,8 +263,10 @@ fn has_performed_all_steps(history: &History, job: &StoredJob, until: Moment) ->
     job.plan.program.steps().all(|(step, planned)| {
         let is_performed = match &planned.instruction {
             Instruction::Work(_) => history.observed::<WorkEnded>().any(|ended| ended.0 == step && ended.at < until),
-            Instruction::Call(Call { change, .. }) => {
-                history.observed::<Execution>().any(|it| it.change.id == change.id && it.at < until)
+            Instruction::Call(_) | Instruction::Atomic { .. } => {
+                planned.instruction.calls().iter().any(|call| {
+                    history.observed::<Execution>().any(|it| it.change.id == call.change.id && it.at < until)
+                })
             }
             Instruction::Update(_) => false,
             _ => history.observed::<StepReached>().any(|reached| reached.step == step),

@@ -100,11 +100,18 @@ pub(super) fn update_is_committed_once(history: &History, job: &StoredJob) -> Ve
 
 pub(super) fn call_of_job_is_committed_once(history: &History, job: &StoredJob) -> Verdict {
     for (step, planned) in job.plan.program.steps() {
-        let Instruction::Call(Call { target, change }) = &planned.instruction else { continue };
-        for pair in commits_of(history, change).windows(2) {
+        let calls = planned.instruction.calls();
+        let Some(first) = calls.first() else { continue };
+        let commits = commits_of(history, &first.change);
+        for pair in commits.windows(2) {
             // A deletion removes the stored replies.
-            let is_deleted = history.deletions(*target).any(|at| (pair[0]..pair[1]).contains(&at));
-            ensure!(is_deleted, "{step:?} has the commits {pair:?}");
+            let is_deleted = |call: &Call| history.deletions(call.target).any(|at| (pair[0]..pair[1]).contains(&at));
+            ensure!(calls.iter().all(is_deleted), "{step:?} has the commits {pair:?}");
+        }
+        for part in &calls[1..] {
+            let own = commits_of(history, &part.change);
+            let is_whole = own.iter().map(|at| at.time).eq(commits.iter().map(|at| at.time));
+            ensure!(is_whole, "the parts of {step:?} have the commits {commits:?} and {own:?}");
         }
     }
     Ok(())
