@@ -35,7 +35,6 @@
 //! | R6 | a turn starts from the state of the last turn that has succeeded and whose SQL was not rejected |
 //! | R7 | a struct grain is never reloaded |
 
-pub mod atomic;
 mod cell;
 mod defect;
 mod oracle;

@@ -1,7 +1,6 @@
 //! Deterministic simulations of the core state machines on a virtual clock.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod atomic;
 mod determinism;
 mod measurements;
 mod membership;

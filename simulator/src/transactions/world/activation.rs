@@ -305,7 +305,7 @@ impl World {
             }
             Effect::Deactivate => cell.is_draining = true,
             Effect::Recovery(effect) => self.recover(number, effect),
-            Effect::Forward(_) => unreachable!("atomic calls have a simulation of their own"),
+            Effect::Forward(_) => unreachable!("only the simulation of real nodes has atomic calls"),
             Effect::WriteBehind(_) => unreachable!("only the simulation of real nodes writes behind"),
         }
     }

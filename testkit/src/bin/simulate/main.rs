@@ -2,6 +2,8 @@
 //!
 //! The exit status is 1 if a rule was violated or a target missed, and 2 for a usage error.
 
+#[cfg(all(feature = "serde", feature = "simulate", feature = "sqlite"))]
+mod atomic;
 mod measurements;
 
 use std::process::ExitCode;
@@ -22,7 +24,8 @@ simulate --schedule FILE --nodes N --seed N [--grains] [--downing off]
 simulate --scenario transactions [--seed N] [--trials N]
     Runs transactions and durable calls under random faults. With one trial, prints each input and effect.
 simulate --scenario atomic [--seed N] [--trials N]
-    The same for atomic calls over several grains.
+    Runs atomic calls on real nodes under random faults. With one trial, prints the history. Without the features
+    serde, simulate and sqlite, runs the scenario transactions instead.
 simulate --scenario witness [--seed N] [--trials N]
     Runs members that use the witness under random faults, in each family of plans. Shrinks and prints a failing plan.
 simulate --scenario figures|NAME [--quick]
@@ -193,27 +196,35 @@ fn transactions(options: &Options) -> bool {
     failures == 0
 }
 
-/// Like [`transactions`], for atomic calls.
+/// Like [`transactions`], for atomic calls on real nodes.
+#[cfg(all(feature = "serde", feature = "simulate", feature = "sqlite"))]
 fn atomic(options: &Options) -> bool {
     let mut failures = 0;
     let mut calls = 0;
-    let mut fences = 0;
+    let mut faults = 0;
     for seed in options.seed..options.seed + options.trials {
-        let report = gristmill_testkit::simulation::transactions::atomic::run(seed, None, options.trials == 1);
-        for line in &report.log {
-            println!("{line}");
+        let report = atomic::run(seed);
+        for entry in report.run.history.iter().filter(|entry| options.trials == 1 && entry.event.text().is_some()) {
+            println!("{entry}");
         }
-        if let Some(violation) = &report.violation {
-            failures += 1;
-            println!("failed: --scenario atomic --trials 1 --seed {seed}: {violation}");
+        for violation in &report.violations {
+            println!("failed: --scenario atomic --trials 1 --seed {seed}: {}: {}", violation.rule, violation.message);
         }
+        failures += usize::from(!report.violations.is_empty());
         calls += report.calls;
-        fences += report.fences;
+        faults += report.faults;
     }
 
     println!("atomic: {failures} of {} histories from seed {} violated a rule", options.trials, options.seed);
-    println!("{calls} atomic calls stored, {fences} fences");
+    println!("{calls} atomic calls stored, {faults} faults");
     failures == 0
+}
+
+/// These features cannot be defaults, because they affect the whole program of a user.
+#[cfg(not(all(feature = "serde", feature = "simulate", feature = "sqlite")))]
+fn atomic(options: &Options) -> bool {
+    eprintln!("warning: atomic calls need `--features serde,simulate,sqlite`; running only transactions of one grain");
+    transactions(options)
 }
 
 fn replay(options: &Options, path: &str) -> Result<bool, String> {

@@ -2,6 +2,7 @@
 //!
 //! It plants all defects in one copy of the source, each behind a switch, so that one build is enough.
 
+mod atomic;
 mod explorations;
 mod plant;
 mod table;
@@ -13,13 +14,14 @@ use std::{env, io};
 
 use self::plant::all_defects;
 use self::table::Defect;
-use self::workload::Workload;
+use self::workload::{Profile, Workload};
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let result = match arguments.split_first() {
-        Some((folder, names)) => run(Path::new(folder), names),
-        None => Err(io::Error::other("usage: defects FOLDER [NAME…]")),
+    let result = match arguments.as_slice() {
+        [folder, flag, names @ ..] if flag == "--unoptimized" => run(Path::new(folder), Profile::Test, names),
+        [folder, names @ ..] => run(Path::new(folder), Profile::Simulation, names),
+        [] => Err(io::Error::other("usage: defects FOLDER [--unoptimized] [NAME…]")),
     };
     if let Err(error) = result {
         eprintln!("error: {error}");
@@ -28,17 +30,15 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn run(folder: &Path, names: &[String]) -> io::Result<()> {
+fn run(folder: &Path, profile: Profile, names: &[String]) -> io::Result<()> {
     let defects = select(names)?;
     plant::copy_with_defects(folder)?;
-    let workload = Workload::build(folder)?;
+    let workload = Workload::build(folder, profile, &defects)?;
 
     let mut survivors = Vec::new();
     for defect in defects {
         let Defect { name, rule, .. } = defect;
-        let names_test = explorations::DEFECTS.iter().any(|it| it.name == *name);
-        let found = if names_test { workload.fails_its_test(defect)?.then_some(0) } else { workload.find(defect)? };
-        let Some(seed) = found else {
+        let Some(seed) = workload.find(defect)? else {
             println!("{name:<19} {rule:<42} SURVIVES");
             survivors.push(*name);
             continue;
@@ -50,7 +50,9 @@ fn run(folder: &Path, names: &[String]) -> io::Result<()> {
 
 fn select(names: &[String]) -> io::Result<Vec<&'static Defect>> {
     if names.is_empty() {
-        return Ok(all_defects().collect());
+        let mut all: Vec<_> = all_defects().collect();
+        all.dedup_by_key(|defect| defect.name);
+        return Ok(all);
     }
     let find = |name: &String| {
         let defect = all_defects().find(|defect| defect.name == name);

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-use crate::explorations;
 use crate::table::{DEFECTS, Defect};
+use crate::{atomic, explorations};
 
 /// The environment variable that names the defect to switch on.
 pub(crate) const SWITCH: &str = "GRISTMILL_DEFECT";
 
 pub(crate) fn all_defects() -> impl Iterator<Item = &'static Defect> {
-    DEFECTS.iter().chain(explorations::DEFECTS)
+    DEFECTS.iter().chain(atomic::DEFECTS).chain(explorations::DEFECTS)
 }
 
 pub(crate) fn copy_with_defects(folder: &Path) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! The defects that the mixed workload must find.
 
 pub(crate) struct Defect {
+    /// Adjacent entries with the same name are patches of one defect.
     pub(crate) name: &'static str,
     /// The rule of the workload that it violates, or the test that it fails.
     pub(crate) rule: &'static str,
@@ -411,14 +412,6 @@ pub(crate) const DEFECTS: &[Defect] = &[
         file: "actors/src/persistence/driver/participant/commit.rs",
         text: "writes.into_iter().map(commit_of)",
         replacement: "writes.into_iter().skip(usize::from($ON)).map(commit_of)",
-    },
-    // A grain without an answer undoes its part, and does not fence it.
-    Defect {
-        name: "UnfencedPart",
-        rule: "atomic_call_has_one_outcome",
-        file: "actors/src/persistence/driver/participant.rs",
-        text: "Err(in_doubt) if mode.needs_fence()",
-        replacement: "$0 && !$ON",
     },
     // The grains of an atomic call do not store its key.
     Defect {

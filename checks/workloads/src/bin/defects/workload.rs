@@ -7,37 +7,58 @@ use std::process::Command;
 
 use crate::plant::SWITCH;
 use crate::table::Defect;
+use crate::{atomic, explorations};
 
 /// A defect survives if none of these seeds finds it. `GRISTMILL_SEEDS` selects others.
 const SEEDS: &str = "2000";
 
-/// The suites with explorations, apart from `mixed` and `live`.
-const OTHER_SUITES: [&str; 4] = ["--test", "work", "--test", "membership"];
-
 pub(crate) struct Workload<'a> {
     folder: &'a Path,
+    profile: Profile,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Profile {
+    Simulation,
+    Test,
+}
+
+/// What must find a defect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Suite {
+    Mixed,
+    Atomic,
+    Explorations,
 }
 
 impl<'a> Workload<'a> {
-    pub(crate) fn build(folder: &'a Path) -> io::Result<Self> {
-        let workload = Self { folder };
-        if !workload.cargo_test("mixed").args(["--test", "live", "--no-run"]).args(OTHER_SUITES).status()?.success() {
-            return Err(io::Error::other("the source with the defects does not compile"));
+    pub(crate) fn build(folder: &'a Path, profile: Profile, defects: &[&Defect]) -> io::Result<Self> {
+        let workload = Self { folder, profile };
+        let mut suites: Vec<_> = defects.iter().map(|defect| Suite::of(defect)).collect();
+        suites.dedup();
+        for suite in suites {
+            if !workload.cargo_test(suite).arg("--no-run").status()?.success() {
+                return Err(io::Error::other("the source with the defects does not compile"));
+            }
         }
         Ok(workload)
     }
 
-    /// The first seed with which the defect violates its rule.
+    /// The first seed with which the defect violates its rule, or 0 if it fails its test.
     pub(crate) fn find(&self, defect: &Defect) -> io::Result<Option<u64>> {
-        let Some(seed) = self.first_violation(defect)? else { return Ok(None) };
-        self.check_without_defect(seed)?;
+        let suite = Suite::of(defect);
+        if suite == Suite::Explorations {
+            return Ok(self.fails_its_test(defect)?.then_some(0));
+        }
+        let Some(seed) = self.first_violation(suite, defect)? else { return Ok(None) };
+        self.check_without_defect(suite, seed)?;
         Ok(Some(seed))
     }
 
     /// Whether the test that the defect names fails with it. It must pass without.
-    pub(crate) fn fails_its_test(&self, Defect { name, rule, .. }: &Defect) -> io::Result<bool> {
-        let mut command = self.cargo_test("live");
-        command.args(OTHER_SUITES).args(["--", "--exact", rule, "--include-ignored"]).env_remove("GRISTMILL_SEEDS");
+    fn fails_its_test(&self, Defect { name, rule, .. }: &Defect) -> io::Result<bool> {
+        let mut command = self.cargo_test(Suite::Explorations);
+        command.args(["--", "--exact", rule, "--include-ignored"]).env_remove("GRISTMILL_SEEDS");
         let output = command.env_remove(SWITCH).output()?;
         let report = String::from_utf8_lossy(&output.stdout);
         if !report.contains("ok. 1 passed") {
@@ -46,9 +67,10 @@ impl<'a> Workload<'a> {
         Ok(!command.env(SWITCH, name).output()?.status.success())
     }
 
-    fn first_violation(&self, defect: &Defect) -> io::Result<Option<u64>> {
+    fn first_violation(&self, suite: Suite, defect: &Defect) -> io::Result<Option<u64>> {
         let seeds = env::var("GRISTMILL_SEEDS").unwrap_or_else(|_| SEEDS.into());
-        let output = self.with_seeds(&seeds).env(SWITCH, defect.name).env("GRISTMILL_RULE", defect.rule).output()?;
+        let output =
+            self.with_seeds(suite, &seeds).env(SWITCH, defect.name).env("GRISTMILL_RULE", defect.rule).output()?;
         let report = String::from_utf8_lossy(&output.stderr);
         let seed = report.lines().find_map(|line| violating_seed(line, defect.rule));
         if seed.is_none() && !output.status.success() {
@@ -61,8 +83,8 @@ impl<'a> Workload<'a> {
     }
 
     /// A violation proves nothing if its seed also fails with the correct code.
-    fn check_without_defect(&self, seed: u64) -> io::Result<()> {
-        let output = self.with_seeds(&format!("{seed}..{}", seed + 1)).output()?;
+    fn check_without_defect(&self, suite: Suite, seed: u64) -> io::Result<()> {
+        let output = self.with_seeds(suite, &format!("{seed}..{}", seed + 1)).output()?;
         if output.status.success() {
             return Ok(());
         }
@@ -70,20 +92,46 @@ impl<'a> Workload<'a> {
         Err(io::Error::other(format!("seed {seed} fails without any defect:\n{report}")))
     }
 
-    fn with_seeds(&self, seeds: &str) -> Command {
-        let mut command = self.cargo_test("mixed");
-        command.args(["--", "--exact", "mixed_workload_passes_many_seeds", "--ignored", "--nocapture"]);
+    fn with_seeds(&self, suite: Suite, seeds: &str) -> Command {
+        let mut command = self.cargo_test(suite);
+        command.args(["--", "workload_passes_many_seeds", "--ignored", "--nocapture"]);
         command.env_remove(SWITCH).env_remove("GRISTMILL_RULE").env_remove("GRISTMILL_REPLAY");
         command.env("GRISTMILL_SEEDS", seeds);
         command
     }
 
-    fn cargo_test(&self, target: &str) -> Command {
+    fn cargo_test(&self, suite: Suite) -> Command {
         // Through rustup, which then selects one toolchain for all crates. Some dependencies name their own.
         let mut command = Command::new("cargo");
         command.current_dir(self.folder).args(["test", "--locked", "--target-dir", "target"]);
-        command.args(["--profile", "simulation", "-p", "gristmill-workloads", "--test", target]);
+        // The packages determine the features, which must be those of the build that `.ci/defects` has copied.
+        match self.profile {
+            Profile::Simulation => command.args(["--profile", "simulation", "-p", "gristmill-workloads"]),
+            Profile::Test => command.arg("--workspace"),
+        };
+        command.args(suite.targets().iter().flat_map(|target| ["--test", target]));
         command
+    }
+}
+
+impl Suite {
+    fn of(defect: &Defect) -> Self {
+        let is_in = |defects: &[Defect]| defects.iter().any(|it| it.name == defect.name);
+        if is_in(explorations::DEFECTS) {
+            Self::Explorations
+        } else if is_in(atomic::DEFECTS) {
+            Self::Atomic
+        } else {
+            Self::Mixed
+        }
+    }
+
+    const fn targets(self) -> &'static [&'static str] {
+        match self {
+            Self::Mixed => &["mixed"],
+            Self::Atomic => &["atomic"],
+            Self::Explorations => &["live", "work", "membership"],
+        }
     }
 }
 
