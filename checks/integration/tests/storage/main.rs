@@ -11,6 +11,7 @@ mod databases;
 mod engines;
 #[cfg(unix)]
 mod files;
+mod groups;
 mod killed;
 #[cfg(unix)]
 mod libpq;

@@ -15,8 +15,11 @@ pub(in crate::backend::postgres) struct CommitGroup {
 }
 
 impl CommitGroup {
+    /// Rows and statements keep the order of the commits. Records are sorted, so that groups lock them in one order.
     pub(in crate::backend::postgres) fn of_all(commits: &[Commit]) -> Self {
-        let mut states = commits.iter().filter_map(|commit| commit.state.clone());
+        let mut states: Vec<_> = commits.iter().filter_map(|commit| commit.state.as_ref()).collect();
+        states.sort_unstable_by_key(|state| (&state.grain.kind, &state.grain.identity));
+        let mut states = states.into_iter().cloned();
         Self {
             first_state: states.next(),
             other_states: states.collect(),
