@@ -18,7 +18,7 @@
 //! | `distance` | the comparison with plain SQL, with a delay before the database | `REPS` (5), `LOOP_MS` (2000), `DISTANCES_MS` (1,5), `RATE` (1000) |
 //! | `restart` | a rolling restart with a million active grains | `REPS` (1), `LOOP_MS` (2000), `GRAINS` (1000000), `MEMBERS` (3), `RATE` (2000), `GRACE_S` (60) |
 //! | `members` | the database cost of 1 to 20 members, and of a pooler | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
-//! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `CALLERS` (100), `CASE` (a part of a workload's name), `REPS` (5), `LOOP_MS` (2000) |
+//! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `MEMBERS` (1), `CALLERS` (100), `CASE` (a part of a workload's name), `REPS` (5), `LOOP_MS` (2000) |
 //! | `backlog` | 100,000 durable calls to one grain | `REPS` (5) |
 //! | `soak` | a steady load on a large table | `SOAK_S` (1800), `RATE` (1000), `ROWS` (10000000), `RETENTION_S` (60) |
 //!

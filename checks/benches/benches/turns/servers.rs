@@ -1,4 +1,4 @@
-//! One member on each of several databases, and how the work divides among the servers of Citus.
+//! A cluster on each of several databases, and how the work divides among the servers of Citus.
 //!
 //! `DATABASES` has entries of the form `NAME=URL`, separated by spaces. Each URL names a superuser, and a single
 //! PostgreSQL or a Citus coordinator on this machine. If a name ends with `direct`, the member also connects to the
@@ -66,7 +66,8 @@ async fn measure(name: &str, target: &Target, results: &mut Results) {
     let is_direct = name.ends_with("direct");
     let callers: usize = setting("CALLERS", 100).try_into().unwrap();
     let is_wanted = |case: &str| std::env::var("CASE").map_or(true, |part| case.contains(&part));
-    let settings = Settings { members: 1, form: Form::Struct, retention: None, is_direct };
+    let members = setting("MEMBERS", 1).try_into().unwrap();
+    let settings = Settings { members, form: Form::Struct, retention: None, is_direct };
     let system = System::start(Database::given(target).await, Service::Gristmill(settings)).await;
     let servers = Servers::of(target).await;
 
