@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use gristmill::{
     ClusterIdentity, Commit, GrainStorage, NewState, Order, PostgresStorage, RowChange, Sql, SqliteStorage,
     StateChange, StorageError,
@@ -235,7 +235,7 @@ async fn other_workers_stay_available(storage: &PostgresStorage, is_hung: [bool;
     };
     let call = |to| (Table::Inbox.key(&to, &[]), RowChange::Append("call".into()));
     let mut load = JoinSet::new();
-    for number in 0..60 {
+    for number in 0..120 {
         let storage = storage.clone();
         load.spawn(async move {
             for attempt in 0..2 {
@@ -243,9 +243,12 @@ async fn other_workers_stay_available(storage: &PostgresStorage, is_hung: [bool;
                 commit.rows.extend((number % 3 == 0).then(|| call(grain(false, 0))));
                 commit.sql.extend((number % 4 == 0).then(|| Sql::new("SELECT 1")));
                 let caller = Caller { deadline: Some(Instant::now() + Duration::from_secs(2)), ..Caller::default() };
+                let mut group = vec![commit];
+                // Enough atomic calls to share a queue.
+                group.extend((number >= 60).then(|| create(grain(false, 0))));
                 let other = grain(true, 0);
                 let (committed, _) =
-                    caller.scope(async { tokio::join!(storage.commit(&commit), storage.load(&other)) }).await;
+                    caller.scope(async { tokio::join!(storage.commit_all(&group), storage.load(&other)) }).await;
                 assert!(committed.is_err() || attempt > 0, "the worker does not hang");
             }
         });
@@ -258,6 +261,7 @@ async fn other_workers_stay_available(storage: &PostgresStorage, is_hung: [bool;
         // The worker hangs for longer.
         let caller = Caller { deadline: Some(Instant::now() + Duration::from_secs(15)), ..Caller::default() };
         caller.clone().scope(storage.commit(&commit)).await?;
+        caller.clone().scope(storage.commit_all(&[(); 2].map(|()| create(grain(false, 1))))).await?;
         caller.scope(storage.load(&grain(false, 1))).await?;
     }
     load.await.unwrap();
@@ -277,6 +281,65 @@ async fn hung_worker_of_a_stand_in_stalls_no_other() {
     admin.batch_execute("DELETE FROM hung").await.unwrap();
     assert_eq!(outcome, Ok(()));
     eventually("all connections are free", async || storage.connection_usage().unwrap().0 == 0).await;
+}
+
+/// Stores an atomic call of two new grains for each pair of these slots, concurrently.
+async fn call_all_pairs(storage: &PostgresStorage, slots: &[u8]) -> Result<(), StorageError> {
+    let create_in = |slot| create(std::iter::repeat_with(new_grain).find(|it| keys::slot(it) == slot).unwrap());
+    let pairs = slots.iter().flat_map(|one| slots.iter().map(|other| [*one, *other]));
+    let groups = Vec::from_iter(pairs.filter(|[one, other]| one <= other).map(|pair| pair.map(create_in)));
+    caller().scope(try_join_all(groups.iter().map(|group| storage.commit_all(group)))).await.map(drop)
+}
+
+/// Repeats [`call_all_pairs`] until it takes one insert for each slot. The first calls show which workers are healthy.
+async fn await_one_statement_per_shard(storage: &PostgresStorage, target: &Target, slots: &[u8]) {
+    // A row has the numbers of the transaction and the statement that have written it.
+    const STATEMENTS: &str = "(SELECT DISTINCT xmin::text, cmin::text FROM gristmill_state) AS it";
+    let admin = target.session().await;
+    eventually("the calls take one statement for each shard", async || {
+        admin.batch_execute("DELETE FROM gristmill_state").await.unwrap();
+        call_all_pairs(storage, slots).await.unwrap();
+        usize::try_from(count(&admin, STATEMENTS).await) == Ok(slots.len())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn atomic_calls_share_statements_across_workers() {
+    let Some(server) = Server::shared().await else { return };
+    let target = Target::own(server, "shared_workers", true).await;
+    target.connect().await.execute_batch(THREE_WORKERS).await.unwrap();
+    target.set_stand_in_address(target.address()).await;
+    let builder = PostgresStorage::builder(&target.url);
+    for builder in [builder.clone().citus(), builder.citus_direct()] {
+        await_one_statement_per_shard(&builder.connect().await.unwrap(), &target, &Vec::from_iter(0..16)).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "drill"]
+async fn atomic_calls_leave_the_queue_of_a_hung_worker() {
+    let Some(server) = Server::start("hung_atomic").await else { return };
+    let target = Target::own(Arc::new(server), "hung_atomic", true).await;
+    let storage = target.connect().await;
+    storage.execute_batch(THREE_WORKERS).await.unwrap();
+    let admin = target.session().await;
+    let all = Vec::from_iter(0..16);
+    let (hung, healthy): (Vec<u8>, Vec<u8>) = all.iter().partition(|slot| PARTS[usize::from(**slot)] % 3 == 0);
+    await_one_statement_per_shard(&storage, &target, &all).await;
+
+    admin.batch_execute("INSERT INTO hung DEFAULT VALUES").await.unwrap();
+    let others = async {
+        eventually("a batch hangs", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await > 0)
+            .await;
+        // Both kinds of calls wait behind that batch.
+        tokio::join!(call_all_pairs(&storage, &hung), await_one_statement_per_shard(&storage, &target, &healthy)).0
+    };
+    let (first, second) = tokio::join!(call_all_pairs(&storage, &hung), others);
+    assert!(first.is_err() && second.is_err(), "the worker does not hang");
+
+    admin.batch_execute("DELETE FROM hung").await.unwrap();
+    await_one_statement_per_shard(&storage, &target, &all).await;
 }
 
 #[tokio::test]

@@ -19,8 +19,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
+pub(super) use self::queue::SHARED_STALL_TIMEOUT;
 use self::queue::{BATCH_WEIGHT, BatchQueue, Queued, STALL_TIMEOUT};
-use super::compartment::{Compartment, Fingerprint};
+use super::compartment::{Compartment, Fingerprint, Workers};
 use super::connect::ConnectError;
 use super::database::Database;
 use super::failure::{Failure, Fault};
@@ -56,6 +57,12 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
         None
     }
 
+    /// Returns a superset of the request's workers, if it may be batched with all requests that have the same superset.
+    /// It moves to another queue if that changes while it waits.
+    fn shared_workers(&self, _: &Self::Request) -> Option<Workers> {
+        None
+    }
+
     /// Returns whether the request has SQL that has been fast, so that it may be batched with other such SQL.
     fn has_fast_sql(&self, _: &Self::Request) -> bool {
         false
@@ -84,14 +91,17 @@ pub(super) struct Batcher<B: Batching> {
 struct QueueKey {
     compartment: Compartment,
     worker: Option<WorkerPoolId>,
+    is_shared: bool,
 }
 
 struct CompartmentBatcher<B: Batching> {
     batching: Arc<B>,
     database: Arc<Database>,
     compartment: Compartment,
-    /// `None` if all batches go to `database`. A queue must not keep the pool of a removed worker alive.
+    /// Set if all batches go to one worker. A queue must not keep the pool of a removed worker alive.
     worker: Option<Weak<WorkerPool>>,
+    /// See [`Batching::shared_workers`]. Each batch goes to the worker of its first request.
+    is_shared: bool,
     queue: Mutex<BatchQueue<Waiting<B>>>,
 }
 
@@ -173,8 +183,11 @@ impl<B: Batching> Batcher<B> {
         if self.batching.has_fast_sql(request) {
             compartment.sql = Some(Fingerprint::FAST);
         }
-        let worker = self.batching.worker(request);
-        let key = QueueKey { compartment, worker: worker.as_ref().map(|worker| worker.id) };
+        let shared_workers = self.batching.shared_workers(request);
+        let is_shared = shared_workers.is_some();
+        compartment.workers = shared_workers.unwrap_or(compartment.workers);
+        let worker = self.batching.worker(request).filter(|_| !is_shared);
+        let key = QueueKey { compartment, worker: worker.as_ref().map(|worker| worker.id), is_shared };
         let mut compartments = lock(&self.compartments);
         if let Some(batcher) = compartments.get(&key) {
             return Arc::clone(batcher);
@@ -188,7 +201,8 @@ impl<B: Batching> Batcher<B> {
             database: Arc::clone(&self.database),
             compartment,
             worker: worker.as_ref().map(Arc::downgrade),
-            queue: Mutex::default(),
+            is_shared,
+            queue: Mutex::new(if is_shared { BatchQueue::shared() } else { BatchQueue::default() }),
         });
         compartments.insert(key, Arc::clone(&batcher));
         batcher
@@ -217,6 +231,10 @@ impl<B: Batching> CompartmentBatcher<B> {
         self.worker.as_ref()?.upgrade().filter(|worker| worker.is_usable())
     }
 
+    fn worker_of_next_batch(&self) -> Option<Arc<WorkerPool>> {
+        if self.is_shared { self.batching.worker(&self.lock().peek()?.request) } else { self.worker() }
+    }
+
     fn max_senders(&self) -> usize {
         // More would only wait in the worker's small pool, ahead of the other queues.
         if let Some(worker) = self.worker() {
@@ -242,7 +260,7 @@ impl<B: Batching> CompartmentBatcher<B> {
             connections.bulkhead.expect_commits();
         }
         let demand = Demand { access: B::ACCESS, compartment: self.compartment };
-        if let Some(worker) = self.worker()
+        if let Some(worker) = self.worker_of_next_batch()
             && let Some(lease) = Box::pin(worker.try_get(demand)).await
         {
             return Ok((lease, Arc::clone(&worker.database)));
@@ -252,6 +270,7 @@ impl<B: Batching> CompartmentBatcher<B> {
 
     /// Takes the next batch, without the requests that were cancelled or have turned out to be slow.
     fn take(&self, sender: u64) -> Vec<Queued<Waiting<B>>> {
+        self.requeue_unshared();
         let mut batch = self.lock().take(sender, Instant::now());
         batch.retain(|request| !request.item.caller.is_closed());
         if self.compartment.sql == Some(Fingerprint::FAST) {
@@ -260,6 +279,18 @@ impl<B: Batching> CompartmentBatcher<B> {
             }
         }
         batch
+    }
+
+    /// Returns the requests to their callers once the workers of this queue no longer share one.
+    fn requeue_unshared(&self) {
+        if !self.is_shared {
+            return;
+        }
+        let workers = Some(self.compartment.workers);
+        let unshared = self.lock().remove(|it| self.batching.shared_workers(&it.item.request) != workers);
+        for Queued { item, .. } in unshared {
+            let _ = item.caller.send(BatchOutcome::Requeue(item.request));
+        }
     }
 
     async fn send(&self, lease: Lease, server: &Arc<Database>, batch: Vec<Queued<Waiting<B>>>) {
@@ -341,7 +372,7 @@ impl<B: Batching> SenderTask<B> {
                     if batch.is_empty() { lease.release() } else { batcher.send(lease, &server, batch).await }
                 }
                 Err(ConnectError { kind, text }) => {
-                    fail(batcher.lock().remove(|budget| !kind.is_retried(budget)), &text);
+                    fail(batcher.lock().remove(|request| !kind.is_retried(&request.budget)), &text);
                     batcher.lock().last_error = Some(text);
                     sleep(RECONNECT_BACKOFF).await;
                 }
@@ -367,10 +398,11 @@ impl<B: Batching> DeadlineTask<B> {
     async fn run(mut self) {
         while let Some(batcher) = &self.0 {
             sleep(STALL_TIMEOUT / 2).await;
+            batcher.requeue_unshared();
 
             let mut queue = batcher.lock();
             let now = Instant::now();
-            let expired = queue.remove(|budget| budget.deadline <= now);
+            let expired = queue.remove(|request| request.budget.deadline <= now);
             if !expired.is_empty() {
                 fail(expired, &queue.last_error.clone().unwrap_or_else(|| batcher.database.connections.shortage()));
             }

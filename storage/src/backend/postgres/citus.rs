@@ -34,6 +34,7 @@ mod numbers;
 mod placement;
 mod read;
 pub(super) mod setup;
+mod shared_queue;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
+use tokio::time::Instant;
 
 use self::barrier::Barrier;
 use self::commit::Commits;
@@ -65,10 +67,11 @@ use crate::backend::listing::{COUNT_ROWS, counted};
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow};
+use crate::sync::lock;
 
 pub(super) struct Citus {
     database: Arc<Database>,
-    /// The commits that change one part, and so have one phase.
+    /// The commits that change one part, and so have one phase. Atomic calls rarely do, and use `commits`.
     local_commits: PerPart<Arc<Batcher<Commits>>>,
     commits: Arc<Batcher<Commits>>,
     sql_commits: Arc<Batcher<SqlCommits<Commits>>>,
@@ -97,10 +100,12 @@ impl Citus {
         };
         let placement = Arc::new(Placement::new(direct));
         placement.refresh(database).await?;
+        let shared_queue = Arc::default();
         let commits = || Commits {
             coordinator: Arc::clone(database),
             sequence: Arc::clone(sequence),
             placement: Arc::clone(&placement),
+            shared_queue: Arc::clone(&shared_queue),
         };
         let scans = |part, order| Scans { part, order, placement: Arc::clone(&placement) };
         Ok(Self {
@@ -144,6 +149,10 @@ impl Citus {
         commit: CommitGroup,
         sql_transactions: SqlTransactions,
     ) -> Result<Vec<Appended>, StorageError> {
+        if commit.has_several_states() && commit.sql().is_empty() {
+            let _in_flight = lock(&self.commits.batching.shared_queue).begin_call(Instant::now());
+            return self.commits.run(commit).await;
+        }
         if let Some(part) = commit::only_part(&commit) {
             return self.local_commits.get(part).run(commit).await;
         }

@@ -40,6 +40,10 @@ impl CommitGroup {
         &self.sql
     }
 
+    pub(in crate::backend::postgres) const fn has_several_states(&self) -> bool {
+        !self.other_states.is_empty()
+    }
+
     /// `None` unless it changes exactly one record.
     pub(super) fn only_state(&self) -> Option<&StateChange> {
         self.first_state.as_ref().filter(|_| self.other_states.is_empty())

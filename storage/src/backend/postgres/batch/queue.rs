@@ -2,6 +2,9 @@
 //!
 //! Normally one batch is in flight, and the requests that arrive meanwhile form the next. Another sender starts only if
 //! a full batch is waiting, if all senders are stalled, or if the database is far away.
+//!
+//! In a *shared* queue, a batch spans the workers of Citus. A small one costs almost as much as a full one, so such a
+//! queue waits longer for requests, and sends fewer batches at once.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,6 +19,9 @@ pub(super) const BATCH_WEIGHT: usize = 1 << 12;
 /// The time after which a sender that waits for a connection or a response no longer holds up the queue.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// The same in a shared queue. By then a worker that hangs has left the queue, and cannot block the second batch too.
+pub(in crate::backend::postgres) const SHARED_STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// One batch may be in flight for each 400 µs of round-trip time. A request to a distant database then need not wait
 /// for the response to another, and that database gets no more transactions per second than a near one.
 const ROUND_TRIP_PER_BATCH: Duration = Duration::from_micros(400);
@@ -24,6 +30,10 @@ const MAX_OVERLAPPING: usize = 8;
 /// The linger time is the queueing delay of the database, times the number of members divided by this, up to a limit.
 const MEMBERS_PER_LINGER: usize = 6;
 const MAX_LINGER_FACTOR: u32 = 3;
+
+/// A shared queue lingers for the time of its last batch divided by this, up to a limit.
+const SHARED_LINGER_DIVISOR: u32 = 5;
+const MAX_SHARED_LINGER: Duration = Duration::from_millis(50);
 
 pub(super) struct Queued<T> {
     pub(super) item: T,
@@ -41,6 +51,7 @@ pub(super) struct BatchQueue<T> {
     next_sender: u64,
     /// The number of batches that may be in flight even if they are not full.
     overlapping: usize,
+    is_shared: bool,
     latency: Latency,
     /// The last batch had several requests, or others arrived while it was in flight.
     is_busy: bool,
@@ -59,6 +70,7 @@ struct SenderState {
 
 /// The recent response times of batches.
 struct Latency {
+    last: Duration,
     average: Duration,
     /// Rises slowly, in case the database has moved.
     lowest: Duration,
@@ -66,6 +78,7 @@ struct Latency {
 
 impl Latency {
     fn record(&mut self, time: Duration) {
+        self.last = time;
         self.average = (self.average * 7 + time.min(STALL_TIMEOUT)) / 8;
         self.lowest = (self.lowest + self.lowest / 256).min(time).min(STALL_TIMEOUT);
     }
@@ -80,7 +93,8 @@ impl<T> Default for BatchQueue<T> {
             senders: Vec::new(),
             next_sender: 0,
             overlapping: 1,
-            latency: Latency { average: Duration::ZERO, lowest: STALL_TIMEOUT },
+            is_shared: false,
+            latency: Latency { last: Duration::ZERO, average: Duration::ZERO, lowest: STALL_TIMEOUT },
             is_busy: false,
             is_watched: false,
             last_error: None,
@@ -89,6 +103,15 @@ impl<T> Default for BatchQueue<T> {
 }
 
 impl<T> BatchQueue<T> {
+    pub(super) fn shared() -> Self {
+        Self { is_shared: true, ..Self::default() }
+    }
+
+    /// Returns the first request of the next batch.
+    pub(super) fn peek(&self) -> Option<&T> {
+        self.retries.last().map_or(self.waiting.front(), |batch| batch.first()).map(|request| &request.item)
+    }
+
     pub(super) fn push(&mut self, request: Queued<T>) {
         self.weight += request.weight;
         self.waiting.push_back(request);
@@ -122,12 +145,12 @@ impl<T> BatchQueue<T> {
         batch
     }
 
-    /// Removes the requests whose budget meets a condition.
-    pub(super) fn remove(&mut self, condition: impl Fn(&Budget) -> bool) -> Vec<Queued<T>> {
-        let mut removed = Vec::from(extract(&mut self.waiting, |request| condition(&request.budget)));
+    /// Removes the requests that meet a condition.
+    pub(super) fn remove(&mut self, condition: impl Fn(&Queued<T>) -> bool) -> Vec<Queued<T>> {
+        let mut removed = Vec::from(extract(&mut self.waiting, &condition));
         self.weight -= removed.iter().map(|request| request.weight).sum::<usize>();
         for batch in &mut self.retries {
-            removed.extend(batch.extract_if(.., |request| condition(&request.budget)));
+            removed.extend(batch.extract_if(.., |request| condition(request)));
         }
         self.retries.retain(|batch| !batch.is_empty());
         removed
@@ -161,10 +184,18 @@ impl<T> BatchQueue<T> {
     ///
     /// The more members share a load, the smaller are their batches, and the more it costs the database. So they wait
     /// while it responds more slowly than it can, provided that there are concurrent requests to wait for.
+    ///
+    /// A shared queue waits for the callers of its last batch. Otherwise a few requests would form the next one, and
+    /// large and small batches would alternate.
     pub(super) fn linger(&self, members: usize) -> Duration {
         let factor = u32::try_from(members / MEMBERS_PER_LINGER).unwrap_or(u32::MAX).min(MAX_LINGER_FACTOR);
-        let linger = (self.latency.average.saturating_sub(self.latency.lowest) * factor).min(STALL_TIMEOUT / 2);
-        let is_useful = self.is_busy && self.weight < BATCH_WEIGHT / 4 && self.retries.is_empty();
+        let linger = if self.is_shared {
+            (self.latency.last / SHARED_LINGER_DIVISOR).min(MAX_SHARED_LINGER)
+        } else {
+            (self.latency.average.saturating_sub(self.latency.lowest) * factor).min(STALL_TIMEOUT / 2)
+        };
+        let enough = if self.is_shared { BATCH_WEIGHT } else { BATCH_WEIGHT / 4 };
+        let is_useful = self.is_busy && self.weight < enough && self.retries.is_empty();
         // Tokio's timers cannot wait for less.
         if is_useful && linger >= Duration::from_millis(1) { linger } else { Duration::ZERO }
     }
@@ -187,10 +218,12 @@ impl<T> BatchQueue<T> {
     }
 
     fn needs_sender(&self, now: Instant) -> bool {
-        let active = || self.senders.iter().filter(|sender| now - sender.since < STALL_TIMEOUT);
+        let stall_timeout = if self.is_shared { SHARED_STALL_TIMEOUT } else { STALL_TIMEOUT };
+        let active = || self.senders.iter().filter(|sender| now - sender.since < stall_timeout);
         let full_batches = self.weight / BATCH_WEIGHT + self.retries.len() / 2;
         let available = active().filter(|sender| !sender.has_batch).count();
-        let may_overlap = available == 0 && active().count() < self.overlapping;
+        let overlapping = if self.is_shared { 1 } else { self.overlapping };
+        let may_overlap = available == 0 && active().count() < overlapping;
         !self.is_empty() && (may_overlap || full_batches > available)
     }
 }
@@ -256,6 +289,34 @@ mod tests {
             batches
         };
         assert_eq!([MILLISECOND / 2, MILLISECOND, MILLISECOND * 100].map(in_flight), [1, 2, MAX_OVERLAPPING]);
+    }
+
+    #[test]
+    fn shared_queue_overlaps_only_after_a_long_stall() {
+        let mut queue = BatchQueue::shared();
+        let now = Instant::now();
+        queue.set_round_trip(MILLISECOND * 100);
+        push(&mut queue, 0..1);
+        let sender = queue.add_sender(now, 3).unwrap();
+        take(&mut queue, sender, now);
+        push(&mut queue, 1..2);
+        assert_eq!(queue.add_sender(now + SHARED_STALL_TIMEOUT - MILLISECOND, 3), None);
+        assert_eq!(queue.add_sender(now + SHARED_STALL_TIMEOUT, 3), Some(2));
+    }
+
+    #[test]
+    fn shared_queue_lingers_unless_idle_or_full() {
+        let linger = |requests, latency: u32| {
+            let mut queue = BatchQueue::shared();
+            let now = Instant::now();
+            push(&mut queue, 0..requests);
+            let sender = queue.add_sender(now, 1).unwrap();
+            take(&mut queue, sender, now);
+            queue.keeps_sender(sender, now + MILLISECOND * latency);
+            queue.linger(1).as_millis()
+        };
+        assert_eq!([linger(2, 100), linger(31, 100), linger(2, 900)], [20, 20, 50]);
+        assert_eq!([linger(1, 100), linger(32, 100)], [0; 2]);
     }
 
     #[test]

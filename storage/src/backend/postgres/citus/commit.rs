@@ -4,10 +4,11 @@
 //! `COMMIT` is pipelined, so each statement has to fail by itself if a precondition does not hold.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use gristmill_core::transaction::Appended;
+use tokio::time::Instant;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
@@ -16,11 +17,12 @@ use super::dialect::{CITUS, WITHOUT_SQL};
 use super::layout::{Part, Place, lock_with, with_pinned_shard};
 use super::numbers;
 use super::placement::Placement;
+use super::shared_queue::SharedQueue;
 use crate::backend::postgres::batch::changes::CommitGroup;
 use crate::backend::postgres::batch::commit::{Bytea, MAX_BYTES, check_overlap, size, states};
 use crate::backend::postgres::batch::sql_commit::CommitStatements;
 use crate::backend::postgres::batch::{Batching, share};
-use crate::backend::postgres::compartment::Compartment;
+use crate::backend::postgres::compartment::{Compartment, Workers};
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::sequence::Sequence;
@@ -28,6 +30,7 @@ use crate::backend::postgres::statement::{Access, Session, Statement, Values};
 use crate::backend::postgres::user_sql::{Dialect, Transaction};
 use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::commit::{NewState, Record, RowChange, StateChange};
+use crate::sync::lock;
 
 /// More than on a single server, because Citus has to plan every statement.
 const MAX_COMMITS: usize = 256;
@@ -88,6 +91,7 @@ pub(super) struct Commits {
     pub(super) coordinator: Arc<Database>,
     pub(super) sequence: Arc<Sequence>,
     pub(super) placement: Arc<Placement>,
+    pub(super) shared_queue: Arc<Mutex<SharedQueue>>,
 }
 
 /// What a batch changes in one part.
@@ -131,6 +135,12 @@ impl Batching for Commits {
         Compartment::on(parts(commit).map(|part| self.placement.of_part(part)).chain(user_tables).collect())
     }
 
+    /// Atomic calls need too many different sets of workers to fill a batch for each.
+    fn shared_workers(&self, commit: &CommitGroup) -> Option<Workers> {
+        let needed = commit.has_several_states().then(|| self.compartment(commit).workers)?;
+        lock(&self.shared_queue).workers(needed, Instant::now())
+    }
+
     /// The worker of the first record, or else of the first row.
     fn worker(&self, commit: &CommitGroup) -> Option<Arc<WorkerPool>> {
         self.placement.pool_of(parts(commit).next()?)
@@ -146,7 +156,22 @@ impl Batching for Commits {
             schema_check: None,
             changes_session: false,
         };
-        Ok(self.positions(commits, &transaction.run(session, &mut Vec::new()).await?))
+        let result = transaction.run(session, &mut Vec::new()).await;
+        self.record_health(commits, result.as_ref().err());
+        Ok(self.positions(commits, &result?))
+    }
+}
+
+impl Commits {
+    fn record_health(&self, commits: &[CommitGroup], failure: Option<&Failure>) {
+        let workers = commits.iter().map(|commit| self.compartment(commit).workers).collect();
+        match failure.map(|failure| &failure.fault) {
+            None => lock(&self.shared_queue).record_success(workers, Instant::now()),
+            Some(Fault::Rejected(_)) => {}
+            // A single commit may keep retrying a lock, which delays no other.
+            Some(_) if commits.len() == 1 => {}
+            Some(_) => lock(&self.shared_queue).record_failure(workers),
+        }
     }
 }
 
