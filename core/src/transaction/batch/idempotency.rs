@@ -134,10 +134,10 @@ impl AnswerLookups {
         self.found.contains_key(&key.row)
     }
 
-    /// Whether the last lookup has found an answer to the same call.
-    pub(crate) fn is_answered(&self, key: &IdempotencyKey) -> bool {
-        let answer = self.found.get(&key.row).and_then(|found| found.answer.clone());
-        answer.is_some_and(|answer| matches!(key.verdict::<()>(answer), Verdict::Duplicate(_)))
+    /// The answer to the same call that the last lookup has found.
+    pub(crate) fn answer_to(&self, key: &IdempotencyKey) -> Option<Box<StoredAnswer>> {
+        let stored = self.found.get(&key.row)?.answer.clone()?;
+        if let Verdict::<()>::Duplicate(answer) = key.verdict(stored) { Some(answer) } else { None }
     }
 
     /// Forgets the last results, and returns the ranges to scan.

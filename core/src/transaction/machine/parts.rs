@@ -33,7 +33,10 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall).
     #[must_use]
     pub fn choose_key<'a>(&self, keys: &'a AtomicKeys) -> &'a IdempotencyKey {
-        let is_reordered = self.lookups.as_ref().is_some_and(|lookups| lookups.is_answered(&keys.other));
+        let answer_to = |key| self.lookups.as_ref()?.answer_to(key);
+        // Without a record, nothing keeps a late refusal from being stored under the other form.
+        let has_results = answer_to(&keys.own).is_some_and(|answer| answer.error.is_empty());
+        let is_reordered = !has_results && answer_to(&keys.other).is_some();
         if is_reordered { &keys.other } else { &keys.own }
     }
 

@@ -139,3 +139,19 @@ fn closed_activation_still_fences() {
     let effects = alice.answer(Answer::Unknown("stopped"));
     assert!(matches!(effects.last(), Some(Effect::Recovery(recovery::Effect::Fence(_)))), "{effects:?}");
 }
+
+#[test]
+fn results_outrank_a_late_refusal_under_the_other_key() {
+    let keys = AtomicKeys::new(&grain("alice"), "pay", "key", &[1; 16], true).unwrap();
+    for [stored, refused] in [[&keys.own, &keys.other], [&keys.other, &keys.own]] {
+        let results = stored.answer(Outcome::Returned { name: "".into(), data: Default::default() }, 0).unwrap();
+        let refusal = refused.answer(Outcome::Rejected(Rejection::default()), 0).unwrap();
+        let mut alice = Activation::stored_struct(None);
+        alice.step(Input::LookUp(vec![keys.own.clone(), keys.other.clone()]));
+        alice.step(Input::Scanned(
+            Scan::Answers,
+            Ok(vec![(stored.row.clone(), results), (refused.row.clone(), refusal)]),
+        ));
+        assert_eq!(alice.0.choose_key(&keys), stored);
+    }
+}
