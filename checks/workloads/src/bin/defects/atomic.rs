@@ -106,9 +106,9 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "let message = Payload::encode(call);",
         replacement: "$0 self.0.idempotent |= $ON && call.position() > 0;",
     },
-    // A grain accepts the withdrawal of an attempt that it has passed on.
+    // A grain accepts the cancellation of an attempt that it has passed on.
     Defect {
-        name: "LateWithdrawal",
+        name: "LateCancellation",
         rule: "A4",
         file: "core/src/transaction/atomic/wait.rs",
         text: "self > Self::Running",

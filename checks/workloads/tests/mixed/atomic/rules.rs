@@ -62,12 +62,12 @@ fn atomic_call_has_one_outcome(history: &History) -> Verdict {
                 outcome.is_err_and(|refusal| outcomes[0].ok().is_none_or(|at| history.execution(refusal).at < at))
             };
             let may_lose_refusal = is_deleted(first) && outcomes[1..].iter().all(is_refused_first);
-            let may_repeat = is_deleted(first) && call.changes.iter().all(|(grain, _)| is_deleted(*grain));
+            let may_repeat = call.grains().all(is_deleted);
             ensure!(
                 history.permits(
-                    "A refusal is stored only in the grain that is visited first",
+                    "A refusal is stored in the grain that is visited first",
                     call.has_key && may_lose_refusal
-                ) || history.permits("all grains with a copy were deleted", call.has_key && may_repeat),
+                ) || history.permits("all its grains are deleted", call.has_key && may_repeat),
                 "{call:?} has {outcomes:?}"
             );
         }

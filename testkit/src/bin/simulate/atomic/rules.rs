@@ -137,7 +137,7 @@ fn call_takes_effect_once(trace: &Trace, timeline: &Timeline) -> Verdict {
 fn refusal_is_the_only_answer(trace: &Trace, timeline: &Timeline) -> Verdict {
     let refused = || trace.requests.iter().filter_map(|request| Some((request, refusal_of(trace, request)?)));
     for (request, refusal) in refused().filter(|(request, _)| request.call.has_change()) {
-        // Only the grain that is visited first stores a refusal.
+        // Only the grain that is visited first is certain to store a refusal.
         let first = request.call.grains().min();
         let is_lost = |until| first.is_some_and(|first| timeline.is_deleted(first, refusal.at..until));
 
@@ -193,7 +193,7 @@ fn read_sees_applied_parts(trace: &Trace, timeline: &Timeline) -> Verdict {
     Ok(())
 }
 
-/// Calls that wait for each other in a cycle stand still until a wait limit.
+/// Calls that wait for each other in a cycle stall until a wait limit.
 fn healthy_calls_make_progress(trace: &Trace, _: &Timeline) -> Verdict {
     for request in requests_in(trace, Theme::Contention) {
         let replies = trace.requests.iter().map(|other| other.period.end);
@@ -255,11 +255,10 @@ fn is_same_call(trace: &Trace, one: RequestId, other: RequestId) -> bool {
     one == other || trace.call_of(one).is_duplicate_of(trace.call_of(other))
 }
 
-/// Whether all grains with a copy of the results were deleted, so that a duplicate runs as a new call.
+/// Whether all grains of a call were deleted, so that a duplicate runs as a new call.
 fn is_forgotten(trace: &Trace, timeline: &Timeline, attempt: &StoredAttempt, until: Moment) -> bool {
     let call = trace.call_of(attempt.request);
-    let mut copies = call.changed_grains().chain(call.grains().next()).chain(call.grains().min());
-    call.key.is_some() && copies.all(|grain| timeline.is_deleted(grain, attempt.at..until))
+    call.key.is_some() && call.grains().all(|grain| timeline.is_deleted(grain, attempt.at..until))
 }
 
 /// Whether a part ran on a new grain, which was deleted before the commit arrived.
