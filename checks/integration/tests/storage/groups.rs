@@ -1,14 +1,16 @@
-//! `commit_all` applies its commits in the order of the slice, whatever their grains are named.
+//! The order in which `commit_all` applies its commits, and the locks that it takes.
 
 use futures_util::future::try_join_all;
 use gristmill::{
     ClusterIdentity, Commit, GrainStorage, MemoryStorage, NewState, Order, RowChange, Sql, SqliteStorage, StateChange,
+    StorageError,
 };
 use gristmill_core::transaction::keys::Table;
 use gristmill_support::folder::Folder;
 use gristmill_support::postgres::Server;
 use gristmill_support::standby::count;
 use gristmill_support::target::Target;
+use gristmill_support::wait::eventually;
 
 use crate::{patiently, record};
 
@@ -141,5 +143,36 @@ async fn deadlock_between_statements_is_retried() {
             assert_eq!(count(&admin, "counters WHERE value = 2").await, 2);
             assert_eq!(count(&admin, "attempts WHERE last_value > 2").await, 1, "no group was retried");
         }
+    }
+}
+
+#[tokio::test]
+async fn missing_record_stays_missing_until_the_commit() {
+    /// Returns once the other group has passed its preconditions too, or waits for this one.
+    const MEET: &str = "CREATE SEQUENCE arrivals;
+        CREATE FUNCTION meet() RETURNS VOID LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM nextval('arrivals');
+            WHILE (SELECT last_value FROM arrivals) < 2 AND NOT EXISTS (
+                SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))
+            ) LOOP PERFORM pg_sleep(0.001); END LOOP;
+        END $$";
+    let create_unless = |created: &str, missing: &str| {
+        let state = StateChange { grain: ClusterIdentity::new("account", missing), old: None, new: NewState::Nothing };
+        let mut condition = Commit::new(Some(state), Vec::new());
+        condition.sql.push(Sql::new("SELECT meet()"));
+        [write(created, None), condition]
+    };
+    for target in targets("group_missing").await {
+        let storage = target.connect().await.without_shared_transactions();
+        let admin = target.session().await;
+        admin.batch_execute(MEET).await.unwrap();
+        let first = async { patiently(storage.commit_all(&create_unless("a", "b"))).await };
+        let second = async {
+            eventually("the first group waits", async || count(&admin, "arrivals WHERE is_called").await == 1).await;
+            patiently(storage.commit_all(&create_unless("b", "a"))).await
+        };
+        assert_eq!(tokio::join!(first, second), (Ok(()), Err(StorageError::StaleWriter)));
+        assert_eq!(storage.commit_all(&create_unless("c", "a")).await, Err(StorageError::StaleWriter));
+        assert_eq!(storage.names("account", None, Order::Ascending, 10).await.unwrap(), ["a"]);
     }
 }
