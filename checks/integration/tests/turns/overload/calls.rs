@@ -16,8 +16,8 @@ use super::{Configure, Fixture, MILLISECOND, SECOND};
 /// So many that one commit for each takes longer than the deadline. With fewer, group commit would absorb the load.
 const GRAINS: u32 = 1_200;
 
-/// Goodput excludes the first calls, which find empty queues.
-const RAMP: Duration = Duration::from_secs(5);
+/// Until then, a member that sheds nothing would still answer the first calls of twice its peak within their deadline.
+const RAMP: Duration = Duration::from_secs(10);
 
 const MEASUREMENT: Duration = Duration::from_secs(8);
 
@@ -47,14 +47,15 @@ async fn assert_goodput(form: Form, factor: f64) {
     let peak = peak(form).await;
     let fixture = Fixture::start(LIMITED).await;
     let load = Load::new(&fixture, form, GRAINS).await;
-    let steady = Instant::now() + RAMP;
+    let began = Instant::now();
     let outcomes = load.open_loop(factor * peak, sleep(RAMP + MEASUREMENT)).await;
     // A shed call must not run later either.
     sleep(5 * SECOND).await;
 
-    let goodput = outcomes.successes().filter(|it| it.sent >= steady).count() as f64 / MEASUREMENT.as_secs_f64();
-    println!("goodput is {:.0} % at {factor} times the peak: {outcomes}", 100.0 * goodput / peak);
-    assert!(goodput >= 0.8 * peak, "goodput has collapsed");
+    let early = outcomes.goodput(began, RAMP) / peak;
+    let steady = outcomes.goodput(began + RAMP, MEASUREMENT) / peak;
+    println!("goodput is {:.0} %, then {:.0} % at {factor} times the peak: {outcomes}", 100.0 * early, 100.0 * steady);
+    assert!(early >= 0.8 && steady >= 0.8, "goodput has collapsed");
     assert!(100 * outcomes.shed().count() >= 95 * outcomes.failures().count(), "too few failures are `Overloaded`");
     assert!(median_latency(outcomes.shed()) < SECOND, "calls are shed too late");
     assert_eq!(outcomes.shed().filter(|it| has_run(it.id)).count(), 0, "shed calls have run");
@@ -261,10 +262,10 @@ async fn assert_stable_membership(configure: Configure) {
     let changes = || fixture.cluster.running().flat_map(TestNode::events).filter(is_change).count();
     let before = changes();
     let steady = Instant::now() + RAMP;
-    let outcomes = load.open_loop(3.0 * CAPACITY, sleep(RAMP + 15 * SECOND)).await.only(|it| it.sent >= steady);
+    let outcomes = load.open_loop(3.0 * CAPACITY, sleep(RAMP + 10 * SECOND)).await;
     sleep(15 * SECOND).await;
 
     println!("{} changes of membership: {outcomes}", changes() - before);
     assert!(changes() == before && fixture.cluster.all_agree(), "{}", fixture.cluster.describe());
-    assert!(outcomes.successes().count() as f64 >= 0.8 * CAPACITY * 15.0, "goodput has collapsed");
+    assert!(outcomes.goodput(steady, 10 * SECOND) >= 0.8 * CAPACITY, "goodput has collapsed");
 }

@@ -159,6 +159,13 @@ impl Outcomes {
         self.0.iter().filter(|outcome| outcome.error.is_none())
     }
 
+    /// The successes per second that are answered in this period. Counting them by when they were sent would depend on
+    /// the lengths of the queues at both of its ends.
+    pub(super) fn goodput(&self, start: Instant, length: Duration) -> f64 {
+        let answers = self.successes().filter(|it| (start..start + length).contains(&(it.sent + it.latency)));
+        answers.count() as f64 / length.as_secs_f64()
+    }
+
     pub(super) fn failures(&self) -> impl Iterator<Item = &Outcome> {
         self.0.iter().filter(|outcome| outcome.error.is_some())
     }
