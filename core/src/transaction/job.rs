@@ -35,6 +35,7 @@ mod message;
 mod order;
 mod pending;
 mod plan;
+mod races;
 mod refused;
 mod suspicion;
 mod table;

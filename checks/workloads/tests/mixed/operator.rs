@@ -61,9 +61,6 @@ struct Commanded {
     started: Moment,
 }
 
-/// An operator is about to drain a member.
-pub(crate) struct Draining;
-
 /// A member has rejoined with this id, after a drain.
 #[derive(Debug)]
 struct Drained(MemberId);
@@ -81,7 +78,6 @@ pub(crate) async fn drain_and_host(mut caller: Caller) {
         return;
     }
     let operator = caller.context.operator("workload").grace(GRACE_PERIOD);
-    caller.recorder.record(Draining);
     let Ok(Ok(drained)) = timeout(TIMEOUT, operator.drain(caller.random.pick(&members))).await else { return };
     caller.recorder.counts.add("operator: drained");
     caller.recorder.record_and_note(Drained(drained.id));

@@ -20,6 +20,7 @@ use super::calls::OpenCall;
 use super::divergence::ExpectedSteps;
 use super::message::{JobId, RecordedParts, Step, StepKind};
 use super::order::{Closed, Place, StepOrder};
+use super::races::Races;
 use super::refused::RefusedSteps;
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{MAX_STEPS, StoredCall, hash_128};
@@ -40,6 +41,7 @@ pub struct Journal {
     pub expected: ExpectedSteps,
     /// What an operator's retry would run again.
     pub refused: RefusedSteps,
+    races: Races,
     open_calls: BTreeMap<StepKey, OpenCall>,
     recorded: BTreeMap<StepKey, Record>,
     uses: BTreeMap<String, u32>,
@@ -135,6 +137,10 @@ impl Journal {
         let key = StepKey::of(&step);
         let result = self.recorded.get(&key);
         self.order.open(&step, result.map(|record| record.place));
+        self.races.step_reached();
+        if let Some(wait) = result.filter(|record| record.kind == StepKind::Wait) {
+            self.races.wait_recorded(wait.of(&step), wait.place.index);
+        }
 
         let mut recorded_kind = result.map_or(StepKind::Unknown, |record| record.kind);
         if let Some(deadline) = self.recorded.get(&StepKey { is_deadline: true, ..key }) {
@@ -160,7 +166,8 @@ impl Journal {
         let step = Step { name: name.into(), number, kind: StepKind::Work.into(), ..Step::default() };
         let key = StepKey::of(&step);
         let Some(call) = call(step) else { return };
-        if self.recorded.contains_key(&key) {
+        if let Some(record) = self.recorded.get(&key) {
+            self.races.call_recorded(&record.of(&call.step), record.place.index);
             self.refused.set_answer(call.step, call.key.row);
         } else {
             self.open_calls.insert(key, call);
@@ -171,6 +178,13 @@ impl Journal {
     #[must_use]
     pub fn open_calls(&self) -> Vec<OpenCall> {
         self.open_calls.values().cloned().collect()
+    }
+
+    /// The record of a wait that has won a race against a successful call, if the job has not acted on that. Once it is
+    /// stored again, the call wins.
+    pub fn take_reversal(&mut self) -> Option<Step> {
+        // An earlier attempt may have got further than this one.
+        self.races.take_reversal().filter(|_| self.expected.divergence().is_none())
     }
 
     /// Notes that the job's own grain has run the turn with this id, which may be that of an open call.
@@ -202,6 +216,11 @@ impl Journal {
     pub fn stored(&mut self, step: &Step, index: u32) {
         self.order.recorded(step, index);
         let call = self.open_calls.remove(&StepKey::of(step));
+        if call.is_some() {
+            self.races.call_recorded(step, index);
+        } else if step.ends_wait() {
+            self.races.wait_recorded(step.clone(), index);
+        }
         self.refused.recorded(step, index, call.map(|call| call.key.row));
     }
 
@@ -237,7 +256,11 @@ impl Journal {
     /// # Errors
     /// The attempt must fail, because it would take another branch than an earlier one.
     pub fn close(&mut self, name: &str) -> Result<(), DroppedResult> {
-        self.refused.close(name, self.order.returned(name));
+        let returned = self.order.returned(name);
+        self.refused.close(name, returned);
+        if let Some(number) = returned {
+            self.races.step_returned(name, number);
+        }
         match self.order.close(name) {
             Closed::Deterministically => {}
             Closed::TimedOut { number } => self.timeouts.push(StepKey::timeout(name, number)),
@@ -276,6 +299,13 @@ impl Journal {
         self.steps += 1;
         self.bytes += step.name.len() + step.value.len();
         self.steps <= MAX_STEPS && self.bytes <= MAX_JOURNAL_BYTES
+    }
+}
+
+impl Record {
+    /// That step with this value.
+    fn of(&self, step: &Step) -> Step {
+        Step { value: self.value.clone(), ..step.clone() }
     }
 }
 

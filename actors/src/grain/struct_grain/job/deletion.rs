@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::calls::{CallOutcomes, REVOCATION_TIMEOUT, await_answers};
 use super::divergence::DivergingJob;
-use super::dry_run::{DryRun, dry_run};
+use super::dry_run::{DryRun, Unfinished, dry_run};
 use super::supervisor::JobHost;
 use crate::grain::struct_grain::shared::run::UnrecordedStep;
 use crate::grain::struct_grain::shared::state::Current;
@@ -136,16 +136,20 @@ impl Candidate<'_> {
             _ => {}
         }
 
-        let DryRun::Unfinished(unrecorded, calls) = dry_run(self.host, call, steps.clone()).await else {
-            return Ok(Status::Complete);
-        };
+        let first = dry_run(self.host, call, steps.clone()).await;
+        let DryRun::Unfinished(Unfinished { unrecorded, calls, reversal }) = first else { return Ok(Status::Complete) };
         let driver = &self.host.activation.driver;
-        let CallOutcomes { mut succeeded, mut unanswered } = CallOutcomes::read(driver.storage(), calls).await?;
-        succeeded.extend(self.deleting_step(&unrecorded, &unanswered));
-        // No later step can have begun, because that waits for these records.
-        steps.extend(succeeded.iter().map(row_of));
-        if !succeeded.is_empty() && matches!(dry_run(self.host, call, steps).await, DryRun::Returned) {
-            return Ok(Status::Complete);
+        let CallOutcomes { succeeded: mut records, mut unanswered } =
+            CallOutcomes::read(driver.storage(), calls).await?;
+        records.extend(self.deleting_step(&unrecorded, &unanswered));
+        records.extend(reversal);
+        // No later step can have begun, because that waits for these records. Each wait is reversed at most once.
+        while !records.is_empty() {
+            steps.extend(records.iter().map(row_of));
+            match dry_run(self.host, call, steps.clone()).await {
+                DryRun::Returned => return Ok(Status::Complete),
+                DryRun::Unfinished(unfinished) => records = Vec::from_iter(unfinished.reversal),
+            }
         }
 
         // The next activation rejects the calls of this job.

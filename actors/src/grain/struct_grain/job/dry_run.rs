@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use gristmill_core::transaction::job::{Journal, OpenCall, Position};
+use gristmill_core::transaction::job::{Journal, OpenCall, Position, Step};
 use gristmill_core::transaction::{Rows, StoredCall};
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
@@ -25,13 +25,21 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) enum DryRun {
     Returned,
-    /// The function has not returned successfully. It has reached these steps and calls, and perhaps updates and waits.
-    Unfinished(Vec<UnrecordedStep>, Vec<OpenCall>),
+    Unfinished(Unfinished),
+}
+
+/// The function has not returned successfully. It has reached these steps and calls, and perhaps updates and waits.
+#[derive(Default)]
+pub(super) struct Unfinished {
+    pub(super) unrecorded: Vec<UnrecordedStep>,
+    pub(super) calls: Vec<OpenCall>,
+    /// See [`Journal::take_reversal`].
+    pub(super) reversal: Option<Step>,
 }
 
 pub(super) async fn dry_run(host: &JobHost, call: &StoredCall, steps: Rows) -> DryRun {
     let JobHost { activation, me, settings, .. } = host;
-    let Ok(journal) = Journal::of_job(call, steps) else { return DryRun::Unfinished(Vec::new(), Vec::new()) };
+    let Ok(journal) = Journal::of_job(call, steps) else { return DryRun::Unfinished(Unfinished::default()) };
     let (run, _) = Run::new(call.id.clone(), *me, Position::default(), Arc::clone(settings));
     run.lock().journal = journal;
     run.lock().dry_run = Some(Vec::new());
@@ -44,7 +52,11 @@ pub(super) async fn dry_run(host: &JobHost, call: &StoredCall, steps: Rows) -> D
         return DryRun::Returned;
     }
     let mut state = run.lock();
-    DryRun::Unfinished(state.dry_run.take().unwrap_or_default(), state.journal.open_calls())
+    DryRun::Unfinished(Unfinished {
+        unrecorded: state.dry_run.take().unwrap_or_default(),
+        calls: state.journal.open_calls(),
+        reversal: state.journal.take_reversal(),
+    })
 }
 
 /// Polls the function until it ends or waits for a step.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{Refusals, Request};
+use gristmill_core::transaction::job::{Refusals, Request, Step};
 use gristmill_storage::{Commit, StorageError};
 use tokio::time::sleep;
 
@@ -66,16 +66,19 @@ impl EndingAttempt<'_> {
     }
 
     /// Records the calls that have succeeded, after any failure, because their answers expire as soon as the job does.
-    /// If there is none and the job falls back, revokes the others. It does not wait for them, because a call that
-    /// has lost a race would then take effect.
+    /// Such a call also wins a race against a wait on which the job has not acted. If there is nothing to record and
+    /// the job falls back, revokes the others. It does not wait for them, because their time limit may have passed.
     async fn settle_calls(&self, falls_back: bool) -> Result<(), StorageError> {
         let storage = self.activation.driver.storage();
         let calls = self.run.lock().journal.open_calls();
         let CallOutcomes { succeeded, unanswered } = CallOutcomes::read(storage, calls).await?;
         let mut has_recorded = false;
         for record in succeeded {
-            let has_room = self.run.lock().journal.reserve(&record);
-            has_recorded |= has_room && self.run.request(Request::Record(record), None).await.is_some();
+            has_recorded |= self.try_record(record).await;
+        }
+        let reversal = self.run.lock().journal.take_reversal();
+        if let Some(wait) = reversal {
+            has_recorded |= self.try_record(wait).await;
         }
 
         let revokes = falls_back && !has_recorded;
@@ -85,6 +88,11 @@ impl EndingAttempt<'_> {
             storage.commit(&Commit::new(None, rows)).await?;
         }
         Ok(())
+    }
+
+    async fn try_record(&self, record: Step) -> bool {
+        let has_room = self.run.lock().journal.reserve(&record);
+        has_room && self.run.request(Request::Record(record), None).await.is_some()
     }
 
     async fn find_refusals(&self, error: &str) -> Result<(), StorageError> {

@@ -3,8 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gristmill::durable::Job;
 use gristmill::{CallError, GrainClient as _, Kind, Turn};
+use gristmill_testkit::storage::StorageOperation;
 use serde::{Deserialize, Serialize};
 use tokio::spawn;
 use tokio::time::{Instant, sleep};
@@ -32,6 +34,13 @@ enum Own {
     Callee,
 }
 
+/// What a job does when its time limit has won.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+enum AfterLimit {
+    Fail,
+    StepAndRefuse,
+}
+
 #[gristmill::grain]
 impl Party {
     fn order(&mut self, turn: &Turn<Self>, payer: String, own: Own, delay: Duration) {
@@ -55,6 +64,30 @@ impl Party {
             biased;
             () = job.sleep("give up", LIMIT) => Err(TooFew(0)),
             _ = paid => Ok(()),
+        }
+    }
+
+    fn order_for_office(&mut self, turn: &Turn<Self>, payer: String, delay: Duration, after: AfterLimit) {
+        turn.send(turn.me().collect_or_give_up(payer, delay, after)).or(PartyClient::new(turn, "office").refund());
+    }
+
+    async fn collect_or_give_up(
+        job: &Job<Self>,
+        payer: String,
+        delay: Duration,
+        after: AfterLimit,
+    ) -> Result<(), CallError<TooFew>> {
+        tokio::select! {
+            biased;
+            () = job.sleep("give up", LIMIT) => {}
+            _ = job.call("pay", PartyClient::new(job, payer).pay(delay)) => return Ok(()),
+        }
+        match after {
+            AfterLimit::Fail => Err(CallError::failed("the payer is slow"))?,
+            AfterLimit::StepAndRefuse => {
+                job.sleep("apologize", LIMIT).await;
+                Err(TooFew(0))?
+            }
         }
     }
 
@@ -159,6 +192,77 @@ async fn time_limit_leaves_the_payment_or_the_refund() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_commits_at_the_time_limit_excludes_the_fallback() {
+    const COMMIT_LATENCY: Duration = Duration::from_millis(20);
+
+    for own in [Own::Absent, Own::Callee] {
+        let shop = start().await;
+        shop.cluster.storage().before(|operation| async move {
+            if matches!(operation, StorageOperation::Commit(_) | StorageOperation::CommitAll(_)) {
+                sleep(COMMIT_LATENCY).await;
+            }
+            Ok(())
+        });
+        let party = |role: &str, number: u32| PartyClient::new(&shop.context, format!("{role} {number}"));
+        // The payments end from well before the limit to well after it.
+        let numbers = 0..60;
+        for number in numbers.clone() {
+            let delay = LIMIT - 10 * COMMIT_LATENCY + number * COMMIT_LATENCY / 4;
+            let payer = party("a payer", number).grain_name().into();
+            party("order", number).order(payer, own, delay).await.unwrap();
+        }
+        await_jobs(&shop).await;
+
+        let outcome = async |number| {
+            party("a payer", number).work(Duration::ZERO).await.unwrap();
+            let payments = party("a payer", number).counts().await.unwrap().payments;
+            [payments, party("order", number).counts().await.unwrap().refunds]
+        };
+        let mut outcomes = join_all(numbers.map(outcome)).await;
+        outcomes.sort_unstable();
+        outcomes.dedup();
+        assert_eq!(outcomes, [[0, 1], [1, 0]], "{own:?}");
+    }
+}
+
+/// Starts a job whose payment commits half a second after its time limit, and returns its grain and the payer.
+async fn order_late_payment(shop: &Shop, after: AfterLimit) -> [PartyClient; 2] {
+    let [order, payer] = ["order", "payer"].map(|name| PartyClient::new(&shop.context, name));
+    order.order_for_office("payer".into(), LIMIT + SECOND / 2, after).await.unwrap();
+    becomes(async || payer.counts().await.unwrap().payments, 1).await;
+    [order, payer]
+}
+
+async fn refunds_of_office(shop: &Shop) -> u32 {
+    await_jobs(shop).await;
+    PartyClient::new(&shop.context, "office").counts().await.unwrap().refunds
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_that_fails_at_its_time_limit_gets_the_late_result() {
+    let shop = start().await;
+    let [_, payer] = order_late_payment(&shop, AfterLimit::Fail).await;
+    assert_eq!(refunds_of_office(&shop).await, 0);
+    assert_eq!(payer.counts().await.unwrap().payments, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_finds_the_call_that_commits_after_the_time_limit() {
+    let shop = start().await;
+    let [order, _] = order_late_payment(&shop, AfterLimit::Fail).await;
+    assert_ne!(rows(&shop.cluster, b'J').await.len(), 0, "the job is in its backoff");
+    order.as_ref().delete().await.unwrap();
+    assert_eq!(refunds_of_office(&shop).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_limit_on_which_the_job_has_acted_stays_the_winner() {
+    let shop = start().await;
+    order_late_payment(&shop, AfterLimit::StepAndRefuse).await;
+    assert_eq!(refunds_of_office(&shop).await, 1);
 }
 
 #[tokio::test(start_paused = true)]

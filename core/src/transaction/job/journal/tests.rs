@@ -137,3 +137,67 @@ fn stored_kind_and_concurrency_never_change() {
     assert_eq!(encoded(&concurrent("a")), b"\x0a\x01a\x28\x01\x30\x01"[..]);
     assert_eq!([StepKind::Update, StepKind::Wait].map(i32::from), [2, 3]);
 }
+
+fn limit() -> Step {
+    Step { kind: StepKind::Wait.into(), value: "[]".into(), ..concurrent("limit") }
+}
+
+fn payment(value: &'static str) -> Step {
+    Step { value: value.into(), ..concurrent("pay") }
+}
+
+/// Replays a race between that call and its time limit, and returns the winner.
+fn race(journal: &mut Journal) -> String {
+    journal.expect_call(&JobId::new(), "pay", &ClusterIdentity::new("account", "alice"), "pay");
+    reach(journal, "pay");
+    journal.open("limit", StepKind::Wait).unwrap();
+    assert!(!journal.order.may_return("limit"));
+    let winner = journal.order.release().remove(0);
+    assert!(journal.order.may_return(&winner));
+    for name in ["pay", "limit"] {
+        journal.close(name).unwrap();
+    }
+    winner
+}
+
+#[test]
+fn reversal_lets_a_successful_call_win() {
+    let paid = payment(r#"{"Ok":1}"#);
+    let mut lost = journal(&[limit(), paid.clone()]);
+    assert_eq!(race(&mut lost), "limit");
+    assert_eq!(lost.take_reversal(), Some(limit()));
+
+    let mut reversed = journal(&[limit(), paid, limit()]);
+    assert_eq!(race(&mut reversed), "pay");
+    assert_eq!(reversed.take_reversal(), None);
+    assert_eq!(reversed.expected.divergence(), None);
+}
+
+#[test]
+fn result_that_is_recorded_after_its_race_reverses_it() {
+    let mut journal = journal(&[limit()]);
+    race(&mut journal);
+    assert_eq!(journal.take_reversal(), None);
+    journal.stored(&payment(r#"{"Ok":1}"#), 1);
+    assert_eq!(journal.take_reversal(), Some(limit()));
+}
+
+#[test]
+fn refused_call_reverses_no_race() {
+    let mut journal = journal(&[limit(), payment(r#"{"Err":"1"}"#)]);
+    race(&mut journal);
+    assert_eq!(journal.take_reversal(), None);
+}
+
+#[test]
+fn race_is_final_once_any_attempt_has_reached_another_step() {
+    let records = [limit(), payment(r#"{"Ok":1}"#), sequential("mail")];
+    let mut reached = journal(&records[..2]);
+    race(&mut reached);
+    reach(&mut reached, "mail");
+    assert_eq!(reached.take_reversal(), None);
+
+    let mut recorded = journal(&records);
+    race(&mut recorded);
+    assert_eq!(recorded.take_reversal(), None);
+}

@@ -1,6 +1,5 @@
 //! The rules for how a job begins, resumes and ends.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use gristmill::generated::simulation::{Activity, ActivityKind};
@@ -18,7 +17,7 @@ use crate::grains::job::{AttemptBegan, AttemptEnded, StepReached, WorkBegan, Wor
 use crate::history::History;
 use crate::history::jobs::{Status, StoredJob, Transition};
 use crate::jobs::operator::{DiscardedJobs, DiscardingJobs};
-use crate::operator::{Command, Draining, is_commanded};
+use crate::operator::{Command, is_commanded};
 use crate::recorder::{Moment, Observed};
 
 pub(crate) const EXPECTED_COUNTS: &[&str] = &[
@@ -179,12 +178,6 @@ pub(super) fn last_call_excludes_the_fallback(history: &History, job: &StoredJob
     let commits = commits_of(history, &call.change);
     if matches!(instruction, Instruction::Atomic { limit: Some(_), .. }) {
         history.count(if commits.is_empty() { RACE_LOST } else { RACE_WON });
-        if let ([commit], [fallback]) = (&commits[..], &job.fallbacks[..]) {
-            let may_lose = commit < fallback && !must_win_race(history, job, instruction, &(*commit..*fallback));
-            if history.permits("the call loses a race, but commits before the job has returned its error", may_lose) {
-                return Ok(());
-            }
-        }
     }
     ensure!(
         commits.is_empty() || job.fallbacks.is_empty(),
@@ -212,17 +205,6 @@ pub(super) fn waiting_job_lets_its_grain_deactivate(history: &History, job: &Sto
     let is_disturbed = history.faults_during(&(last.at..now)).any(may_lose_runner);
     ensure!(is_recent || is_disturbed, "its grain is idle from {:?}, and still active at {now:?}", last.at);
     Ok(())
-}
-
-/// Whether the job's own grain has stored the call before the end of the time limit, and had no reason to move since.
-fn must_win_race(history: &History, job: &StoredJob, call: &Instruction, since_commit: &Range<Moment>) -> bool {
-    let own = job.plan.target;
-    let has_expired = job.records.iter().any(|record| !record.step.is_deadline && record.at < since_commit.start);
-    let may_move = history.has_faults(since_commit)
-        || history.is_deactivation_requested(own, since_commit)
-        || history.is_deleted_during(own, &(since_commit.start..=since_commit.end))
-        || history.observed::<Draining>().any(|drain| drain.at < since_commit.end);
-    call.calls().iter().any(|part| part.target == own) && !has_expired && !may_move
 }
 
 fn outcome(history: &History, job: &StoredJob, end: &Transition) -> Option<Outcome> {
