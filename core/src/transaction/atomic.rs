@@ -20,7 +20,7 @@
 //! 2. A part [begins](super::Machine::may_begin_part) when its grain's earlier commits and flushes are stored. No other
 //!    turn begins until it ends.
 //! 3. Once the write of a change has left, reads wait for its outcome.
-//! 4. If any part is a change, every part replaces its version, even a read (a *condition*). A condition without a
+//! 4. If any part is a change, every part replaces its version, even a read (a *condition*). A part without a
 //!    record requires that there is none, and adds a [receipt](super::recovery) that it can fence.
 //! 5. The last grain stores all writes in one transaction, in the [order of the arguments](CommitOrder).
 //! 6. A grain passes success back only while its activation lasts and its member holds the lease. Otherwise its next
@@ -39,7 +39,7 @@
 //! 11. A duplicate commits nothing, but visits all grains under rule 7, since one may have missed the commit.
 //! 12. The grain of the caller's first argument [owns the key](owns_key), and the others store a
 //!     [derived one](super::AtomicKeys). A grain looks up both forms, because a duplicate may have its arguments in
-//!     another order.
+//!     another order. If the grain that stores refusals has no record, it always stores the derived form too.
 //! 13. The error of a method counts only if no later grain [has an answer](super::AtomicKeys::find_answer) to the key.
 //!     Otherwise the attempt continues as a duplicate.
 

@@ -8,7 +8,11 @@
 //!
 //! A fence replaces the version of the grain's record. A memory grain has none, so each of its commits adds a
 //! *receipt*, and the fence adds the same row. A receipt is stored like the answer to an idempotency key. The next
-//! commit removes it, and the last one expires. The condition of an atomic call does the same if it has no record.
+//! commit removes it, and the last one expires.
+//!
+//! The part of an atomic call also adds a receipt if its grain has no record yet. A record could not fence it: after a
+//! deletion, the late commit would find none, as it expects. That receipt does not belong to the grain, so it outlives
+//! a deletion, and retains no name.
 //!
 //! Flushes and the commit of `on_deactivate` are retried instead of undone, because nothing would repeat them.
 
@@ -22,7 +26,7 @@ use prost::Message as _;
 use super::snapshot::Snapshot;
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded};
-use super::stored::keys::Table;
+use super::stored::keys::{self, Table};
 use crate::work::retry::jitter;
 
 /// What the key of a receipt has in place of a method.
@@ -180,6 +184,16 @@ impl<E> Recovery<E> {
         matches!(self.durability, Some(Durability::Memory | Durability::Local))
     }
 
+    /// The key of a receipt's row. It is always in the grain's slot, so that a commit needs no further shard.
+    pub(crate) fn receipt_key(&self, grain: &ClusterIdentity, id: u64) -> Bytes {
+        let id = format!("{id:016x}");
+        if self.is_in_memory() {
+            return Table::Answers.key(grain, &[RECEIPT.as_bytes(), &[0], id.as_bytes()]);
+        }
+        let owner = ClusterIdentity::new(RECEIPT, id);
+        Table::Answers.key_in(keys::slot(grain), &owner, &[RECEIPT.as_bytes(), &[0]])
+    }
+
     /// Whether the activation is ending, and its successor may need its exact state.
     pub(crate) const fn needs_exact_state(&self) -> bool {
         self.is_movable && matches!(self.stage, Stage::Leaving)
@@ -242,18 +256,14 @@ impl<E> Recovery<E> {
 }
 
 impl Receipt {
-    pub(crate) fn key(grain: &ClusterIdentity, id: u64) -> Bytes {
-        Table::Answers.key(grain, &[RECEIPT.as_bytes(), &[0], format!("{id:016x}").as_bytes()])
+    /// What the commit adds.
+    pub(crate) fn of_commit(self) -> RowChange {
+        self.with_error("")
     }
 
-    /// The row that the commit adds.
-    pub(crate) fn row(self, grain: &ClusterIdentity) -> (Bytes, RowChange) {
-        self.row_with(grain, "")
-    }
-
-    /// The row that its fence adds.
-    pub(crate) fn fence(self, grain: &ClusterIdentity) -> (Bytes, RowChange) {
-        self.row_with(grain, "ABORTED")
+    /// What its fence adds.
+    pub(crate) fn of_fence(self) -> RowChange {
+        self.with_error("ABORTED")
     }
 
     /// Interprets the stored row, if there is one.
@@ -266,9 +276,9 @@ impl Receipt {
         }
     }
 
-    fn row_with(self, grain: &ClusterIdentity, error: &str) -> (Bytes, RowChange) {
+    fn with_error(self, error: &str) -> RowChange {
         let answer = StoredAnswer { answered: self.valid_until, error: error.into(), ..StoredAnswer::default() };
-        (Self::key(grain, self.id), RowChange::Add(encoded(&answer)))
+        RowChange::Add(encoded(&answer))
     }
 }
 

@@ -89,9 +89,9 @@ impl Participant<'_> {
 
     /// Begins the turn of a part that stores the key, unless that has an answer.
     pub(crate) async fn check_key(self, call: &AtomicCall, keys: &AtomicKeys) -> Result<KeyCheck, GrainError> {
-        let key = self.0.lock().machine.choose_key(keys);
+        let key = self.0.lock().machine.choose_key(keys, call.part());
         let (caller, answer) = oneshot::channel();
-        match self.0.begin_keyed(key, &mut ReplyTo::local(caller), None) {
+        match self.0.begin_keyed(&key, &mut ReplyTo::local(caller), None) {
             KeyedStep::Runs => return Ok(KeyCheck::New),
             KeyedStep::NeedsLookup => return Ok(KeyCheck::NeedsLookup),
             KeyedStep::Duplicate => {}

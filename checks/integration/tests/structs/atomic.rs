@@ -5,6 +5,7 @@ mod faults;
 mod jobs;
 mod keys;
 mod names;
+mod new_grains;
 mod outages;
 mod races;
 mod rejections;

@@ -25,6 +25,7 @@ pub struct AtomicKeys {
     pub other: IdempotencyKey,
     /// It is the same in each attempt, and differs for other calls.
     pub turn_id: [u8; 16],
+    is_owner: bool,
 }
 
 impl AtomicKeys {
@@ -35,7 +36,14 @@ impl AtomicKeys {
         let derived = IdempotencyKey::new(grain, method, &derived_key(key, digest), digest)?;
         let turn_id = derived.turn_id();
         let (own, other) = if is_owner { (plain, derived) } else { (derived, plain) };
-        Some(Self { own, other, turn_id })
+        Some(Self { own, other, turn_id, is_owner })
+    }
+
+    /// The own key, whose answer is also stored under the derived form. Every order of the arguments has that one.
+    pub(crate) fn with_derived_form(&self) -> IdempotencyKey {
+        let mut key = self.own.clone();
+        key.copy = self.is_owner.then(|| self.other.row.clone());
+        key
     }
 
     /// The rows in which the grains with these keys may have an answer.

@@ -8,6 +8,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::iter::once;
 use core::mem::take;
 use core::ops::Range;
 
@@ -29,6 +30,8 @@ pub const MAX_KEY_BYTES: usize = 1_000;
 pub struct IdempotencyKey {
     /// The key of the answer's row.
     pub(crate) row: Bytes,
+    /// The key of a second row with the same answer.
+    pub(crate) copy: Option<Bytes>,
     hash: u64,
     original: Option<OriginalHashes>,
     /// For [`StoredAnswer::refusals`], once its turn has ended.
@@ -58,6 +61,7 @@ impl IdempotencyKey {
     pub fn new(grain: &ClusterIdentity, method: &str, key: &str, message: &[u8]) -> Option<Self> {
         (key.len() + method.len() <= MAX_KEY_BYTES).then(|| Self {
             row: Table::Answers.key(grain, &[method.as_bytes(), &[0], key.as_bytes()]),
+            copy: None,
             hash: Self::hash_of(message),
             original: None,
             refusals: Vec::new(),
@@ -88,6 +92,11 @@ impl IdempotencyKey {
         StableHasher::mix(StableHasher::new().field(message).finish())
     }
 
+    /// The rows that store its answer.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &Bytes> {
+        once(&self.row).chain(&self.copy)
+    }
+
     /// The answer to store. None if the call may be attempted again.
     pub(crate) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
         let answer =
@@ -97,7 +106,12 @@ impl IdempotencyKey {
             Outcome::Rejected(Rejection { code, message, details }) => {
                 // An empty code stands for success.
                 let error = if code.is_empty() { "FAILED_PRECONDITION".into() } else { code };
-                StoredAnswer { error, problem: message, details, refusals: self.refusals.clone(), ..answer }
+                let mut refusals = self.refusals.clone();
+                if self.copy.is_some() {
+                    // An operator's retry finds either row, and has to remove both.
+                    refusals.extend(self.rows().cloned());
+                }
+                StoredAnswer { error, problem: message, details, refusals, ..answer }
             }
             Outcome::Failed(_) | Outcome::Interrupted => return None,
         };

@@ -32,12 +32,19 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall).
     #[must_use]
-    pub fn choose_key<'a>(&self, keys: &'a AtomicKeys) -> &'a IdempotencyKey {
+    pub fn choose_key(&self, keys: &AtomicKeys, part: Part) -> IdempotencyKey {
         let answer_to = |key| self.lookups.as_ref()?.answer_to(key);
-        // Without a record, nothing keeps a late refusal from being stored under the other form.
+        // Version 0.1.4 may have stored a late refusal under the other form.
         let has_results = answer_to(&keys.own).is_some_and(|answer| answer.error.is_empty());
         let is_reordered = !has_results && answer_to(&keys.other).is_some();
-        if is_reordered { &keys.other } else { &keys.own }
+        if is_reordered {
+            keys.other.clone()
+        } else if part.stores_refusal && !self.version.has_record() {
+            // No version excludes the late refusal of a reordered duplicate, so the two have to collide in a row.
+            keys.with_derived_form()
+        } else {
+            keys.own.clone()
+        }
     }
 
     /// Whether a part has ended, and its outcome is not known yet.
@@ -99,13 +106,12 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             return;
         }
         let Some(batch) = self.pipeline.first() else { return };
-        let needs_receipt = !batch.needs_record;
         let mut write = (part.mode == Mode::Commit).then(|| {
             let state = self.version.begin(&self.grain, batch.state.take(), batch.needs_record);
             let statements = core::mem::take(&mut batch.statements);
             Box::new(Write { state, rows: batch.changes.to_rows(), statements })
         });
-        if let Some(write) = write.as_mut().filter(|_| needs_receipt) {
+        if let Some(write) = &mut write {
             self.add_receipt(&mut write.rows, now);
         }
         self.pipeline.phase = BatchPhase::Committing;

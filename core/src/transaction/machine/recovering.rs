@@ -130,9 +130,9 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
         let receipt = Receipt { id: self.version.draw(), valid_until: now.saturating_add(RECEIPT_LIFETIME) };
         batch.receipt = Some(receipt);
-        rows.push(receipt.row(&self.grain));
+        rows.push((self.receipt_key(receipt.id), receipt.of_commit()));
         if self.recovery.last_receipt != 0 {
-            rows.push((Receipt::key(&self.grain, self.recovery.last_receipt), RowChange::Clear));
+            rows.push((self.receipt_key(self.recovery.last_receipt), RowChange::Clear));
         }
     }
 
@@ -247,14 +247,18 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     /// A fence would create the record of a grain that has none. Such a grain has acknowledged no change, so only
-    /// write-behind and atomic calls justify that.
+    /// write-behind justifies that.
     fn can_fence(&self) -> bool {
-        let may_have_record = self.version.has_record() || self.write_behind.is_some() || self.is_forwarding();
+        let may_have_record = self.version.has_record() || self.write_behind.is_some();
         self.receipt().is_some() || may_have_record && self.version.pending().is_some()
     }
 
     fn receipt(&self) -> Option<Receipt> {
         self.pipeline.batches().next()?.receipt
+    }
+
+    fn receipt_key(&self, id: u64) -> Bytes {
+        self.recovery.receipt_key(&self.grain, id)
     }
 
     fn retry(&mut self, error: E, out: &mut Out<C, S, E>) {
@@ -347,7 +351,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     fn send_fence(&self, out: &mut Out<C, S, E>) {
         let fence = match self.receipt() {
-            Some(receipt) => Write::of_rows(vec![receipt.fence(&self.grain)]),
+            Some(receipt) => Write::of_rows(vec![(self.receipt_key(receipt.id), receipt.of_fence())]),
             None => Write { state: self.version.fence(&self.grain), ..Write::of_rows(Vec::new()) },
         };
         out.effect(interface::Effect::Recovery(Effect::Fence(Box::new(fence))));
@@ -357,7 +361,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if !self.is_in_doubt() {
             return;
         }
-        let row = self.receipt().map(|receipt| keys::only(Receipt::key(&self.grain, receipt.id)));
+        let row = self.receipt().map(|receipt| keys::only(self.receipt_key(receipt.id)));
         out.effect(match row {
             Some(row) => interface::Effect::Scan(Scan::Receipt, vec![row], 1),
             None => interface::Effect::Load(Load::Doubt),

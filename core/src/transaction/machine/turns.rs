@@ -244,8 +244,10 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
                 let batch = self.pipeline.open(kind);
                 // A stored answer would retain the name of the deleted grain.
                 if !transaction.as_ref().is_some_and(|transaction| transaction.is_deletion()) {
-                    batch.changes.put(key.row.clone(), RowChange::Add(answer));
-                    self.lookups.get_or_insert_default().filter.insert(&key.row);
+                    for row in key.rows() {
+                        batch.changes.put(row.clone(), RowChange::Add(answer.clone()));
+                        self.lookups.get_or_insert_default().filter.insert(row);
+                    }
                 }
             }
             None if transaction.is_none() => return,

@@ -78,7 +78,12 @@ impl Table {
     /// The key of a grain's row.
     #[must_use]
     pub fn key(self, grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
-        with_grain(&[self as u8, slot(grain)], grain, rest)
+        self.key_in(slot(grain), grain, rest)
+    }
+
+    /// The same in any slot.
+    pub(crate) fn key_in(self, slot: u8, grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
+        with_grain(&[self as u8, slot], grain, rest)
     }
 
     /// Whether the key is in this table.

@@ -1,3 +1,5 @@
+use prost::Message as _;
+
 use super::*;
 use crate::transaction::atomic::{Answer, Mode, Part};
 use crate::transaction::recovery::{self, Durability, Resolution};
@@ -42,6 +44,11 @@ impl Activation {
         ];
         assert_eq!(this.answer(Answer::Unknown("limit")), expected);
         this
+    }
+
+    fn forwarded_write(&mut self) -> Write<Text> {
+        let [Effect::Forward(Some(write))] = &self.prepare()[..] else { panic!("no write is forwarded") };
+        Write::clone(write)
     }
 
     fn answer(&mut self, answer: Answer<Text>) -> Effects {
@@ -93,7 +100,38 @@ fn condition_gets_a_record_for_an_older_member() {
     alice.turn("part", |turn| turn.set_part(Part { checks_absence: false, ..Part::new(Mode::Commit, 1) }));
     let new = NewState::Record(Record { version: version(1), schema: 0, data: Bytes::new() });
     let state = Some(StateChange { grain: grain("alice"), old: None, new });
-    assert_eq!(alice.prepare(), [Effect::Forward(Some(Box::new(Write { state, ..Write::of_rows(vec![]) })))]);
+    assert_eq!(alice.forwarded_write().state, state);
+}
+
+#[test]
+fn part_without_a_record_is_fenced_by_a_row_outside_its_grain() {
+    let mut alice = Activation::stored_struct(None);
+    alice.turn("part", |turn| {
+        turn.set_part(Part::new(Mode::Commit, 1));
+        turn.save(state("new"), vec![]);
+    });
+    let [(receipt, _)] = &alice.forwarded_write().rows[..] else { panic!("the write has no single receipt") };
+    assert!(Table::Answers.of_slot(keys::slot(&grain("alice"))).contains(receipt));
+    assert!(!Table::Answers.of_grain(&grain("alice")).contains(receipt));
+
+    let Some(Effect::Recovery(recovery::Effect::Fence(fence))) = alice.answer(Answer::Unknown("limit")).pop() else {
+        panic!("the part is not fenced");
+    };
+    assert_eq!(fence.state, None);
+    assert!(matches!(&fence.rows[..], [(key, RowChange::Add(_))] if key == receipt), "{fence:?}");
+}
+
+#[test]
+fn only_a_first_grain_without_a_record_stores_both_keys() {
+    let keys = AtomicKeys::new(&grain("alice"), "pay", "key", &[1; 16], true).unwrap();
+    let key =
+        |version, position| Activation::stored_struct(version).0.choose_key(&keys, Part::new(Mode::Commit, position));
+    assert_eq!([key(Some(LOADED), 0), key(None, 1)], [keys.own.clone(), keys.own.clone()]);
+
+    let refusal = key(None, 0).answer(Outcome::Rejected(Rejection::default()), 0).unwrap();
+    let both = [keys.own.row.clone(), keys.other.row.clone()];
+    assert!(key(None, 0).rows().eq(&both));
+    assert_eq!(StoredAnswer::decode(refusal).unwrap().refusals, both);
 }
 
 #[test]
@@ -152,6 +190,6 @@ fn results_outrank_a_late_refusal_under_the_other_key() {
             Scan::Answers,
             Ok(vec![(stored.row.clone(), results), (refused.row.clone(), refusal)]),
         ));
-        assert_eq!(alice.0.choose_key(&keys), stored);
+        assert_eq!(alice.0.choose_key(&keys, Part::new(Mode::Commit, 0)).row, stored.row);
     }
 }

@@ -114,9 +114,7 @@ fn reply_says_what_is_stored(trace: &Trace, timeline: &Timeline) -> Verdict {
             Reply::Unknown => {}
             _ => {
                 for attempt in timeline.attempts.iter().filter(|attempt| attempt.request == request.id) {
-                    let is_excused = is_forgotten(trace, timeline, attempt, request.period.end)
-                        || has_lost_its_fence(trace, timeline, attempt);
-                    ensure!(is_excused, "{request:?} has {attempt:?}");
+                    ensure!(is_forgotten(trace, timeline, attempt, request.period.end), "{request:?} has {attempt:?}");
                 }
             }
         }
@@ -146,8 +144,7 @@ fn refusal_is_the_only_answer(trace: &Trace, timeline: &Timeline) -> Verdict {
             ensure!(is_excused, "{request:?} is refused despite {attempt:?}");
         }
         for (other, later) in refused().filter(|(other, _)| is_same_call(trace, other.id, request.id)) {
-            let is_excused = is_lost(other.period.end) || may_both_be_stored(trace, timeline, refusal, later);
-            ensure!(later.at <= refusal.at || is_excused, "{request:?} differs from {other:?}");
+            ensure!(later.at <= refusal.at || is_lost(other.period.end), "{request:?} differs from {other:?}");
         }
     }
     Ok(())
@@ -259,21 +256,6 @@ fn is_same_call(trace: &Trace, one: RequestId, other: RequestId) -> bool {
 fn is_forgotten(trace: &Trace, timeline: &Timeline, attempt: &StoredAttempt, until: Moment) -> bool {
     let call = trace.call_of(attempt.request);
     call.key.is_some() && call.grains().all(|grain| timeline.is_deleted(grain, attempt.at..until))
-}
-
-/// Whether a part ran on a new grain, which was deleted before the commit arrived.
-fn has_lost_its_fence(trace: &Trace, timeline: &Timeline, attempt: &StoredAttempt) -> bool {
-    let mut parts = trace.executions.iter().filter(|it| it.request == attempt.request);
-    parts.any(|part| part.found.is_none() && timeline.is_deleted(part.grain, part.at..attempt.at))
-}
-
-/// Whether two refusals have different forms of the key at a new grain, and a fault may have delayed the first.
-fn may_both_be_stored(trace: &Trace, timeline: &Timeline, one: &Execution, later: &Execution) -> bool {
-    let Some(first) = trace.call_of(one.request).grains().min() else { return false };
-    let owns_key = |refusal: &Execution| trace.call_of(refusal.request).parts[0].grain == first;
-    owns_key(one) != owns_key(later)
-        && trace.executions_of(one.request, first).any(|part| part.found.is_none())
-        && timeline.faults.iter().any(|(at, fault)| *at < later.at && one.at.time <= at.time + fault.duration)
 }
 
 /// Whether a fault may have let another member activate the grains of this host, without its cooperation.
