@@ -16,7 +16,7 @@ use super::{Configure, Fixture, MILLISECOND, SECOND};
 /// So many that one commit for each takes longer than the deadline. With fewer, group commit would absorb the load.
 const GRAINS: u32 = 1_200;
 
-/// Until then, a member that sheds nothing would still answer the first calls of twice its peak within their deadline.
+/// After this time at twice its peak, a member that sheds nothing misses every deadline.
 const RAMP: Duration = Duration::from_secs(10);
 
 const MEASUREMENT: Duration = Duration::from_secs(8);
@@ -261,11 +261,13 @@ async fn assert_stable_membership(configure: Configure) {
         |event: &ClusterEvent| matches!(event, ClusterEvent::TopologyUpdated(_) | ClusterEvent::Fenced { .. });
     let changes = || fixture.cluster.running().flat_map(TestNode::events).filter(is_change).count();
     let before = changes();
-    let steady = Instant::now() + RAMP;
-    let outcomes = load.open_loop(3.0 * CAPACITY, sleep(RAMP + 10 * SECOND)).await;
+    let began = Instant::now();
+    let outcomes = load.open_loop(3.0 * CAPACITY, sleep(2 * RAMP)).await;
     sleep(15 * SECOND).await;
 
     println!("{} changes of membership: {outcomes}", changes() - before);
     assert!(changes() == before && fixture.cluster.all_agree(), "{}", fixture.cluster.describe());
-    assert!(outcomes.goodput(steady, 10 * SECOND) >= 0.8 * CAPACITY, "goodput has collapsed");
+    for start in [began, began + RAMP] {
+        assert!(outcomes.goodput(start, RAMP) >= 0.8 * CAPACITY, "goodput has collapsed");
+    }
 }

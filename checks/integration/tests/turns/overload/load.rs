@@ -70,6 +70,8 @@ impl Load {
             Form::First | Form::UrgentFirst | Form::FirstPair | Form::FirstAtomic | Form::Hot => {}
             Form::Worker => prepare(grains, async |number| fixture.worker(number).is_done().await).await,
             Form::Save => prepare(grains, async |number| saver(number).count().await.map_err(CallError::Failed)).await,
+            // A part costs more without a record, as in `FirstAtomic`.
+            Form::Atomic => prepare(grains, async |number| fixture.counter(number).add(u32::MAX).await).await,
             _ => prepare(grains, async |number| fixture.counter(number).count().await).await,
         }
         Self { context, form, grains, next_id: Cell::new(0) }
