@@ -138,8 +138,8 @@ impl Journal {
         let result = self.recorded.get(&key);
         self.order.open(&step, result.map(|record| record.place));
         self.races.step_reached();
-        if let Some(wait) = result.filter(|record| record.kind == StepKind::Wait) {
-            self.races.wait_recorded(wait.of(&step), wait.place.index);
+        if let Some(record) = result {
+            self.races.recorded(record.of(&step), record.place.index, false);
         }
 
         let mut recorded_kind = result.map_or(StepKind::Unknown, |record| record.kind);
@@ -167,7 +167,7 @@ impl Journal {
         let key = StepKey::of(&step);
         let Some(call) = call(step) else { return };
         if let Some(record) = self.recorded.get(&key) {
-            self.races.call_recorded(&record.of(&call.step), record.place.index);
+            self.races.recorded(record.of(&call.step), record.place.index, true);
             self.refused.set_answer(call.step, call.key.row);
         } else {
             self.open_calls.insert(key, call);
@@ -180,7 +180,7 @@ impl Journal {
         self.open_calls.values().cloned().collect()
     }
 
-    /// The record of a wait that has won a race against a successful call, if the job has not acted on that. Once it is
+    /// The record of a time limit that has won against a successful call, if the job has not acted on that. Once it is
     /// stored again, the call wins.
     pub fn take_reversal(&mut self) -> Option<Step> {
         // An earlier attempt may have got further than this one.
@@ -216,10 +216,8 @@ impl Journal {
     pub fn stored(&mut self, step: &Step, index: u32) {
         self.order.recorded(step, index);
         let call = self.open_calls.remove(&StepKey::of(step));
-        if call.is_some() {
-            self.races.call_recorded(step, index);
-        } else if step.ends_wait() {
-            self.races.wait_recorded(step.clone(), index);
+        if !step.is_deadline {
+            self.races.recorded(step.clone(), index, call.is_some());
         }
         self.refused.recorded(step, index, call.map(|call| call.key.row));
     }
@@ -259,7 +257,7 @@ impl Journal {
         let returned = self.order.returned(name);
         self.refused.close(name, returned);
         if let Some(number) = returned {
-            self.races.step_returned(name, number);
+            self.races.returned(name, number, self.order.open_steps());
         }
         match self.order.close(name) {
             Closed::Deterministically => {}

@@ -215,6 +215,11 @@ impl Step {
         self.kind() == StepKind::Wait && !self.is_deadline
     }
 
+    /// Whether it records the end of a sleep, or of a wait whose condition was not met in time.
+    pub(super) fn is_expired_wait(&self) -> bool {
+        self.ends_wait() && self.value == "[]"
+    }
+
     /// Whether it records that something without a record, such as a timer, has made the job drop a step.
     ///
     /// An older member would lose a new field, and take the record for a result. It never looks up such a number.

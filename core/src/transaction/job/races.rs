@@ -1,29 +1,44 @@
-//! Reverses a race that a call has lost to a wait, such as its time limit, although it has taken effect.
+//! Reverses a race that a call has lost to its time limit, although it has taken effect.
 //!
 //! The order of two concurrent records is arbitrary until the job acts on the first. If it has reached no step since
 //! the wait returned, that wait is recorded again, after the call. The later record supersedes the earlier one in every
-//! version, so the next replay receives the result of the call, and needs no fallback.
+//! version, so the next replay receives the result of the call, and needs no fallback. A wait whose condition was met
+//! stays the winner, because it may stand for a cancellation.
+//!
+//! This applies only before a fallback. A call that occupies the job's own grain also delays the job's reaction to the
+//! limit, so it [overtakes](super::Journal::overtaking_call) that record before the job can act on it.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::message::Step;
 
-/// Follows the waits and the calls of an attempt. Both are identified by their name and number.
+/// The name and the number of a step.
+type StepName = (String, u32);
+
+/// Follows the results of an attempt.
 #[derive(Debug, Default)]
 pub(super) struct Races {
-    /// The results of waits that the function has not received.
-    waits: BTreeMap<(String, u32), Wait>,
-    /// The same for successful calls, with the index of each record.
-    calls: BTreeMap<(String, u32), u32>,
-    /// The first wait that has returned since the function last reached a step.
-    winner: Option<Wait>,
+    /// The recorded results that the function has not received.
+    unreturned: BTreeMap<StepName, Recorded>,
+    /// The first time limit that has returned since the function last reached a step.
+    winner: Option<Winner>,
 }
 
 #[derive(Debug)]
-struct Wait {
+enum Recorded {
+    TimeLimit { record: Step, index: u32 },
+    SuccessfulCall { index: u32 },
+    Other,
+}
+
+#[derive(Debug)]
+struct Winner {
     record: Step,
     index: u32,
+    /// The steps that were open when it returned.
+    rivals: Vec<StepName>,
 }
 
 impl Races {
@@ -31,26 +46,40 @@ impl Races {
         self.winner = None;
     }
 
-    pub(super) fn wait_recorded(&mut self, record: Step, index: u32) {
-        self.waits.insert((record.name.clone(), record.number), Wait { record, index });
+    /// Notes the result of any step. A replay reports that of a call twice, and first as a call.
+    pub(super) fn recorded(&mut self, record: Step, index: u32, is_call: bool) {
+        let name = (record.name.clone(), record.number);
+        let result = if is_call && !record.has_error() {
+            Recorded::SuccessfulCall { index }
+        } else if record.is_expired_wait() {
+            Recorded::TimeLimit { record, index }
+        } else {
+            Recorded::Other
+        };
+        self.unreturned.entry(name).or_insert(result);
     }
 
-    pub(super) fn call_recorded(&mut self, record: &Step, index: u32) {
-        if !record.has_error() {
-            self.calls.insert((record.name.clone(), record.number), index);
+    pub(super) fn returned<'a>(&mut self, name: &str, number: u32, open: impl Iterator<Item = (&'a str, u32)>) {
+        if let Some(Recorded::TimeLimit { record, index }) = self.unreturned.remove(&(name.into(), number))
+            && self.winner.is_none()
+        {
+            let rivals = open.map(|(name, number)| (name.into(), number)).collect();
+            self.winner = Some(Winner { record, index, rivals });
         }
     }
 
-    pub(super) fn step_returned(&mut self, name: &str, number: u32) {
-        let step = (name.into(), number);
-        self.calls.remove(&step);
-        let wait = self.waits.remove(&step);
-        self.winner = self.winner.take().or(wait);
-    }
-
-    /// The record of a wait that has to be stored again.
+    /// The record of a time limit that has to be stored again.
     pub(super) fn take_reversal(&mut self) -> Option<Step> {
-        let winner = self.winner.take_if(|wait| self.calls.values().any(|call| *call > wait.index))?;
-        Some(Step { is_concurrent: true, ..winner.record })
+        let Winner { record, index: limit, rivals } = self.winner.take()?;
+        let mut has_beaten_call = false;
+        for rival in rivals.iter().filter_map(|rival| self.unreturned.get(rival)) {
+            match rival {
+                Recorded::SuccessfulCall { index } => has_beaten_call |= *index > limit,
+                Recorded::TimeLimit { .. } => {}
+                // It might win instead of the call.
+                Recorded::Other => return None,
+            }
+        }
+        has_beaten_call.then_some(Step { is_concurrent: true, ..record })
     }
 }

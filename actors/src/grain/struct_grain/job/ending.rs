@@ -37,18 +37,19 @@ impl EndingAttempt<'_> {
         self.run.requests_finished().await;
 
         let steps = self.run.lock().position.steps;
-        while let Err(error) = self.try_prepare(error, is_final).await {
+        while let Err(error) = self.try_prepare(error, is_final, steps).await {
             let context = &self.activation.context;
             let identity = &context.identity;
             warn_throttled!(context.cluster.instance(), %identity, %error, "a job cannot settle its calls; retrying");
             sleep(RETRY_DELAY).await;
         }
-        if is_final && self.run.lock().position.steps > steps { Break(()) } else { Continue(()) }
+        if is_final && self.has_recorded_since(steps) { Break(()) } else { Continue(()) }
     }
 
-    async fn try_prepare(&self, error: &str, is_final: bool) -> Result<(), StorageError> {
+    /// `steps` is the number of records before the first try.
+    async fn try_prepare(&self, error: &str, is_final: bool, steps: u32) -> Result<(), StorageError> {
         if self.call.or.is_some() {
-            self.settle_calls(is_final || self.has_expired()).await?;
+            self.settle_calls(is_final || self.has_expired(), steps).await?;
         }
         // The job may have acted on a refusal in a step that this attempt has not reached.
         if self.run.divergence().is_none() {
@@ -66,22 +67,21 @@ impl EndingAttempt<'_> {
     }
 
     /// Records the calls that have succeeded, after any failure, because their answers expire as soon as the job does.
-    /// Such a call also wins a race against a wait on which the job has not acted. If there is nothing to record and
+    /// Such a call also wins against a time limit on which the job has not acted. If there is nothing to record and
     /// the job falls back, revokes the others. It does not wait for them, because their time limit may have passed.
-    async fn settle_calls(&self, falls_back: bool) -> Result<(), StorageError> {
+    async fn settle_calls(&self, falls_back: bool, steps: u32) -> Result<(), StorageError> {
         let storage = self.activation.driver.storage();
         let calls = self.run.lock().journal.open_calls();
         let CallOutcomes { succeeded, unanswered } = CallOutcomes::read(storage, calls).await?;
-        let mut has_recorded = false;
         for record in succeeded {
-            has_recorded |= self.try_record(record).await;
+            self.try_record(record).await;
         }
         let reversal = self.run.lock().journal.take_reversal();
         if let Some(wait) = reversal {
-            has_recorded |= self.try_record(wait).await;
+            self.try_record(wait).await;
         }
 
-        let revokes = falls_back && !has_recorded;
+        let revokes = falls_back && !self.has_recorded_since(steps);
         self.run.lock().has_open_calls = !revokes && !unanswered.is_empty();
         if revokes && !unanswered.is_empty() {
             let rows = unanswered.iter().map(|call| call.revocation(wall_clock())).collect();
@@ -90,9 +90,15 @@ impl EndingAttempt<'_> {
         Ok(())
     }
 
-    async fn try_record(&self, record: Step) -> bool {
+    async fn try_record(&self, record: Step) {
         let has_room = self.run.lock().journal.reserve(&record);
-        has_room && self.run.request(Request::Record(record), None).await.is_some()
+        if has_room {
+            self.run.request(Request::Record(record), None).await;
+        }
+    }
+
+    fn has_recorded_since(&self, steps: u32) -> bool {
+        self.run.lock().position.steps > steps
     }
 
     async fn find_refusals(&self, error: &str) -> Result<(), StorageError> {

@@ -1,12 +1,17 @@
 //! A job's atomic call takes effect, or else its fallback does.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill::durable::Job;
+use gristmill::storage::{RowChange, StorageError};
 use gristmill::{CallError, GrainClient as _, Kind, Turn};
+use gristmill_core::transaction::job::Step;
 use gristmill_testkit::storage::StorageOperation;
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::spawn;
 use tokio::time::{Instant, sleep};
@@ -89,6 +94,56 @@ impl Party {
                 Err(TooFew(0))?
             }
         }
+    }
+
+    fn order_without_fallback(&mut self, turn: &Turn<Self>, payer: String) {
+        turn.send(turn.me().collect_or_refund(payer));
+    }
+
+    /// It has no fallback, and refunds in a step.
+    async fn collect_or_refund(job: &Job<Self>, payer: String) {
+        let parts = (PartyClient::new(job, payer).pay(3 * SECOND), job.me().work(Duration::ZERO));
+        let paid = async {
+            job.sleep("begin", SECOND / 100).await;
+            job.atomically("pay", parts).await
+        };
+        tokio::select! {
+            biased;
+            () = job.sleep("give up", LIMIT) => job.update("refund", |party, _| party.refund()).await,
+            _ = paid => {}
+        }
+    }
+
+    fn order_until_cancelled(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().collect_unless_cancelled()).or(PartyClient::new(turn, "office").refund());
+    }
+
+    async fn collect_unless_cancelled(job: &Job<Self>) -> Result<(), CallError> {
+        tokio::select! {
+            biased;
+            _ = job.until("cancelled", Duration::MAX, |party| (party.refunds > 0).then_some(())) => {
+                Err(CallError::failed("the order is cancelled"))?
+            }
+            _ = job.call("pay", PartyClient::new(job, "payer").pay(LIMIT)) => Ok(()),
+        }
+    }
+
+    fn order_from_two(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().collect_from_two()).or(PartyClient::new(turn, "office").refund());
+    }
+
+    /// The first payment commits right after its limit, and the second long before its own.
+    async fn collect_from_two(job: &Job<Self>) -> Result<(), TooFew> {
+        let collect = async |payer: &str, limit: Duration, delay: Duration| {
+            let give_up = format!("give up on {payer}");
+            tokio::select! {
+                biased;
+                () = job.sleep(&give_up, limit) => Err(TooFew(0)),
+                _ = job.call(payer, PartyClient::new(job, payer).pay(delay)) => Ok(()),
+            }
+        };
+        tokio::try_join!(collect("first", LIMIT, LIMIT + SECOND / 20), collect("second", 30 * LIMIT, 2 * LIMIT))?;
+        Ok(())
     }
 
     fn order_patiently(&mut self, turn: &Turn<Self>) {
@@ -263,6 +318,62 @@ async fn time_limit_on_which_the_job_has_acted_stays_the_winner() {
     let shop = start().await;
     order_late_payment(&shop, AfterLimit::StepAndRefuse).await;
     assert_eq!(refunds_of_office(&shop).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_read_after_a_reversal_revokes_no_other_call() {
+    let shop = start().await;
+    let limit_records = Arc::new(AtomicU32::new(0));
+    let records = Arc::clone(&limit_records);
+    shop.cluster.storage().before(move |operation| {
+        let records = Arc::clone(&records);
+        async move {
+            match operation {
+                StorageOperation::Commit(commit) if commit.rows.iter().any(|(_, row)| ends_sleep(row)) => {
+                    records.fetch_add(1, SeqCst);
+                    sleep(SECOND / 10).await;
+                }
+                StorageOperation::Scan { keys, .. }
+                    if keys.start.starts_with(b"A")
+                        && String::from_utf8_lossy(&keys.start).contains("second")
+                        && records.compare_exchange(2, 3, SeqCst, SeqCst).is_ok() =>
+                {
+                    return Err(StorageError::Failed("broken".into()));
+                }
+                _ => {}
+            }
+            Ok(())
+        }
+    });
+    PartyClient::new(&shop.context, "order").order_from_two().await.unwrap();
+    assert_eq!(refunds_of_office(&shop).await, 0);
+    assert_eq!(limit_records.load(SeqCst), 3, "the limit is recorded twice, and then a read fails");
+    assert_eq!(PartyClient::new(&shop.context, "second").counts().await.unwrap().payments, 1);
+}
+
+fn ends_sleep(row: &RowChange) -> bool {
+    matches!(row, RowChange::Set(value) if Step::decode(value.clone()).is_ok_and(|step| step.ends_wait()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancellation_stays_the_winner() {
+    let shop = start().await;
+    let [order, payer] = ["order", "payer"].map(|name| PartyClient::new(&shop.context, name));
+    order.order_until_cancelled().await.unwrap();
+    sleep(LIMIT / 2).await;
+    order.refund().await.unwrap();
+    becomes(async || payer.counts().await.unwrap().payments, 1).await;
+    order.as_ref().delete().await.unwrap();
+    assert_eq!(refunds_of_office(&shop).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_delays_its_time_limit_wins_without_a_fallback() {
+    let shop = start().await;
+    let [order, payer] = ["a", "z"].map(|name| PartyClient::new(&shop.context, name));
+    order.order_without_fallback("z".into()).await.unwrap();
+    await_jobs(&shop).await;
+    assert_eq!([payer.counts().await.unwrap().payments, order.counts().await.unwrap().refunds], [1, 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,6 +29,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "&steps.to_be_bytes()",
         replacement: "&(if $ON { 0 } else { steps }).to_be_bytes()",
     },
+    // A call that has succeeded stays the loser against its time limit.
+    Defect {
+        name: "LostRace",
+        rule: "last_call_excludes_the_fallback",
+        file: "core/src/transaction/job/races.rs",
+        text: "has_beaten_call.then_some(",
+        replacement: "(has_beaten_call && !$ON).then_some(",
+    },
     // The result of a step is recorded again when its message is repeated.
     Defect {
         name: "RepeatedRecord",

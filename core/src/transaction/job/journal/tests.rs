@@ -154,7 +154,7 @@ fn race(journal: &mut Journal) -> String {
     assert!(!journal.order.may_return("limit"));
     let winner = journal.order.release().remove(0);
     assert!(journal.order.may_return(&winner));
-    for name in ["pay", "limit"] {
+    for name in [&winner, "pay", "limit"] {
         journal.close(name).unwrap();
     }
     winner
@@ -177,7 +177,6 @@ fn reversal_lets_a_successful_call_win() {
 fn result_that_is_recorded_after_its_race_reverses_it() {
     let mut journal = journal(&[limit()]);
     race(&mut journal);
-    assert_eq!(journal.take_reversal(), None);
     journal.stored(&payment(r#"{"Ok":1}"#), 1);
     assert_eq!(journal.take_reversal(), Some(limit()));
 }
@@ -185,6 +184,31 @@ fn result_that_is_recorded_after_its_race_reverses_it() {
 #[test]
 fn refused_call_reverses_no_race() {
     let mut journal = journal(&[limit(), payment(r#"{"Err":"1"}"#)]);
+    race(&mut journal);
+    assert_eq!(journal.take_reversal(), None);
+}
+
+#[test]
+fn wait_whose_condition_was_met_stays_the_winner() {
+    let mut journal = journal(&[Step { value: "[null]".into(), ..limit() }, payment(r#"{"Ok":1}"#)]);
+    race(&mut journal);
+    assert_eq!(journal.take_reversal(), None);
+}
+
+#[test]
+fn race_with_a_third_result_is_not_reversed() {
+    let mut journal = journal(&[limit(), concurrent("other"), payment(r#"{"Ok":1}"#)]);
+    reach(&mut journal, "other");
+    race(&mut journal);
+    assert_eq!(journal.take_reversal(), None);
+}
+
+#[test]
+fn call_of_an_earlier_race_reverses_no_later_one() {
+    let mut journal = journal(&[limit(), Step { name: "mail".into(), ..payment(r#"{"Ok":1}"#) }]);
+    journal.expect_call(&JobId::new(), "mail", &ClusterIdentity::new("mailer", "main"), "send");
+    journal.open("mail", StepKind::Work).unwrap();
+    journal.close("mail").unwrap();
     race(&mut journal);
     assert_eq!(journal.take_reversal(), None);
 }

@@ -172,9 +172,11 @@ pub(super) fn fallback_of_job_has_a_cause(history: &History, job: &StoredJob) ->
 pub(super) fn last_call_excludes_the_fallback(history: &History, job: &StoredJob) -> Verdict {
     let [steps] = &job.plan.program.branches[..] else { return Ok(()) };
     let Some(PlannedStep { instruction, error: None }) = steps.last() else { return Ok(()) };
-    // The deletion of a target removes its reply.
+    // The deletion of a target removes its reply or its revocation.
+    let all_commits = instruction.calls().iter().flat_map(|call| commits_of(history, &call.change));
+    let Some(last) = all_commits.chain(job.fallbacks.iter().copied()).max() else { return Ok(()) };
     let mut calls = instruction.calls().iter();
-    let Some(call) = calls.find(|call| !history.is_deleted_during(call.target, &(..))) else { return Ok(()) };
+    let Some(call) = calls.find(|call| !history.is_deleted_during(call.target, &(..=last))) else { return Ok(()) };
     let commits = commits_of(history, &call.change);
     if matches!(instruction, Instruction::Atomic { limit: Some(_), .. }) {
         history.count(if commits.is_empty() { RACE_LOST } else { RACE_WON });
