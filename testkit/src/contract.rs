@@ -198,7 +198,9 @@ fn comparable_with(last: Option<&Record>, version: Version, path: &Path) -> Vers
     if last.is_none_or(|last| last.version.reproducible() != released.reproducible()) {
         return version;
     }
-    println!("{} does not cover `job.atomically`. To add it, run: {}", path.display(), command("record"));
+    if version.has_atomic_steps() {
+        println!("{} does not cover `job.atomically`. To add it, run: {}", path.display(), command("record"));
+    }
     released
 }
 

@@ -186,6 +186,10 @@ impl Version {
         Self { details, without_schema: BTreeSet::new(), ..self.clone() }
     }
 
+    pub(super) fn has_atomic_steps(&self) -> bool {
+        self.details.as_ref().and_then(|details| details.atomic_steps.as_ref()).is_some_and(|jobs| !jobs.is_empty())
+    }
+
     /// What 0.1.4 has recorded for the same code.
     pub(super) fn without_atomic_steps(&self) -> Self {
         let details = self.details.clone().map(|details| Details { atomic_steps: None, ..details });

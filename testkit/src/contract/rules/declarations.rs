@@ -36,7 +36,13 @@ impl Check<'_> {
             self.report(&metadata_path(name), problem, "Keep its name. If they are unrelated, accept this change");
         }
         for job in self.old.methods.keys() {
-            self.renamed_steps(job, &old.steps_of(job), &new.steps_of(job));
+            let before = old.steps_of(job);
+            let mut now = new.steps_of(job);
+            if old.atomic_steps.is_none() {
+                // A file of 0.1.4 omits these steps, so they need not be new.
+                now.retain(|name, step| step.parts.is_none() || step.result.is_some() || before.contains_key(name));
+            }
+            self.renamed_steps(job, &before, &now);
         }
     }
 
@@ -49,7 +55,8 @@ impl Check<'_> {
                 let is_known = old.atomic_steps.is_some() || before.result.is_none();
                 if let Some(now) = steps.get(name).filter(|now| is_known && now.parts != before.parts) {
                     let problem = format!(
-                        "the step was {}, but is now {}, so jobs that have recorded it would be held",
+                        "the step was {}, but is now {}, so jobs that have recorded it would be held, or get the \
+                         results of another call",
                         describe_parts(before),
                         describe_parts(*now)
                     );

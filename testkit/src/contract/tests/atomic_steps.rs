@@ -78,6 +78,11 @@ fn unseen_parts_and_results_are_listed() {
 }
 
 #[test]
+fn an_atomic_step_is_not_taken_for_new_in_a_file_of_0_1_4() {
+    assert_findings(&[&describe::<Direct>().without_atomic_steps(), &describe::<Renamed>()], &[]);
+}
+
+#[test]
 fn a_file_of_0_1_4_passes_until_it_is_recorded_again() {
     for version in [describe::<Old>(), with_result::<Old, ((), ())>("pay")] {
         let file = Scratch::new("atomic");
