@@ -120,7 +120,8 @@ impl Database {
 
     /// Delays the commits of grains that a host has in flight. Their connections stay open.
     pub(super) fn delay_commits(&mut self, host: Host, until: Duration) {
-        for request in self.requests.extract(|it| it.process.host == host && it.is_commit() && !it.is_control_plane()) {
+        let is_delayed = |it: &Request| it.process.host == host && it.is_commit() && !it.is_control_plane();
+        for request in self.requests.extract_before(until, is_delayed) {
             self.requests.push(until, request);
         }
     }

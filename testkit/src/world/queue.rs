@@ -41,7 +41,13 @@ impl<T> Queue<T> {
 
     /// Removes and returns the matching items.
     pub(super) fn extract(&mut self, matches: impl Fn(&T) -> bool) -> Vec<T> {
-        let extracted = self.items.extract_if(.., |_, item| matches(item)).map(|(_, item)| item).collect();
+        self.extract_before(Duration::MAX, matches)
+    }
+
+    /// The same for those that are due by this time.
+    pub(super) fn extract_before(&mut self, time: Duration, matches: impl Fn(&T) -> bool) -> Vec<T> {
+        let extracted = self.items.extract_if(.., |(due, _), item| *due <= time && matches(item));
+        let extracted = extracted.map(|(_, item)| item).collect();
         self.update_next_due();
         extracted
     }

@@ -148,7 +148,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         file: "core/src/transaction/atomic.rs",
         text: "for (key, change) in writes",
         replacement: "for write in &mut *writes { \
-                      write.rows.retain(|(key, _)| !($ON && Table::Answers.has(key))); } $0",
+                      write.rows.retain(|(key, _)| !$ON || !Table::Answers.has(key) \
+                      || key.ends_with(b\"receipt\\0\")); } $0",
     },
     // A refusal is not stored.
     Defect {
@@ -173,6 +174,22 @@ pub(crate) const DEFECTS: &[Defect] = &[
         file: "core/src/transaction/machine/parts.rs",
         text: "if is_reordered",
         replacement: "$0 && !$ON",
+    },
+    // A grain without a record stores only its own form of the key.
+    Defect {
+        name: "NoDerivedRow",
+        rule: "A5",
+        file: "core/src/transaction/batch/atomic_keys.rs",
+        text: "self.is_owner.then(",
+        replacement: "(self.is_owner && !$ON).then(",
+    },
+    // The receipt of a part is a row of its grain, so a deletion removes it.
+    Defect {
+        name: "DeletedFence",
+        rule: "A4",
+        file: "core/src/transaction/recovery.rs",
+        text: "if self.is_in_memory()",
+        replacement: "$0 || $ON",
     },
     // A refusal counts although a later grain has an answer to the key.
     Defect {

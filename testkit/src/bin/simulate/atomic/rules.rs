@@ -19,6 +19,7 @@ type Rule = fn(&Trace, &Timeline) -> Verdict;
 
 const RULES: &[(&str, Rule)] = &[
     ("A1", attempt_is_stored_whole),
+    ("A1", only_changes_create_records),
     ("A2", parts_ran_on_the_replaced_states),
     ("A3", answer_rests_on_one_instant),
     ("A4", reply_says_what_is_stored),
@@ -53,6 +54,11 @@ fn attempt_is_stored_whole(trace: &Trace, timeline: &Timeline) -> Verdict {
         let call = trace.call_of(attempt.request);
         ensure!(attempt.changes.len() == call.changed_grains().count(), "{attempt:?} is a fraction of {call:?}");
     }
+    Ok(())
+}
+
+fn only_changes_create_records(_: &Trace, timeline: &Timeline) -> Verdict {
+    ensure!(timeline.empty_records.is_empty(), "these records have no state: {:?}", timeline.empty_records);
     Ok(())
 }
 
@@ -112,9 +118,10 @@ fn reply_says_what_is_stored(trace: &Trace, timeline: &Timeline) -> Verdict {
                 ensure!(is_ordered, "{request:?} has its results in another order");
             }
             Reply::Unknown => {}
-            _ => {
+            reply => {
                 for attempt in timeline.attempts.iter().filter(|attempt| attempt.request == request.id) {
-                    ensure!(is_forgotten(trace, timeline, attempt, request.period.end), "{request:?} has {attempt:?}");
+                    let is_new_answer = reply.is_final() && is_forgotten(trace, timeline, attempt, request.period.end);
+                    ensure!(is_new_answer, "{request:?} has {attempt:?}");
                 }
             }
         }

@@ -15,6 +15,7 @@ use super::trace::{ExecutionId, Moment, RequestId, State, Trace};
 pub(super) struct Timeline {
     pub(super) attempts: Vec<StoredAttempt>,
     pub(super) faults: Vec<(Moment, Fault)>,
+    pub(super) empty_records: Vec<(Moment, Grain)>,
     deletions: Vec<(Moment, Grain)>,
     snapshots: Vec<Snapshot>,
 }
@@ -81,11 +82,10 @@ impl Timeline {
         // A grain without a record can still have answers, which its deletion removes.
         let only_removes = commit.rows.iter().all(|(_, row)| matches!(row, RowChange::Remove | RowChange::Clear));
         match &change.new {
-            NewState::Record(record) => {
-                // A fence may store an empty record.
-                let account: Account = serde_json::from_slice(&record.data).unwrap_or_default();
-                self.save(trace, grain, account.state, at);
-            }
+            NewState::Record(record) => match serde_json::from_slice::<Account>(&record.data) {
+                Ok(account) => self.save(trace, grain, account.state, at),
+                Err(_) => self.empty_records.push((at, grain)),
+            },
             NewState::Nothing if change.old.is_some() || only_removes => {
                 self.deletions.push((at, grain));
                 self.begin_snapshot(at);
