@@ -29,7 +29,7 @@ use super::stored::format::{StoredAnswer, encoded};
 use super::stored::keys::{self, Table};
 use crate::work::retry::jitter;
 
-/// What the key of a receipt has in place of a method.
+/// What the key of a receipt has in place of a method. That of a part also has it in place of a kind.
 pub const RECEIPT: &str = "gristmill/receipt";
 
 /// A receipt outlasts the retention of answers by this many milliseconds, which bounds how long it can be resolved.

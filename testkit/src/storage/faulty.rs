@@ -109,7 +109,9 @@ impl FaultyStorage {
     }
 
     /// Sets the hook that runs after each operation that has succeeded, replacing the previous one. If it returns an
-    /// error, the operation fails with that error although it has taken effect.
+    /// error, the operation fails with that error although it has taken effect. For a write, return
+    /// [`StorageError::Failed`]. An error such as `Unavailable` promises that nothing was stored, so the change would
+    /// be applied again.
     pub fn after<F>(&self, hook: impl Fn(StorageOperation) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Result<(), StorageError>> + Send + 'static,

@@ -98,7 +98,9 @@ impl Participant<'_> {
         }
         let stored = match verdict_of(answer).await {
             // If this grain was deleted, it may have accepted the key for another call since.
-            Err(error) if !is_refusal(&error) && error.is_final() => self.later_answer(call).await?.ok_or(error)?,
+            Err(error) if !is_refusal(&error) && error.is_final() => {
+                self.later_answer(call).await?.ok_or_else(|| self.reused_key(call, error))?
+            }
             Err(error) if !is_refusal(&error) => return Err(error),
             stored => stored,
         };
@@ -326,6 +328,13 @@ impl Participant<'_> {
         }
         let problem = format!("the activation of {} may have been replaced during the commit", self.0.grain);
         Err(GrainError::new(ErrorCode::Unknown, problem))
+    }
+
+    fn reused_key(self, call: &AtomicCall, error: GrainError) -> GrainError {
+        let owner = self.method(call);
+        let message =
+            format!("{}. The key of an atomic call belongs to its first argument, here {owner}", error.message);
+        GrainError { message, ..error }
     }
 
     fn method(self, call: &AtomicCall) -> GrainMethod {

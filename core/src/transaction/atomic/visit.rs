@@ -21,7 +21,7 @@ pub struct Part {
     pub mode: Mode,
     /// A refusal of the call is stored under the idempotency key of this turn.
     pub stores_refusal: bool,
-    /// A condition without a record gets none. Version 0.1.4 cannot commit that, and needs an empty record.
+    /// A condition without a record gets none. Version 0.1.4 and custom backends need an empty record instead.
     pub checks_absence: bool,
 }
 

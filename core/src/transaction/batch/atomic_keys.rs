@@ -39,10 +39,10 @@ impl AtomicKeys {
         Some(Self { own, other, turn_id, is_owner })
     }
 
-    /// The own key, whose answer is also stored under the derived form. Every order of the arguments has that one.
+    /// The own key, which also stores its answer under the derived form. That is the same for any order of arguments.
     pub(crate) fn with_derived_form(&self) -> IdempotencyKey {
         let mut key = self.own.clone();
-        key.copy = self.is_owner.then(|| self.other.row.clone());
+        key.derived_row = self.is_owner.then(|| self.other.row.clone());
         key
     }
 

@@ -30,8 +30,8 @@ pub const MAX_KEY_BYTES: usize = 1_000;
 pub struct IdempotencyKey {
     /// The key of the answer's row.
     pub(crate) row: Bytes,
-    /// The key of a second row with the same answer.
-    pub(crate) copy: Option<Bytes>,
+    /// A second row for the same answer: see `AtomicKeys::with_derived_form`.
+    pub(crate) derived_row: Option<Bytes>,
     hash: u64,
     original: Option<OriginalHashes>,
     /// For [`StoredAnswer::refusals`], once its turn has ended.
@@ -61,7 +61,7 @@ impl IdempotencyKey {
     pub fn new(grain: &ClusterIdentity, method: &str, key: &str, message: &[u8]) -> Option<Self> {
         (key.len() + method.len() <= MAX_KEY_BYTES).then(|| Self {
             row: Table::Answers.key(grain, &[method.as_bytes(), &[0], key.as_bytes()]),
-            copy: None,
+            derived_row: None,
             hash: Self::hash_of(message),
             original: None,
             refusals: Vec::new(),
@@ -94,7 +94,7 @@ impl IdempotencyKey {
 
     /// The rows that store its answer.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Bytes> {
-        once(&self.row).chain(&self.copy)
+        once(&self.row).chain(&self.derived_row)
     }
 
     /// The answer to store. None if the call may be attempted again.
@@ -107,7 +107,7 @@ impl IdempotencyKey {
                 // An empty code stands for success.
                 let error = if code.is_empty() { "FAILED_PRECONDITION".into() } else { code };
                 let mut refusals = self.refusals.clone();
-                if self.copy.is_some() {
+                if self.derived_row.is_some() {
                     // An operator's retry finds either row, and has to remove both.
                     refusals.extend(self.rows().cloned());
                 }

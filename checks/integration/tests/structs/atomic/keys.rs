@@ -1,6 +1,6 @@
 //! A key has one answer, whichever grain is visited first.
 
-use gristmill::ErrorCode;
+use gristmill::{ErrorCode, GrainClient as _};
 use tokio::spawn;
 
 use super::faults::When;
@@ -48,7 +48,8 @@ async fn retry_with_other_arguments_is_not_refused() {
         payer.add(5).await.unwrap();
         let pay = |timestamp| shop.context.atomically((order.add(timestamp), payer.spend(5))).once("key");
         assert_eq!(pay(1).await, Ok((1, 0)));
-        failure(pay(2).await, ErrorCode::InvalidArgument);
+        let error = failure(pay(2).await, ErrorCode::InvalidArgument);
+        assert!(error.message.contains(&format!("card/{}", order.grain_name())), "{error}");
         assert_eq!(pay(1).await, Ok((1, 0)));
     }
 }
