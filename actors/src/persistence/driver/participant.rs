@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use gristmill_core::transaction::atomic::{Answer, Mode, Part, PassBack, Returned, Stage};
 use gristmill_core::transaction::recovery::Durability;
-use gristmill_core::transaction::{AtomicKeys, Outcome};
+use gristmill_core::transaction::{AtomicKeys, Outcome, Verdict};
 use gristmill_messages::Payload;
 use gristmill_storage::StorageError;
 use smol_str::SmolStr;
@@ -161,7 +161,10 @@ impl Participant<'_> {
             return Ok(None);
         }
         let rows = self.0.storage.first_rows_of_each(AtomicKeys::answer_rows(&keys), 1).await.map_err(failed_read)?;
-        Ok(AtomicKeys::find_answer(&keys, &rows).map(|verdict| result_of_call(Reply::empty(), verdict)))
+        let Some(verdict) = AtomicKeys::find_answer(&keys, &rows) else { return Ok(None) };
+        let is_reused = matches!(verdict, Verdict::KeyReused);
+        let answer = result_of_call(Reply::empty(), verdict);
+        Ok(Some(answer.map_err(|error| if is_reused { self.reused_key(call, error) } else { error })))
     }
 
     /// Looks for a part that was undone, and whose answer waits for a check of the version.
@@ -330,10 +333,11 @@ impl Participant<'_> {
         Err(GrainError::new(ErrorCode::Unknown, problem))
     }
 
+    /// Names the grain at which another call has used the key.
     fn reused_key(self, call: &AtomicCall, error: GrainError) -> GrainError {
-        let owner = self.method(call);
-        let message =
-            format!("{}. The key of an atomic call belongs to its first argument, here {owner}", error.message);
+        let later = call.later_parts.iter().find(|part| part.owns_key && !call.owns_key);
+        let owner = later.map_or(&*self.0.grain, |part| &part.grain);
+        let message = format!("{}. An atomic call's key belongs to its first argument, here {owner}", error.message);
         GrainError { message, ..error }
     }
 
