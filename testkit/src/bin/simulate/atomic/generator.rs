@@ -40,7 +40,7 @@ impl Generator<'_> {
     fn draw(mut self) -> Round {
         self.round.funded = self.some_grains(0.6);
         self.round.deleted = self.some_grains(0.2);
-        match self.random.random_range(0..22) {
+        match self.random.random_range(0..23) {
             0 => self.busy_grain(),
             1..3 => self.contention(),
             3..8 => self.random_faults(),
@@ -48,6 +48,7 @@ impl Generator<'_> {
             10..12 => self.outdated_condition(),
             12..14 => self.lost_answer(),
             14..16 => self.evicted_caller(),
+            16 => self.deleted_new_grain(),
             _ => self.delayed_commit(),
         }
         self.round
@@ -129,6 +130,18 @@ impl Generator<'_> {
             }
         }
         let timeout = self.milliseconds(80..250);
+        self.send(0..1, call, timeout);
+    }
+
+    /// The first grain has no record. It gives up on a delayed commit, and is deleted before that is applied.
+    fn deleted_new_grain(&mut self) {
+        self.round.faults_at_commit = vec![Fault::new(Action::SlowCommit, 0, self.milliseconds(600..900))];
+        let call = self.any_call(&[Method::Read, Method::Deposit, Method::Deposit]);
+        if let Some(first) = call.grains().min() {
+            self.round.funded.retain(|grain| *grain != first);
+            self.add(350..500, Step::Delete(first));
+        }
+        let timeout = self.milliseconds(200..350);
         self.send(0..1, call, timeout);
     }
 
