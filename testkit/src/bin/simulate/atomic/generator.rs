@@ -135,13 +135,13 @@ impl Generator<'_> {
 
     /// The first grain has no record. It gives up on a delayed commit, and is deleted before that is applied.
     fn deleted_new_grain(&mut self) {
-        self.round.faults_at_commit = vec![Fault::new(Action::SlowCommit, 0, self.milliseconds(600..900))];
+        self.round.faults_at_commit = vec![Fault::new(Action::SlowCommit, 0, self.milliseconds(1_300..1_800))];
         let call = self.any_call(&[Method::Read, Method::Deposit, Method::Deposit]);
         if let Some(first) = call.grains().min() {
             self.round.funded.retain(|grain| *grain != first);
-            self.add(350..500, Step::Delete(first));
+            self.add(1_000..1_200, Step::Delete(first));
         }
-        let timeout = self.milliseconds(200..350);
+        let timeout = self.milliseconds(800..1_000);
         self.send(0..1, call, timeout);
     }
 

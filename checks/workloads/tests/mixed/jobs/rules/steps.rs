@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use gristmill::monitoring::{ClusterEvent, Operation};
+use gristmill_core::transaction::job::Step;
 use gristmill_testkit::internal::{Event, Fault, Host};
 
 use super::faults::{is_local, may_lose_runner};
@@ -49,7 +50,8 @@ pub(super) fn step_has_one_result(history: &History, job: &StoredJob) -> Verdict
             .steps()
             .map(|(id, _)| id)
             .filter(|id| id.name() == step.name && id.index == step.number as usize);
-        ensure!(is_first || ids.any(|id| may_ask_again(history, job, id, *at)), "{step:?} is recorded again at {at:?}");
+        let may_repeat = ids.any(|id| may_ask_again(history, job, id, *at)) || is_reversal(job, step, *at);
+        ensure!(is_first || may_repeat, "{step:?} is recorded again at {at:?}");
     }
 
     for returned in results_of(history, job) {
@@ -220,4 +222,12 @@ fn work_of<'a>(history: &'a History, job: &StoredJob) -> impl Iterator<Item = &'
 
 fn results_of<'a>(history: &'a History, job: &StoredJob) -> impl Iterator<Item = &'a Observed<StepReturned>> {
     history.observed::<StepReturned>().filter(|returned| returned.step.job == job.number)
+}
+
+/// Whether this record repeats that of a time limit, directly after the success of the call that it has limited.
+fn is_reversal(job: &StoredJob, limit: &Step, at: Moment) -> bool {
+    let mut earlier = job.records.iter().rev().filter(|record| record.at < at).map(|record| &record.step);
+    let (Some(call), Some(first)) = (earlier.next(), earlier.next()) else { return false };
+    let is_same = first.name == limit.name && first.ends_wait() && first.value == limit.value;
+    is_same && limit.name == format!("limit of {}", call.name) && !call.has_error()
 }
