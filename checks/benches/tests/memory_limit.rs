@@ -133,7 +133,7 @@ async fn values_and_jobs_stay_in_the_container() {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn queue_of_slow_hooks_stays_in_the_container() {
     let member = Member { budget: 128 * MIB, ..Member::SMALL };
     if Cgroup::create("trial", member.budget).is_none() {

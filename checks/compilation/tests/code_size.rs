@@ -58,7 +58,7 @@ fn an_optimized_program_compiles_no_system_actor() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn an_optimized_kind_costs_at_most_two_actors() {
     let actor = Probe::RactorActor.further(Optimized).bytes;
     let struct_grain = Probe::StructGrain.further(Optimized).bytes;

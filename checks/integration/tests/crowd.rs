@@ -15,7 +15,7 @@ fn spawn(flags: &[&str]) -> Node {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn many_processes_join_at_once() {
     let seed = spawn(&[]);
     let flags = ["--seed", &seed.address()];

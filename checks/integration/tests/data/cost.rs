@@ -120,7 +120,7 @@ impl Measured {
 }
 
 #[tokio::test]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn old_snapshot_at_most_triples_calls_and_polls() {
     let Some(member) = Measured::start("snapshot").await else { return };
     // An index of a single page would make the normal cost unrealistically low.

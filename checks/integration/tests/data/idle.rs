@@ -120,7 +120,7 @@ async fn two_members_with_the_witness_send_20_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn two_members_with_seeds_send_20_a_second() {
     assert_at_most_20_statements_a_second(Discovery::Seeds).await;
 }

@@ -322,7 +322,7 @@ async fn jobs_that_wait_for_their_limit_cost_no_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn jobs_that_wait_for_their_limit_fit_into_the_memory_budget() {
     const JOBS: u32 = 500;
     const LIMIT: u32 = 2;

@@ -163,13 +163,13 @@ async fn slow_changes_keep_goodput_at_10x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn pairs_of_first_calls_keep_goodput_at_10x() {
     assert_goodput(Form::FirstPair, 10.0).await;
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn first_atomic_calls_keep_goodput_at_10x() {
     assert_goodput(Form::FirstAtomic, 10.0).await;
 }
@@ -180,7 +180,7 @@ async fn first_calls_keep_goodput_at_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn first_calls_keep_goodput_at_10x() {
     assert_goodput(Form::First, 10.0).await;
 }
@@ -191,7 +191,7 @@ async fn durable_senders_keep_goodput_at_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn durable_senders_keep_goodput_at_10x() {
     assert_goodput(Form::Durable, 10.0).await;
 }
@@ -202,7 +202,7 @@ async fn atomic_calls_keep_goodput_at_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn atomic_calls_keep_goodput_at_10x() {
     assert_goodput(Form::Atomic, 10.0).await;
 }
@@ -213,7 +213,7 @@ async fn hot_grain_calls_keep_goodput_at_2x() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "drill"]
+#[ignore = "long"]
 async fn hot_grain_calls_keep_goodput_at_10x() {
     assert_goodput(Form::Hot, 10.0).await;
 }

@@ -188,7 +188,7 @@ fn member_sheds_the_calls_of_its_own_process() {
 }
 
 #[test]
-#[ignore = "drill"]
+#[ignore = "long"]
 fn three_members_shed_remote_calls_and_stay_in_the_cluster() {
     let storage = MemoryStorage::new();
     let members = [(); 3].map(|()| Node::member(&storage));
